@@ -72,6 +72,7 @@ def test_corosyncs_file_says_what_the_daemon_says(cluster: str) -> None:
         ("trio", "@@resolve arbiter", "@@none", "the witness arbiter can"),
         ("trio", 'value="db3.example.com"', 'value="db3"', "nothing switches db3 off"),
         ("trio", "@@name\ndb2", "@@knock db1.example.com 5433\nfailed\n@@name\ndb2", "port 5433 of db1"),
+        ("trio", "@@name\ndb2", "@@on boot\ncorosync-qdevice\n@@name\ndb2", "starts on boot on db2"),
         ("pat", '"ttl": 30', '"ttl": 25', "lease over two tries"),
         ("pat", "VALUE=pat3", "VALUE=pat-3", "has the value pat-3"),
         ("pat", "/postgresql-common/17-main/leader", "/service/main/leader", "has the key /service/main/leader"),

@@ -98,3 +98,11 @@ def test_an_orphan_is_ours_and_of_a_dead_process(tmp_path: Path) -> None:
     assert not node._is_abandoned(f"{lab}.{os.getpid()}.0.1")
     assert not node._is_abandoned(f"{lab}.{dead.pid}.0.{ssh.USERS}")
     assert not node._is_abandoned(f"other.{dead.pid}.0.1")
+
+
+def test_a_keeper_that_hears_nothing_ends_with_what_still_runs() -> None:
+    with start(3, "sleep 1000; :") as command:
+        wait_for_marked(f"{MARK}.3", {"sh", "timeout", "sleep"})
+        with subprocess.Popen(["bash", "-c", ssh.KEEPER, "keeper", MARK, "1"], stdin=subprocess.PIPE) as silent:
+            assert silent.wait(timeout=HANGS_S) == 0
+        assert command.wait(timeout=HANGS_S) == -signal.SIGKILL

@@ -63,6 +63,7 @@ MISTAKES = {
         (TARGET % "db3", TARGET % "db3.example.com", "ipmi_db3 is for db3, and there is no such node"),
         (PROPERTY % ("no-quorum-policy", "ignore"), "crm_attribute --name no-quorum-policy --delete", "=ignore"),
         (PROPERTY % ("stonith-enabled", "false"), "crm_attribute --name stonith-enabled --delete", "no fencing"),
+        ("systemctl enable corosync-qdevice", "systemctl disable corosync-qdevice", "starts on boot on db3"),
         (BAR % (5433, NEW), UNBAR, "db1 and db2 can't reach port 5433 of db3"),
     ],
     "pat": [
@@ -219,6 +220,18 @@ def test_a_node_that_lets_nobody_in_is_one_line(bed: Bed, do: str, undo: str, sa
     assert adopted.returncode == 1
     assert said in adopted.stderr
     assert f"{node} = {{ address" in adopted.stdout
+
+
+def test_nothing_stays_on_a_node_whose_connection_is_cut_without_a_word(bed: Bed) -> None:
+    node, ours = bed.nodes[-1], "grep -lsz '^TUCHANKA_RUN=' /proc/[0-9]*/environ; pgrep -f '[k]eeper '; true"
+    program = (Path(sys.executable).with_name("tuchanka"), "--topology", bed.file, "mon")
+    with subprocess.Popen(program, stdout=subprocess.PIPE) as watching:
+        try:
+            until(lambda: bed.on(node, ours), "the connection")
+            with bed.meanwhile(node, BAR % (22, ""), UNBAR):
+                until(lambda: not bed.on(node, ours), "the end of all that is ours")
+        finally:
+            watching.terminate()
 
 
 def test_a_power_loss_is_measured_and_explained(bed: Bed, tmp_path: Path) -> None:

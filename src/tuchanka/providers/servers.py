@@ -19,6 +19,8 @@ from tuchanka.providers.ssh import Destination, Master, SshNode
 BECOME = ("sh", "-c", '[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"', "become")
 LOGIN_S = 7
 """For the whole way, unless the user's ``ConnectTimeout`` is longer."""
+PATIENCE = 2
+"""For so many logins' time a server waits for a word from us."""
 # Who looks again and again isn't held up by a server that has just failed: its login goes on meanwhile.
 JUST_S, AGAIN_S = 3.0, 0.5
 SUDO = re.compile(r"sudo(?:-rs)?: (?!unable to resolve).*|.*sudoers.*|Sorry, user \S+ (?:is not allowed|may not)")
@@ -111,4 +113,5 @@ def server(name: str, host: str, config: str | None, *, root: bool = True) -> Se
     to = Destination(name, Path(config or os.devnull), _sockets() / "ssh", (), become, host, own=not config)
     told = run_now([*to.ssh, "-TG", host], seconds=60, where=name, hint="correct the configuration of ssh").stdout
     login_s = max([LOGIN_S, *map(int, re.findall(r"^connecttimeout (\d+)", told, re.MULTILINE))])
-    return Server(replace(to, limits=(f"ServerAliveCountMax={login_s - 2}",)), login_s)
+    limits = (f"ServerAliveCountMax={login_s - 2}",)
+    return Server(replace(to, limits=limits, patience_s=PATIENCE * login_s), login_s)

@@ -11,6 +11,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
@@ -44,6 +45,8 @@ class Destination:
     """The connection is made with the user's and the system's own configuration, not with ``config``."""
     limits: tuple[str, ...] = ()
     """Settings of ssh_config(5) in place of those that give a lab's machine up."""
+    patience_s: int = 0
+    """The machine ends all that is ours once it has heard nothing of this process for so long; 0: it waits."""
 
     @property
     def ssh(self) -> tuple[str, ...]:
@@ -82,7 +85,8 @@ end() {{
 }}
 exec 2>/dev/null
 mkdir -p {ENDED}
-while read -r mark; do
+while read -r ${{2:+-t "$2"}} mark; do
+    [ -n "$mark" ] || continue
     true > "{ENDED}/$mark"
     end "$mark"
     echo "$mark"
@@ -93,8 +97,9 @@ for process in $(grep -lsz "^{MARK}=$1\\." /proc/[0-9]*/environ); do
 done
 rm -f "{ENDED}/$1".*
 """
-"""The argument is what the marks of the connection begin with.
+"""The arguments are what the marks of the connection begin with, and for bash how long it waits for a line.
 
+sshd takes hours to notice a connection that was cut without a word, so an empty line says that we are still there.
 A command that still runs is known by its timeout(1). What one that has ended left running (a database) is spared.
 """
 MARKS = f"cat /proc/[0-9]*/environ 2>/dev/null | tr '\\0' '\\n' | sed -n 's/^{MARK}=//p' | sort -u"
@@ -164,6 +169,7 @@ def read_all(descriptor: int) -> bytes:
 CONNECTIONS = itertools.count()  # of this process's connections
 CONNECT_S = 5
 SILENCE_S = 3
+SIGN_OF_LIFE_S = 1.0
 # For the whole way: bastions, keys, the login.
 LOGIN_S = 15.0
 # What a user's configuration may ask for, and none of our connections does.
@@ -188,9 +194,11 @@ class Master:
         self.socket.unlink(missing_ok=True)  # of a process that had the same PID
         self._questions = itertools.count()
         self.failure = ""
+        self._ended = threading.Event()
         self._files = ExitStack()
         self._answers, self._errors = (self._files.enter_context(file_in_memory()) for _ in range(2))
-        keeper = clean_line(["sh", "-c", KEEPER, "keeper", self.mark], destination.become)
+        shell, *patience = ("bash", str(destination.patience_s)) if destination.patience_s else ("sh",)
+        keeper = clean_line([shell, "-c", KEEPER, "keeper", self.mark, *patience], destination.become)
         limits = f"ConnectTimeout={round(paced(CONNECT_S))}", f"ServerAliveCountMax={round(paced(SILENCE_S))}"
         self.began = time.monotonic()
         self._process = subprocess.Popen(
@@ -212,6 +220,14 @@ class Master:
         assert self._process.stdin is not None  # noqa: S101 - it was asked for
         self._pipe = self._process.stdin
         self._closed = False
+        if patience:
+            threading.Thread(target=self._give_signs_of_life, args=[os.dup(self._pipe.fileno())], daemon=True).start()
+
+    def _give_signs_of_life(self, descriptor: int) -> None:
+        """Do so until ssh has ended, also while no event loop runs: a user may be reading a question."""
+        with suppress(BrokenPipeError), os.fdopen(descriptor, "wb", buffering=0) as pipe:
+            while not self._ended.wait(SIGN_OF_LIFE_S):
+                pipe.write(b"\n")
 
     def lives(self) -> bool:
         """Say whether it is connected, or still connecting."""
@@ -265,6 +281,7 @@ class Master:
             os.killpg(self._process.pid, signal.SIGKILL)
             self._process.wait()
         self._closed = True
+        self._ended.set()
         self._pipe.close()
         self.failure = read_all(self._errors).decode(errors="replace").strip() or why
         self._files.close()

@@ -14,7 +14,7 @@ from tuchanka.stacks.common import survey
 from tuchanka.stacks.common.survey import ASK_S, Account, Host, Table, plain_name
 from tuchanka.stacks.pacemaker.adopt.cib import Cib, Database, is_true, pairs, seconds, targets
 from tuchanka.stacks.pacemaker.adopt.corosync import Corosync, read_corosync
-from tuchanka.stacks.pacemaker.adopt.risks import risks
+from tuchanka.stacks.pacemaker.adopt.risks import STACK, risks
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
@@ -71,6 +71,7 @@ def more_sections(hosts: Sequence[Host]) -> dict[str, str]:
     """Return what shows the instances, and the ways between the machines."""
     corosync, cib = _configuration(hosts)
     sections = survey.network_sections(corosync.places.values(), [database.port for database in cib.databases])
+    sections["on boot"] = f"for unit in {' '.join(STACK)}; do systemctl -q is-enabled $unit && echo $unit; done"
     if corosync.witness:
         sections |= survey.network_sections([corosync.witness], [corosync.witness_port])
     for database in cib.databases:

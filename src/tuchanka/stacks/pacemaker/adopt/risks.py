@@ -6,11 +6,15 @@ from tuchanka.stacks.common.survey import Account, Risk, firewalls, leading
 from tuchanka.stacks.pacemaker.adopt.cib import Cib, Database, is_true, pairs, seconds, targets
 from tuchanka.stacks.pacemaker.adopt.corosync import Corosync, read_corosync
 
+STACK = ("corosync", "corosync-qdevice", "pacemaker")
+"""Units; each starts the first."""
+
 
 def risks(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Risk]:
     """Yield all of them."""
     yield from _of_names(account, corosync)
     yield from _of_corosync(account, corosync)
+    yield from _of_boot(account)
     yield from firewalls(account, corosync.places, [database.port for database in cib.databases])
     yield from _of_fencing(account, cib)
     for database in cib.databases:
@@ -55,6 +59,13 @@ def _of_corosync(account: Account, corosync: Corosync) -> Iterator[Risk]:
             if key in written.keys and written.keys[key] != corosync.keys.get(key):
                 what = f"corosync.conf on {node} has {key} = {written.keys[key]}, which the cluster doesn't run with"
                 yield Risk(what, "make that file the same on all nodes, then 'corosync-cfgtool -R'", "warning")
+
+
+def _of_boot(account: Account) -> Iterator[Risk]:
+    for node, host in account.hosts.items():
+        if (units := host["on boot"].split()) and "pacemaker" not in units:
+            what = f"Corosync starts on boot on {node}, and Pacemaker doesn't: after a fencing it holds up the VIP"
+            yield Risk(what, f"'systemctl disable {' '.join(units)}' there, or enable pacemaker, too")
 
 
 def _of_fencing(account: Account, cib: Cib) -> Iterator[Risk]:
