@@ -121,6 +121,10 @@ class NoRoot(MachineError):
     """A server lets us in, and sudo refuses."""
 
 
+class NoWay(MachineError):
+    """A server doesn't pass connections on."""
+
+
 class CommandFailed(MachineError):
     """A command in a machine ended with a status other than 0; ``command`` is what ``in_words`` says of it."""
 

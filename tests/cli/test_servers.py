@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import Tuchanka
+from tests.conftest import ROOT
 from tests.docs.commands import COMMANDS
-from tuchanka.cli.context import ON_SERVERS
+from tuchanka.cli.context import ADOPTED, DEPLOYED
 
 TOPOLOGY = """
 name = "prod"
@@ -20,6 +21,7 @@ nodes.pg2 = { address = "127.0.0.3", site = "a" }
 instances.shop = { port = 5432, home = "pg1" }
 instances.books = { port = 5433, home = "pg1" }
 """
+TO_DEPLOY = (ROOT / "examples/servers.toml").read_text().replace("[network]", 'ssh.config = "ssh_config"\n[network]')
 WITHOUT_MACHINES = {"adopt", "report", "completion", "anomalies"}
 WORDS = {"maintenance": ["on", "prod"], "fault inject": ["power-off", "pg1"], "roles certificate": ["app"]}
 needs_ssh = pytest.mark.skipif(not shutil.which("ssh"), reason="no ssh here")
@@ -33,12 +35,24 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "my.toml"
 
 
-@pytest.mark.parametrize("name", sorted(set(COMMANDS) - ON_SERVERS - WITHOUT_MACHINES))
+@pytest.mark.parametrize("name", sorted(set(COMMANDS) - ADOPTED - WITHOUT_MACHINES))
 def test_what_needs_a_lab_says_so_and_makes_nothing(tuchanka: Tuchanka, file: Path, name: str) -> None:
     needed = [parameter for parameter in COMMANDS[name].params if parameter.required]
     words = [word for parameter in needed for word in (*(o for o in parameter.opts[:1] if o[0] == "-"), "18")]
     tuchanka("--topology", file, *name.split(), *WORDS.get(name, words)).refused(3, "needs a lab")
     assert {path.name for path in file.parent.iterdir()} == {"my.toml", "ssh_config"}
+
+
+@pytest.mark.parametrize("name", sorted(set(COMMANDS) - WITHOUT_MACHINES))
+def test_no_command_gets_far_with_servers_to_deploy_that_nobody_reaches(tuchanka: Tuchanka, file: Path, name: str) -> None:
+    if name in {"mon", "serve", "metrics", "measure", "ready"} or not shutil.which("ssh"):
+        pytest.skip("it would go on trying")
+    file.write_text(TO_DEPLOY)
+    needed = [parameter for parameter in COMMANDS[name].params if parameter.required]
+    words = [word for parameter in needed for word in (*(o for o in parameter.opts[:1] if o[0] == "-"), "18")]
+    done = tuchanka("--topology", file, *name.split(), *WORDS.get(name, words))
+    assert "Traceback" not in done.err
+    assert ("needs a lab" in done.err) == (name.split()[0] not in DEPLOYED), done.err
 
 
 @needs_ssh

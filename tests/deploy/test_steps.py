@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from tuchanka.deploy.compare import WantedSettings, setting_differences
 from tuchanka.deploy.model import Difference, Plan
-from tuchanka.deploy.scope import what_lasts
+from tuchanka.deploy.reshape import what_lasts
 from tuchanka.deploy.server import Line, Server, Setting
 from tuchanka.deploy.steps import decide, is_below_primary
 from tuchanka.deploy.wanted import wanted_on
@@ -101,7 +101,7 @@ def test_a_change_by_hand_stays_and_is_never_put_in_force_on_the_way():
 @pytest.mark.parametrize(
     ("old", "new", "words"),
     [
-        ('domain = "tuchanka"', 'domain = "example"', "domain: apply can't change this key; build a lab"),
+        ('domain = "tuchanka"', 'domain = "example"', "domain: apply can't change this key; make a cluster"),
         ("postgresql = 17", "postgresql = 18", "tuchanka upgrade"),
         ("192.168.89.103", "192.168.89.113", "primary_vip.address: apply can't"),
         ("192.168.89.104", "192.168.89.114", "remove the VIP with one apply"),

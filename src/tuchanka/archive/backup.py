@@ -7,7 +7,7 @@ from tuchanka.archive.contents import must_answer, push_histories
 from tuchanka.archive.pgbackrest import Backup, Kind
 from tuchanka.archive.restore import Start, Target, find_start
 from tuchanka.errors import CommandFailed, LabError
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.postgres.psql import psql
 from tuchanka.providers.base import Runner
 from tuchanka.quoting import literal
@@ -16,7 +16,7 @@ from tuchanka.topology.types import Instance
 from tuchanka.waiting import wait_until
 
 
-def must_be_archived(lab: Lab, instance: Instance) -> None:
+def must_be_archived(lab: Deployment, instance: Instance) -> None:
     """Refuse an instance without an archive.
 
     Raises:
@@ -31,7 +31,7 @@ def must_be_archived(lab: Lab, instance: Instance) -> None:
 
 
 async def must_reach(
-    lab: Lab, instance: Instance, node: str, target: Target, now: float, *, whole: bool = False
+    lab: Deployment, instance: Instance, node: str, target: Target, now: float, *, whole: bool = False
 ) -> Start:
     """Return how the archive gets to the target, as a node is told; ``now`` is in seconds since 1970.
 

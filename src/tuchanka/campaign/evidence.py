@@ -17,10 +17,10 @@ from tuchanka import __version__
 from tuchanka.campaign import clocks
 from tuchanka.errors import CommandFailed, DeadlineExceeded, MachineError, TuchankaError
 from tuchanka.events import AlarmsSeen, ClocksCompared, Journal, LogWaits, RunStarted
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.stack import primary_of
 from tuchanka.postgres.waiting import COUNT, read_count
-from tuchanka.providers.base import Machine, Node
+from tuchanka.providers.base import Console, Node, Power
 from tuchanka.stacks.traits import NAMES, traits_of
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together, wait_until
@@ -96,7 +96,7 @@ def _is_of_interest(entry: dict[str, Any]) -> bool:
 # What is measured, with what, on what: the first things that a history says.
 
 
-async def run_started(lab: Lab, clusters: tuple[Cluster, ...], command: str) -> RunStarted:
+async def run_started(lab: Deployment, clusters: tuple[Cluster, ...], command: str) -> RunStarted:
     """Return what is measured; the clusters' machines are on."""
     of_stacks = dict.fromkeys(package for cluster in clusters for package in lab.stack_of(cluster).packages)
     packages = (*(f"postgresql-{version}" for version in lab.topology.versions), *of_stacks)
@@ -146,7 +146,7 @@ T = TypeVar("T")
 
 
 async def ask_primary(
-    lab: Lab, cluster: Cluster, instance: Instance, question: Callable[[str], Awaitable[T]], *, what: str
+    lab: Deployment, cluster: Cluster, instance: Instance, question: Callable[[str], Awaitable[T]], *, what: str
 ) -> T:
     """Return what ``question`` returns for the node with the primary; one that goes meanwhile has a successor.
 
@@ -178,7 +178,9 @@ COUNT_S = 5.0
 
 
 @asynccontextmanager
-async def waiting_log_sampled(lab: Lab, cluster: Cluster, add: Callable[[LogWaits], None]) -> AsyncIterator[None]:
+async def waiting_log_sampled(
+    lab: Deployment, cluster: Cluster, add: Callable[[LogWaits], None]
+) -> AsyncIterator[None]:
     """Record what waits as long as the block runs; nothing where there is no archive."""
     archived = [one for one in cluster.instances if one.archive and lab.topology.archive is not None]
     if not archived:
@@ -192,7 +194,9 @@ async def waiting_log_sampled(lab: Lab, cluster: Cluster, add: Callable[[LogWait
         await asyncio.wait([looking])
 
 
-async def _look_at_log(lab: Lab, cluster: Cluster, archived: list[Instance], add: Callable[[LogWaits], None]) -> None:
+async def _look_at_log(
+    lab: Deployment, cluster: Cluster, archived: list[Instance], add: Callable[[LogWaits], None]
+) -> None:
     async def one(instance: Instance, node: str) -> None:
         folder = f"{instance.paths.data}/pg_wal"
         # A node that the fault took away has nothing to say.
@@ -216,18 +220,18 @@ AGAIN_S = 2.0
 Add = Callable[[AlarmsSeen], None]
 
 
-async def alarms_raised(lab: Lab, cluster: Cluster, trial: int, add: Add) -> None:
+async def alarms_raised(lab: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
     """Look until an alarm is on if something is wrong, and otherwise none; add the last look to the history."""
     await _look_at_alarms(lab, cluster, trial, add, lambda seen: bool(seen.alarms) == bool(seen.wrong), RAISED_S)
 
 
-async def alarms_closed(lab: Lab, cluster: Cluster, trial: int, add: Add) -> None:
+async def alarms_closed(lab: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
     """Look until no alarm is on, and nothing wrong; add the last look to the history."""
     await _look_at_alarms(lab, cluster, trial, add, lambda seen: not seen.alarms and not seen.wrong, CLOSED_S)
 
 
 async def _look_at_alarms(
-    lab: Lab, cluster: Cluster, trial: int, add: Add, enough: Callable[[AlarmsSeen], bool], seconds: float
+    lab: Deployment, cluster: Cluster, trial: int, add: Add, enough: Callable[[AlarmsSeen], bool], seconds: float
 ) -> None:
     seen = AlarmsSeen(time.monotonic(), trial, [], ["the cluster can't be asked"])
 
@@ -251,7 +255,7 @@ ASK_S = 15.0
 FOLDER = "evidence"
 
 
-async def keep_evidence(lab: Lab, cluster: Cluster, folder: Path, trial: int, moment: str = "") -> str:
+async def keep_evidence(lab: Deployment, cluster: Cluster, folder: Path, trial: int, moment: str = "") -> str:
     """Ask every machine of the cluster, and the witness, for everything; return where it is, below ``folder``.
 
     ``moment`` names a look of its own in the middle of a trial. A machine that is off only has its console.
@@ -262,16 +266,17 @@ async def keep_evidence(lab: Lab, cluster: Cluster, folder: Path, trial: int, mo
     return str(here)
 
 
-async def _of_machine(machine: Machine, folder: Path, commands: Mapping[str, str]) -> None:
+async def _of_machine(machine: Node, folder: Path, commands: Mapping[str, str]) -> None:
     folder.mkdir(parents=True, exist_ok=True)
-    _write(folder / "console.txt", machine.console_log())
-    if await machine.power_state() == "off":
+    if isinstance(machine, Console):
+        _write(folder / "console.txt", machine.console_log())
+    if isinstance(machine, Power) and await machine.power_state() == "off":
         _write(folder / "off.txt", "the machine was off\n")
         return
     await together(*(_ask(machine, folder / name, command) for name, command in commands.items()))
 
 
-async def _ask(machine: Machine, file: Path, command: str) -> None:
+async def _ask(machine: Node, file: Path, command: str) -> None:
     try:
         done = await machine.run(["sh", "-c", f"exec 2>&1; {command}"], timeout=ASK_S, check=False)
     except (MachineError, DeadlineExceeded) as error:

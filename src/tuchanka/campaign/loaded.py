@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from tuchanka.campaign.evidence import ask_primary
 from tuchanka.events import Event, LoadCounted
 from tuchanka.heartbeat.launch import running
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.load import schema
 from tuchanka.load.config import Config, Load, to_json
@@ -23,7 +23,7 @@ BEFORE_S = 5.0
 
 @asynccontextmanager
 async def loaded(
-    lab: Lab,
+    lab: Deployment,
     cluster: Cluster,
     instance: Instance,
     load: Load | None,

@@ -7,25 +7,29 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 
 from tuchanka.analysis.verdict import Verdict, judge
 from tuchanka.campaign.evidence import keep_evidence, run_started
 from tuchanka.campaign.history import History
 from tuchanka.campaign.plan import CampaignOptions, Planned, dice, durations, in_words, left_s, predicted_s
 from tuchanka.campaign.trial import Trial, run_trial
-from tuchanka.errors import TuchankaError
+from tuchanka.cluster.health import problems
+from tuchanka.errors import LabError, TuchankaError
 from tuchanka.events import EvidenceKept, RolledBack
 from tuchanka.faults.catalogue import CATALOGUE
-from tuchanka.faults.fault import Fault, find
+from tuchanka.faults.drills import is_in_window
+from tuchanka.faults.fault import Fault, Spot, find
 from tuchanka.faults.injection import heal_all, heal_lab
-from tuchanka.faults.targets import make_target, resolve
-from tuchanka.lab.lab import Lab
+from tuchanka.faults.targets import machines_of, make_target, resolve
+from tuchanka.lab.folder import topology_at
+from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import primary_of
 from tuchanka.operations.up import bring_up
 from tuchanka.prediction import Prediction
 from tuchanka.stages import pipeline
-from tuchanka.topology.types import Cluster
+from tuchanka.topology.types import Cluster, Topology
 from tuchanka.waiting import together
 
 START = "setup"
@@ -51,7 +55,7 @@ def side_by_side(clusters: int, cores: int | None = None) -> int:
     return max(1, min(clusters, have // 2))
 
 
-async def run_campaign(lab: Lab, todo: Todo, history: History, progress: Progress) -> None:
+async def run_campaign(lab: Deployment, todo: Todo, history: History, progress: Progress) -> None:
     """Run the trials; their results are in the history.
 
     Raises:
@@ -60,8 +64,9 @@ async def run_campaign(lab: Lab, todo: Todo, history: History, progress: Progres
     names = dict.fromkeys(one.cluster for one in todo.trials)
     clusters = tuple(lab.topology.cluster(name) for name in names)
     # A command that was killed in the middle of a fault has left it. What is of no concern here is not switched on.
-    with progress.step("heal", "everything"):
-        await heal_lab(lab, [machine.name for machine in lab.machines_of(clusters)])
+    if isinstance(lab, Lab):
+        with progress.step("heal", "everything"):
+            await heal_lab(lab, [machine.name for machine in lab.machines_of(clusters)])
     history.add(await run_started(lab, clusters, todo.command))
     campaign = _Campaign(lab, todo, history, progress, clusters)
     await together(*(campaign.work_through(cluster) for cluster in clusters))
@@ -96,7 +101,7 @@ class _Campaign:
     """What the clusters' workers share."""
 
     def __init__(
-        self, lab: Lab, todo: Todo, history: History, progress: Progress, clusters: Sequence[Cluster]
+        self, lab: Deployment, todo: Todo, history: History, progress: Progress, clusters: Sequence[Cluster]
     ) -> None:
         self.lab, self.todo, self.history, self.progress = lab, todo, history, progress
         self.parallel = side_by_side(len(clusters))
@@ -125,6 +130,7 @@ class _Campaign:
     def is_over(self) -> bool:
         """Whether no further trial is to start."""
         late = self.end is not None and time.monotonic() >= self.end
+        late |= self.lab.topology.on_servers and not is_in_window(self.lab.topology, datetime.now(UTC))
         return late or (self.failed and self.todo.stop_on_failure)
 
     def left(self) -> str:
@@ -165,7 +171,12 @@ class _Campaign:
         copies = await lab.stack_of(cluster).roles(lab, cluster, instance)
         draw = dice(self.todo.options.seed, planned)
         name = resolve(fault, lab.topology, cluster, instance.name, planned.target, copies, draw)
-        target = make_target(lab, cluster, instance, fault, name, primary_of(copies))
+        target: Spot
+        if isinstance(lab, Lab):
+            target = make_target(lab, cluster, instance, fault, name, primary_of(copies))
+        else:
+            hit_ones = map(lab.machine, machines_of(lab.topology, cluster, fault.scope, name))
+            target = Spot(lab, name, tuple(hit_ones), cluster, instance, primary_of(copies))
         target = replace(target, record=self.history.add, trial=planned.number)
         hit = {copies.get(machine.name, "witness") for machine in target.machines}
         neither = "service" if fault.scope == "service" else "witness"
@@ -179,7 +190,13 @@ class _Campaign:
         )
 
     async def _healthy(self, cluster: Cluster, number: int) -> None:
-        """Bring the cluster up; where that fails, once more from its snapshot."""
+        """Bring the cluster up; where that fails, once more from its snapshot. Servers have to be healthy."""
+        if not isinstance(self.lab, Lab):
+            if wrong := problems(await self.lab.stack_of(cluster).observe(self.lab, cluster, thorough=True), cluster):
+                raise LabError(
+                    wrong[0], where=cluster.name, hint="a drill needs a healthy cluster: see 'tuchanka status'"
+                )
+            return
         try:
             await bring_up(self.lab, cluster, self.progress)
         except TuchankaError:
@@ -192,7 +209,16 @@ class _Campaign:
         self.history.add(EvidenceKept(time.monotonic(), number, kept))
 
     async def _roll_back(self, cluster: Cluster, number: int) -> None:
-        """Go back to the cluster as it was set up, and start it."""
+        """Go back to the cluster as it was set up, and start it.
+
+        Raises:
+            LabError: there is no way back: it is on servers, or has other nodes or instances by now.
+        """
+        then = topology_at(self.lab.folder, START)
+        if not isinstance(self.lab, Lab) or (
+            then and _members(then, cluster.name) != _members(self.lab.topology, cluster.name)
+        ):
+            raise LabError(f"isn't healthy after trial {number}", where=cluster.name, hint="see 'tuchanka status'")
         nodes = [node.name for node in cluster.nodes]
         with contextlib.suppress(TuchankaError):  # a machine that answers nothing any more is healed afterwards
             await heal_all(self.lab, nodes)
@@ -200,6 +226,11 @@ class _Campaign:
         await heal_all(self.lab, nodes)
         self.history.add(RolledBack(time.monotonic(), number, cluster.name, START))
         await bring_up(self.lab, cluster, self.progress)
+
+
+def _members(topology: Topology, name: str) -> set[tuple[str, str]]:
+    clusters = (cluster for cluster in topology.clusters if cluster.name == name)
+    return {(node.name, one.name) for cluster in clusters for node in cluster.nodes for one in cluster.instances}
 
 
 def outcome(verdict: Verdict) -> str:

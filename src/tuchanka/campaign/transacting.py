@@ -7,7 +7,7 @@ from psycopg.conninfo import make_conninfo
 
 from tuchanka.campaign.history import History
 from tuchanka.heartbeat.launch import running
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.services.heartbeat import DATABASE, PASSWORD, USER
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import truth, wait_until
@@ -22,7 +22,7 @@ JUDGE_S = 180.0
 
 @asynccontextmanager
 async def transacting(
-    lab: Lab,
+    lab: Deployment,
     cluster: Cluster,
     instance: Instance,
     wanted: Wanted | None,

@@ -36,10 +36,10 @@ from tuchanka.events import (
     TrialEnded,
     TrialStarted,
 )
-from tuchanka.faults.fault import Fault, Target
+from tuchanka.faults.fault import Fault, Spot, Target
 from tuchanka.faults.injection import inject, take_back
 from tuchanka.heartbeat.launch import configure, recording
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note, Progress
 from tuchanka.load.config import Load
 from tuchanka.operations.outage import ServiceWatch, count_commits, missing, stable, steady
@@ -52,6 +52,8 @@ from tuchanka.waiting import together, truth, wait_until, within
 from tuchanka.workload.work import Wanted
 
 ISOLATED = {"transactions": BY_NAME["transactions"]}
+OF_LABS = frozenset({"bystanders", "fencing", "VIPs", "watchdog"})
+"""The checks that need a view from outside: of a machine's power, its watchdog, or its network."""
 STEADY_S = 30.0
 # The longest faults are operations that go through a cluster node by node.
 APPLY_S = 600.0
@@ -81,7 +83,7 @@ class Trial:
     cluster: Cluster
     instance: Instance
     fault: Fault
-    target: Target
+    target: Spot
     target_role: str
     prediction: Prediction | None
     failover: Prediction
@@ -100,7 +102,7 @@ class _TrialState:
     clocks: defaultdict[str, list[ClocksCompared]] = field(default_factory=lambda: defaultdict(list))
 
 
-async def run_trial(lab: Lab, trial: Trial, history: History, progress: Progress) -> bool:
+async def run_trial(lab: Deployment, trial: Trial, history: History, progress: Progress) -> bool:
     """Run the trial on its healthy cluster and return whether the cluster was healthy at the end.
 
     Whatever keeps the trial from its end is its result, and the fault is healed all the same, also when it is
@@ -140,8 +142,8 @@ async def run_trial(lab: Lab, trial: Trial, history: History, progress: Progress
     return state.healthy
 
 
-def _promises(lab: Lab, trial: Trial) -> dict[str, str]:
-    return promises(
+def _promises(lab: Deployment, trial: Trial) -> dict[str, str]:
+    promised = promises(
         trial.cluster,
         trial.instance,
         trial.fault,
@@ -149,9 +151,10 @@ def _promises(lab: Lab, trial: Trial) -> dict[str, str]:
         primary=trial.target.primary,
         services=registry.promises(lab.topology, trial.cluster, trial.instance),
     ) | (ISOLATED if trial.workload else {})
+    return {name: words for name, words in promised.items() if not (lab.topology.on_servers and name in OF_LABS)}
 
 
-async def _keep_journals(lab: Lab, trial: Trial, since: float, state: _TrialState, history: History) -> None:
+async def _keep_journals(lab: Deployment, trial: Trial, since: float, state: _TrialState, history: History) -> None:
     nodes = lab.nodes(trial.cluster)
     found = await together(*(read_journal(node, since, state.clocks[node.name]) for node in nodes))
     for event in sorted(chain(*(chain(*both) for both in found)), key=lambda one: one.t):
@@ -166,7 +169,9 @@ async def _heal_at_any_rate(trial: Trial, state: _TrialState, progress: Progress
         state.problems.append(f"healing failed: {error}")
 
 
-async def _break_and_repair(lab: Lab, trial: Trial, state: _TrialState, history: History, progress: Progress) -> None:
+async def _break_and_repair(
+    lab: Deployment, trial: Trial, state: _TrialState, history: History, progress: Progress
+) -> None:
     number, cluster = trial.number, trial.cluster
     await _compare_clocks(lab.nodes(cluster), state)
     audit = await lab.stack_of(cluster).begin_audit(lab, cluster)
@@ -227,7 +232,7 @@ async def _compare_clocks(machines: Sequence[Node], state: _TrialState) -> None:
 
 
 async def _break(
-    lab: Lab, trial: Trial, state: _TrialState, watches: Sequence[ServiceWatch], history: History, note: Note
+    lab: Deployment, trial: Trial, state: _TrialState, watches: Sequence[ServiceWatch], history: History, note: Note
 ) -> bool:
     """Inject the fault; return whether the service came back while it lasted."""
     number, fault, target = trial.number, trial.fault, trial.target
@@ -239,7 +244,7 @@ async def _break(
         # A machine that is paused can't be asked, and its clocks stop with it.
         for one in (state.clocks[machine.name] for machine in target.machines):
             one += [carried(last, took_effect) for last in one[-1:]]
-    if not fault.returns(target):
+    if isinstance(target, Target) and not fault.returns(target):
         note(f"held for {HOLD_S:g} s")
         await asyncio.sleep(HOLD_S)
         history.add(ServiceHeld(time.monotonic(), number, HOLD_S))
@@ -274,7 +279,7 @@ async def _service_returns(
 
 
 async def _count(
-    lab: Lab, trial: Trial, instance: Instance, history: History, run: str, watches: Sequence[ServiceWatch]
+    lab: Deployment, trial: Trial, instance: Instance, history: History, run: str, watches: Sequence[ServiceWatch]
 ) -> None:
     """Count on the primary the beats up to the last whose outcome is known."""
     up_to = next(watch.resolved_up_to for watch in watches if watch.instance == instance.name)

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from tuchanka.cli.context import open_lab, read_topology, run
+from tuchanka.cli.context import open_deployment, open_lab, read_topology, run
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show_json
 from tuchanka.errors import InputError
@@ -44,7 +44,7 @@ def execute(
     words = _words(command)
     if not words:
         raise InputError("there is no command after --", hint="tuchanka exec NODE -- COMMAND…")
-    lab = open_lab(context)
+    lab = open_deployment(context)
     environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
     inside = run(lab.machine(node).command(words))
     raise typer.Exit(_status(subprocess.run(inside, env=environment, check=False).returncode))
@@ -82,11 +82,10 @@ def logs(
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on showing new lines.")] = False,
 ) -> None:
     """Show a machine's journal: [bold]tuchanka logs tuchanka2a --follow[/]."""
-    lab = open_lab(context)
-    machine = lab.machine(node)
     if console:
-        typer.echo(machine.console_log(), nl=False)
+        typer.echo(open_lab(context).machine(node).console_log(), nl=False)
         return
+    machine = open_deployment(context).machine(node)
     command = run(machine.command(["journalctl", "--no-pager", *(["--follow"] if follow else [])]))
     raise typer.Exit(_status(subprocess.run(command, env=ENVIRONMENT, check=False).returncode))
 

@@ -1,7 +1,6 @@
 """``tuchanka apply``: does what ``plan`` shows, while the clusters serve."""
 
 import sys
-from collections.abc import Sequence
 from contextlib import redirect_stdout
 from dataclasses import asdict
 from typing import Annotated
@@ -9,17 +8,20 @@ from typing import Annotated
 import typer
 from rich.text import Text
 
-from tuchanka.cli.context import held_lab, read_topology, run
+from tuchanka.cli.context import held_lab, held_servers, read_topology, run
 from tuchanka.cli.operations import words
 from tuchanka.cli.options import settings
-from tuchanka.cli.output import show, show_json
-from tuchanka.cli.plan import look, plan_data, show_plan, turn_to_lab
+from tuchanka.cli.output import Agreed, confirm, show, show_json
+from tuchanka.cli.plan import look, plan_data, show_plan, turn_to_deployment
 from tuchanka.cli.progress import TerminalProgress
-from tuchanka.deploy.apply import Outcome, apply_to_lab, rehearse, settle
+from tuchanka.deploy.apply import Outcome, apply_to_lab, settle
 from tuchanka.deploy.changes import successor, unfinished, unfinished_topologies
+from tuchanka.deploy.course import course_of
 from tuchanka.deploy.model import Plan
+from tuchanka.deploy.rehearsal import rehearse
 from tuchanka.deploy.steps import Work, decide, is_taken
-from tuchanka.errors import InputError
+from tuchanka.lab.blueprint import profile_timeouts
+from tuchanka.lab.servers import Servers
 from tuchanka.topology.types import Topology
 
 
@@ -30,51 +32,46 @@ def add_to(app: typer.Typer) -> None:
 
 def apply(
     context: typer.Context,
-    yes: Annotated[
-        list[str] | None,
-        typer.Option("--yes", metavar="CLUSTER", help="Don't ask for this cluster's name.", show_default=False),
-    ] = None,
+    yes: Agreed = None,
     take_over: Annotated[bool, typer.Option("--take-over", help="Replace what was changed by hand, too.")] = False,
-    prune: Annotated[bool, typer.Option("--prune", help="Remove VIPs that are no longer wanted.")] = False,
+    prune: Annotated[
+        bool, typer.Option("--prune", help="Remove nodes, instances and VIPs that are no longer wanted.")
+    ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan, and try the new files.")] = False,
 ) -> None:
-    """Change a running lab to what the topology says: [bold]tuchanka --topology my.toml apply[/].
+    """Make a lab, or your servers, what the topology says: [bold]tuchanka --topology my.toml apply[/].
 
-    It changes settings, pg_hba rules, synchronous replication, timeouts, helpers and the VIPs of standbys.
+    It deploys to bare servers, and changes clusters while they serve: settings, timeouts, nodes, instances, fencing.
     """
     topology, text = read_topology(context)
     agreed = [topology.cluster(name).name for name in yes or ()]
-    turn_to_lab(context, topology)
-    with held_lab(context) as lab:
+    turn_to_deployment(context, topology)
+    with held_servers(context) if topology.on_servers else held_lab(context) as lab:
         topology = successor(lab, topology)
         with TerminalProgress() as progress:
             run(settle(lab, progress, only_wait=dry_run))
         plan = look(lab, topology)
         while True:
-            work = decide(plan, lab.topology, topology, unfinished_topologies(lab), take_over=take_over, prune=prune)
             with redirect_stdout(sys.stderr if settings(context).json else sys.stdout):
+                if plan.obstacles[1:]:
+                    show_plan(plan, (), topology)
+                begun = unfinished_topologies(lab)
+                work = decide(plan, lab.topology, topology, begun, take_over=take_over, prune=prune)
                 show_plan(plan, work.steps, topology)
             missing = [] if dry_run else [name for name in work.clusters if name not in agreed]
-            _confirm(missing, work.clusters)
+            confirm(() if dry_run else work.clusters, agreed, "change")
             shown, plan = plan, look(lab, topology) if missing else plan
             if plan == shown:
                 break
             sys.stderr.write("tuchanka: something has changed since the plan was shown; this is the new one\n")
         outcome = None
         with TerminalProgress() as progress:
-            run(rehearse(lab, topology, work, progress))
+            run(rehearse(course_of(lab, topology), plan, work, progress))
             if not dry_run and (work.steps or plan.keys or unfinished(lab.path)):
+                if isinstance(lab, Servers) and not lab.is_deployed:
+                    lab.begin_with(text, settings(context).topology_folder, profile_timeouts(topology))
                 outcome = run(apply_to_lab(lab, topology, text, plan, work, progress))
     _report(context, plan, work, outcome, topology)
-
-
-def _confirm(missing: Sequence[str], clusters: Sequence[str]) -> None:
-    if missing and not sys.stdin.isatty():
-        options = " ".join(f"--yes {name}" for name in clusters)
-        raise InputError(f"this would change {' and '.join(missing)}", hint=f"say {options} if that is meant")
-    for name in missing:
-        if typer.prompt(f"Type {name} to change it", default="", show_default=False, err=True).strip() != name:
-            raise InputError(f"that isn't {name!r}", hint="nothing was changed")
 
 
 def _report(context: typer.Context, plan: Plan, work: Work, outcome: Outcome | None, topology: Topology) -> None:
@@ -89,7 +86,7 @@ def _report(context: typer.Context, plan: Plan, work: Work, outcome: Outcome | N
     else:
         for name, gap in gaps.items():
             was, now = plan.primaries.get(name), outcome and outcome.plan.primaries.get(name)
-            show(f"{name}: {'' if was == now else f'{was} → {now}, '}{words(gap)}")
+            show(f"{name}: {'' if was in {now, None} else f'{was} → {now}, '}{words(gap)}")
         for difference in left:
             how = "--take-over replaces it" if is_taken(difference, take_over=True) else "apply can't change it"
             show(Text(f"left as it is: {difference.where}: {difference.subject} ({how})"))

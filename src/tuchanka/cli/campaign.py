@@ -5,6 +5,7 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from random import SystemRandom
 from typing import Annotated
@@ -30,10 +31,10 @@ from tuchanka.campaign.plan import (
     used_s,
 )
 from tuchanka.campaign.runner import Todo, run_campaign, side_by_side
-from tuchanka.cli.context import choose, held_lab, is_built_from, lab_path, read_topology, run
+from tuchanka.cli.context import choose, held_deployment, held_lab, is_built_from, lab_path, read_topology, run
 from tuchanka.cli.faults import why_not
 from tuchanka.cli.options import called, lab_options, seconds_of, settings
-from tuchanka.cli.output import new_folder, show, show_json
+from tuchanka.cli.output import Agreed, confirm, new_folder, show, show_json
 from tuchanka.cli.progress import TerminalProgress
 from tuchanka.cli.refuse import refuse_errors
 from tuchanka.cli.reports import LoadText, Out, show_report
@@ -42,6 +43,7 @@ from tuchanka.doctor import require_host
 from tuchanka.errors import HostError, InputError
 from tuchanka.events import CampaignPlanned, Clock, Event
 from tuchanka.events.history import FILE, load
+from tuchanka.faults import drills
 from tuchanka.faults.catalogue import CATALOGUE
 from tuchanka.faults.fault import find
 from tuchanka.faults.targets import ROLES, kind_of, resolve, unfit
@@ -169,6 +171,7 @@ def try_faults(
     stop_on_failure: Annotated[bool, typer.Option("--stop-on-failure", help="End with a failed trial.")] = False,
     resume_: Annotated[bool, typer.Option("--resume", help="Go on with the run in --out.")] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan.")] = False,
+    yes: Agreed = None,
     out: Out = None,
 ) -> None:
     """Measure faults, from healthy to healthy: [bold]tuchanka test tuchanka2 --fault power-off --rounds 5[/]."""
@@ -189,10 +192,18 @@ def try_faults(
         options = _options_of(topology, clusters, fault, target or "primary", rounds, duration, seed, load_)
         options = replace(options, workload=wanted_by(workload, isolation))
         todo = Todo(options, make_plan(topology, CATALOGUE, options), command_line(options), stop_on_failure)
+    if topology.on_servers:
+        drills.refuse_forbidden(topology, todo.options.faults, datetime.now(UTC))
+        if todo.options.load or todo.options.workload:
+            raise InputError("--load and --workload are for labs", hint="'tuchanka measure' has both for servers")
     if dry_run:
         show_plan(context, topology, todo, load(folder / FILE) if resume_ else [])
         return
-    require_host(topology.provider, state=lab_path(context))
+    if topology.on_servers:
+        confirm(todo.options.clusters, yes or (), f"try {', '.join(todo.options.faults)} on")
+        todo = replace(todo, stop_on_failure=True)
+    else:
+        require_host(topology.provider, state=lab_path(context))
     if not _carry_out(context, todo, folder, plan=True):
         raise typer.Exit(1)
 
@@ -236,6 +247,8 @@ def _available(topology: Topology, named: list[str] | None) -> tuple[str, ...]:
         UnknownName: there is no such fault.
         HostError: one was named that this host can't inject.
     """
+    if topology.on_servers:
+        return tuple(dict.fromkeys(find(CATALOGUE, name).name for name in named or topology.drills.allow))
     lacking = registry.kind(topology.provider).missing()
     for name in named or ():
         if absent := why_not(find(CATALOGUE, name), lacking):
@@ -283,11 +296,17 @@ def _left_of(folder: Path, topology: Topology, *, stop_on_failure: bool) -> Todo
 
 def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool = False) -> bool:
     """Run the trials and write and show the reports; return whether all of them recovered."""
-    with held_lab(context, make=True) as lab, TerminalProgress() as progress:
+    on_servers = read_topology(context)[0].on_servers
+    with (
+        held_deployment(context) if on_servers else held_lab(context, make=True) as lab,
+        TerminalProgress() as progress,
+    ):
+        if on_servers:  # by what all administrators share
+            drills.refuse_forbidden(lab.topology, todo.options.faults, datetime.now(UTC))
         if plan and todo.trials and not settings(context).json:
             show_plan(context, lab.topology, todo, load(folder / FILE) if (folder / FILE).exists() else [])
         clusters = choose(lab.topology, list(todo.options.clusters))
-        if todo.trials:
+        if todo.trials and isinstance(lab, Lab):
             run(_make(lab, clusters, progress))
         time_left = todo.options.duration_s and todo.options.duration_s - todo.used_s
         with History(folder / FILE) as history, on_the_page(context, folder, duration_s=time_left):

@@ -6,12 +6,12 @@ from typing import Annotated
 
 import typer
 
-from tuchanka.cli.context import held_lab, run
+from tuchanka.cli.context import held_deployment, run
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json, sure
 from tuchanka.cli.progress import TerminalProgress
 from tuchanka.errors import InputError
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.stack import ColdStart, PlannedStep
 from tuchanka.operations import archive, up
 from tuchanka.operations import restore as restoring
@@ -31,7 +31,7 @@ def restore(
     ] = False,
 ) -> None:
     """Bring a failed node back as a standby: [bold]tuchanka restore tuchanka2a --dry-run[/] says how."""
-    with held_lab(context) as lab:
+    with held_deployment(context) as lab:
         whole = any(cluster.name == node for cluster in lab.topology.clusters)
         cluster = lab.topology.cluster(node) if whole else lab.topology.cluster_of(node)
         if whole and instance is not None:
@@ -39,7 +39,9 @@ def restore(
         if from_archive and not whole:
             raise InputError(f"{node} is a node; --from-archive is for clusters", hint=f"say {cluster.name}")
         wish = RestoreWish(cluster, None if whole else node, instance, force)
-        if from_archive:
+        if from_archive and not isinstance(lab, Lab):
+            raise InputError("servers have no archive", where=lab.topology.source, hint="leave --from-archive out")
+        if from_archive and isinstance(lab, Lab):
             _from_archive(context, lab, wish, dry_run=dry_run, yes=yes)
         elif dry_run:
             with TerminalProgress() as progress:
@@ -49,7 +51,7 @@ def restore(
             _restore(context, lab, wish, yes=yes)
 
 
-def _restore(context: typer.Context, lab: Lab, wish: RestoreWish, *, yes: bool) -> None:
+def _restore(context: typer.Context, lab: Deployment, wish: RestoreWish, *, yes: bool) -> None:
     name = wish.node or wish.cluster.name
     with TerminalProgress() as progress:
         plan = run(restoring.plan_restore(lab, wish, progress))
@@ -118,7 +120,7 @@ def cluster_start(
     yes: Annotated[bool, typer.Option("--yes", help="Don't ask, where newer data may be missing.")] = False,
 ) -> None:
     """Switch a cluster's machines on, start it on every node, and wait until it is healthy."""
-    with held_lab(context) as lab:
+    with held_deployment(context) as lab:
         chosen = lab.topology.cluster(cluster)
         with TerminalProgress() as progress:
             cold = run(up.plan_start(lab, chosen, progress))
@@ -133,7 +135,7 @@ def cluster_start(
 @cluster_app.command("stop")
 def cluster_stop(context: typer.Context, cluster: Annotated[str, typer.Argument(help="A cluster.")]) -> None:
     """Stop a cluster on every node, resources first; the machines stay on."""
-    with held_lab(context) as lab:
+    with held_deployment(context) as lab:
         chosen = lab.topology.cluster(cluster)
         with TerminalProgress() as progress:
             run(up.stop(lab, chosen, progress))

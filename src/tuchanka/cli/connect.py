@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from tuchanka.cli.context import open_lab, read_topology, run
+from tuchanka.cli.context import open_made, read_topology, run
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show_json
 from tuchanka.errors import InputError
@@ -64,7 +64,7 @@ def psql(
     ] = None,
 ) -> None:
     """Open psql on an instance's primary, as its superuser: [bold]tuchanka psql krogan2 -- -c 'select now()'[/]."""
-    lab = open_lab(context)
+    lab = open_made(context)
     cluster = lab.topology.cluster_with_instance(instance)
     found = cluster.instance(instance)
     node = lab.machine(run(primary_node(lab, cluster, found)))

@@ -6,7 +6,7 @@ import shutil
 import signal
 import sys
 from collections.abc import Coroutine, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, TypeVar
@@ -15,13 +15,14 @@ import typer
 
 from tuchanka import logbook
 from tuchanka.cli.options import Globals, settings
-from tuchanka.errors import HostError, LabError, TopologyError, TuchankaError
+from tuchanka.errors import DeadlineExceeded, HostError, LabError, MachineError, TopologyError, TuchankaError
 from tuchanka.lab.blueprint import profile_timeouts, read_timeouts, watchdog_s
 from tuchanka.lab.causes import log_causes
 from tuchanka.lab.folder import LabFolder, labs_root
+from tuchanka.lab.hold import Hold, fetch_state, server_of
 from tuchanka.lab.lab import Lab
 from tuchanka.lab.secrets import hide_secrets
-from tuchanka.lab.servers import Servers
+from tuchanka.lab.servers import Servers, folder_of
 from tuchanka.lint.instances import outdated
 from tuchanka.lint.topology import usable
 from tuchanka.providers import registry
@@ -31,11 +32,16 @@ from tuchanka.topology.load import default_text, load, parse, read
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.waiting import at_pace
 
-ON_SERVERS = frozenset(
+ADOPTED = frozenset(
     {"status", "mon", "alarms", "metrics", "diagram", "explain", "ready", "measure"}
     | {"topology", "check", "timing", "plan", "hosts", "serve"}
 )
-"""The commands that take a topology of servers. Any other is refused as soon as it reads one."""
+"""The commands that take an adopted cluster, which they only read."""
+DEPLOYED = ADOPTED | {
+    *("apply", "forget", "up", "restore", "cluster", "switchover", "standby", "unstandby", "maintenance", "fence"),
+    *("update", "upgrade", "move", "jobs", "test", "heartbeat", "exec", "logs", "psql", "uri", "render"),
+}
+"""Those that take servers which ``apply`` has deployed. Any other is refused as soon as it reads such a topology."""
 T = TypeVar("T")
 Clusters = Annotated[list[str] | None, typer.Argument(help="Clusters.", show_default="all")]
 Targets = Annotated[list[str] | None, typer.Argument(help="Clusters or nodes.", show_default="all")]
@@ -125,16 +131,24 @@ def _named(ours: Globals, *, existing: bool = False) -> Topology:
     if ours.text is None:
         ours.text = read(ours.topology)
     topology = usable(parse(ours.text, str(ours.topology), ours.topology_folder, existing=existing))
-    ours.on_servers = topology.on_servers
-    if ours.command not in ON_SERVERS:
-        _refuse_servers(ours, topology)
+    ours.adopted = topology.adopted
+    if ours.command not in (ADOPTED if topology.adopted else DEPLOYED):
+        refuse_servers(ours, topology)
     return topology
 
 
-def _refuse_servers(ours: Globals, topology: Topology) -> None:
-    if topology.on_servers:
-        what = f"'{ours.command}' needs a lab: servers are only read"
+def refuse_servers(ours: Globals, topology: Topology) -> None:
+    """Go on only with a lab's topology.
+
+    Raises:
+        LabError: it is one of servers.
+    """
+    if topology.adopted:
+        what = f"'{ours.command}' needs a lab: servers without a [network] are adopted, and only read"
         raise LabError(what, where=topology.source, hint="docs/how-to/servers.md says what works there")
+    if topology.on_servers:
+        what = f"'{ours.command}' needs a lab, not servers"
+        raise LabError(what, where=topology.source, hint="docs/how-to/deploy.md says what works there")
 
 
 def _load(path: Path | None, relative_to: Path | None = None, *, existing: bool = False) -> Topology:
@@ -173,6 +187,66 @@ def open_deployment(context: typer.Context) -> Lab | Servers:
     return Servers(topology) if topology.on_servers else open_lab(context)
 
 
+def open_made(context: typer.Context) -> Lab | Servers:
+    """Return the lab, or the servers as they were deployed."""
+    topology, _ = read_topology(context)
+    return _must_be_deployed(open_servers(context), topology) if topology.on_servers else open_lab(context)
+
+
+@contextmanager
+def held_deployment(context: typer.Context) -> Iterator[Lab | Servers]:
+    """Open the lab, or the servers as they were deployed, for one command alone."""
+    topology, _ = read_topology(context)
+    with held_servers(context) if topology.on_servers else held_lab(context) as lab:
+        yield _must_be_deployed(lab, topology) if isinstance(lab, Servers) else lab
+
+
+def _must_be_deployed(servers: Servers, wanted: Topology) -> Servers:
+    """A cluster can be repaired also while a change waits, so the file only says where the servers are."""
+    if not servers.is_deployed:
+        raise LabError("nothing is deployed on these servers", where=wanted.source, hint="'tuchanka apply' does that")
+    if differing := differences(servers.topology, replace(wanted, ssh=servers.topology.ssh)):
+        sys.stderr.write(f"tuchanka: warning: {wanted.source} waits for 'apply': {in_short(differing)}\n")
+    return servers
+
+
+def open_servers(context: typer.Context, hold: Hold | None = None) -> Servers:
+    """Return the topology's servers with the topology that was applied last; where none was, with this one.
+
+    Raises:
+        MachineError: no node answers.
+        LabError: they are another deployment's.
+    """
+    wanted, _ = read_topology(context)
+    folder, nodes = folder_of(wanted), [machine.name for machine in wanted.machines if wanted.is_node(machine.name)]
+    run(hold.take(nodes) if hold else fetch_state(folder, [server_of(wanted, name) for name in nodes]))
+    hide_secrets(folder)
+    if not Servers(wanted).is_deployed:
+        return Servers(wanted, hold=hold)
+    folder.keep_beside(settings(context).topology_folder)
+    kept = built_from(folder)
+    if kept.name != wanted.name:
+        what = f"these servers were deployed as {kept.name!r}"
+        raise LabError(what, where=f"{wanted.source}: name", hint="write that name, or name other servers")
+    ssh = replace(wanted.ssh, hosts={**kept.ssh.hosts, **wanted.ssh.hosts})
+    return Servers(replace(kept, ssh=ssh, source=wanted.source), hold=hold)
+
+
+@contextmanager
+def held_servers(context: typer.Context) -> Iterator[Servers]:
+    """Open the servers for one command alone, whoever types another one wherever."""
+    wanted, _ = read_topology(context)
+    hold = Hold(folder_of(wanted), wanted, context.info_name or "")
+    servers = open_servers(context, hold)
+    hold.topology = servers.topology
+    try:
+        with log_causes(servers):
+            yield servers
+    finally:
+        with suppress(MachineError, DeadlineExceeded):  # then the next command of this user gives it to them
+            asyncio.run(hold.publish())
+
+
 def open_lab(context: typer.Context, *, make: bool = False) -> Lab:
     """Return the lab; with ``make`` a new one, if there is none.
 
@@ -182,7 +256,7 @@ def open_lab(context: typer.Context, *, make: bool = False) -> Lab:
         HostError: the user isn't root.
     """
     topology, text = read_topology(context)
-    _refuse_servers(settings(context), topology)
+    refuse_servers(settings(context), topology)
     need_root(topology.provider, "touching a lab's machines")
     folder = LabFolder(lab_path(context))
     registry.refuse_impossible(topology)

@@ -7,12 +7,12 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
-from tuchanka.cli.context import held_lab, run
+from tuchanka.cli.context import held_deployment, run
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json, sure
 from tuchanka.cli.progress import TerminalProgress
 from tuchanka.events.journal import Fencing
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.stack import DeviceAnswer
 from tuchanka.operations import fence as fencing
 
@@ -29,14 +29,14 @@ def fence(
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
 ) -> None:
     """Fence a node through Pacemaker, or try its device: [bold]tuchanka fence tuchanka2a --dry-run[/]."""
-    with held_lab(context) as lab:
+    with held_deployment(context) as lab:
         lab.topology.cluster_of(node)
         holds = _try(context, lab, node) if dry_run else _fence(context, lab, node, yes=yes)
     if not holds:
         raise typer.Exit(1)
 
 
-def _try(context: typer.Context, lab: Lab, node: str) -> bool:
+def _try(context: typer.Context, lab: Deployment, node: str) -> bool:
     """Ask the device, and say whether at least one node reaches it and each is told what is true."""
     cluster = lab.topology.cluster_of(node)
     with TerminalProgress() as progress:
@@ -61,7 +61,7 @@ def _table(answers: tuple[DeviceAnswer, ...], true: str) -> Table:
     return table
 
 
-def _fence(context: typer.Context, lab: Lab, node: str, *, yes: bool) -> bool:
+def _fence(context: typer.Context, lab: Deployment, node: str, *, yes: bool) -> bool:
     """Fence the node, and say whether it was off or reset for certain."""
     cluster = lab.topology.cluster_of(node)
     plan = run(fencing.plan_fencing(lab, cluster, node))
@@ -76,7 +76,7 @@ def _fence(context: typer.Context, lab: Lab, node: str, *, yes: bool) -> bool:
     return stopped is None or bool(stopped)
 
 
-def _cost(lab: Lab, primaries: tuple[str, ...], node: str) -> str:
+def _cost(lab: Deployment, primaries: tuple[str, ...], node: str) -> str:
     if not primaries:
         return ""
     cluster = lab.topology.cluster_of(node)

@@ -12,20 +12,20 @@ import typer
 from rich.console import Console
 from rich.live import Live
 
-from tuchanka.cli.context import open_lab, run
+from tuchanka.cli.context import open_made, run
 from tuchanka.cli.options import seconds_of, settings
 from tuchanka.cli.output import show
 from tuchanka.events import WORDS, Event, Read, Write
 from tuchanka.events.history import to_json
 from tuchanka.heartbeat.config import Config
 from tuchanka.heartbeat.launch import configure, recording
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.tui.heartbeat import Beats, heartbeat_view
 
 REDRAW_S = 0.25
 
 
-async def watch_heartbeat(lab: Lab, config: Config, count: Callable[[Event], None]) -> None:
+async def watch_heartbeat(lab: Deployment, config: Config, count: Callable[[Event], None]) -> None:
     """Record until the config's duration is over; ``count`` gets every event, too."""
     beats = Beats(config)
     console = Console()
@@ -92,7 +92,7 @@ def heartbeat(
 ) -> None:
     """Write and read through the VIPs and show the answers; --json prints every event."""
     duration_s = None if duration is None else seconds_of(duration)
-    lab = open_lab(context)
+    lab = open_made(context)
     every = [instance.name for cluster in lab.topology.clusters for instance in cluster.instances]
     names = list(dict.fromkeys(instances or every))
     pairs = [(lab.topology.cluster_with_instance(name), name) for name in names]

@@ -8,11 +8,11 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
-from tuchanka.cli.context import open_lab, run, tell
+from tuchanka.cli.context import open_made, run, tell
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json
 from tuchanka.errors import LabError
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.stack import primary_node
 from tuchanka.postgres.jobs import JobStatus
 from tuchanka.postgres.jobs import jobs as look
@@ -31,7 +31,7 @@ def jobs(
     instance: Annotated[str | None, typer.Argument(help="An instance.", show_default="all with pg_cron")] = None,
 ) -> None:
     """Show the jobs of the last 24 hours; exit status 1 if one failed, or was due and did not run."""
-    lab = open_lab(context)
+    lab = open_made(context)
     chosen = _chosen(lab, instance)
 
     async def one(cluster: Cluster, kept: Instance) -> tuple[JobStatus, ...]:
@@ -49,7 +49,7 @@ def jobs(
         raise typer.Exit(1)
 
 
-def _chosen(lab: Lab, name: str | None) -> list[tuple[Cluster, Instance]]:
+def _chosen(lab: Deployment, name: str | None) -> list[tuple[Cluster, Instance]]:
     clusters = lab.topology.clusters if name is None else (lab.topology.cluster_with_instance(name),)
     every = [
         (cluster, one)

@@ -12,6 +12,7 @@ from tuchanka.cli.context import (
     Clusters,
     Targets,
     choose,
+    held_deployment,
     held_lab,
     is_built_from,
     lab_path,
@@ -19,22 +20,25 @@ from tuchanka.cli.context import (
     need_root,
     open_lab,
     read_topology,
+    refuse_servers,
     run,
 )
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json, sure
 from tuchanka.cli.progress import TerminalProgress
 from tuchanka.cli.refuse import refuse_errors
+from tuchanka.deploy import changes
 from tuchanka.doctor import require_host
-from tuchanka.errors import HostError, InputError
+from tuchanka.errors import HostError, InputError, LabError
 from tuchanka.faults.injection import heal_all, heal_injected
 from tuchanka.faults.marks import forget
-from tuchanka.lab.blueprint import watchdog_s
-from tuchanka.lab.folder import LabFolder, recall_topology
+from tuchanka.lab.blueprint import watchdog_s, with_topology
+from tuchanka.lab.folder import STAGES, LabFolder, recall_topology, topology_at
 from tuchanka.lab.lab import Lab
 from tuchanka.lab.progress import Progress
 from tuchanka.moves import record
 from tuchanka.operations import power
+from tuchanka.operations.up import bring_up
 from tuchanka.operations.up import up as clusters_up
 from tuchanka.providers import images, registry
 from tuchanka.providers.base import Machine
@@ -60,6 +64,7 @@ def _do(
 ) -> None:
     """Do the stages on clusters, whose names are looked up before anything is made."""
     topology, _ = read_topology(context)
+    refuse_servers(settings(context), topology)
     chosen = choose(topology, names)
     refuse_errors(topology, existing=is_built_from(context, topology))
     require_host(topology.provider, state=lab_path(context))
@@ -78,6 +83,11 @@ def up(
     ] = None,
 ) -> None:
     """Bring clusters up to healthy, from wherever they are: [bold]tuchanka up tuchanka2[/]."""
+    if read_topology(context)[0].on_servers and not until:
+        with held_deployment(context) as servers, TerminalProgress() as progress:
+            for cluster in choose(servers.topology, clusters):
+                run(bring_up(servers, cluster, progress))
+        return
     stages = {"create": pipeline.create, "install": pipeline.install, "setup": pipeline.setup}
     _do(context, clusters, stages[until] if until else partial(clusters_up, heal=heal_injected))
 
@@ -161,14 +171,35 @@ def rollback(
     Those that were kept running go on from there.
     """
     with held_lab(context) as lab:
-        targets = pipeline.rollback_targets(lab, name)
+        then, newer = _lab_at(lab, name)
+        targets = pipeline.rollback_targets(then, name)
         for cluster in pipeline.made_later(lab, name):
             show(f"{cluster.name} was made after that, and stays as it is")
-        sure(f"throw away everything on {len(targets)} machines since {name!r}", yes=yes)
+        sure(f"throw away everything on {len(targets) + len(newer)} machines since {name!r}", yes=yes)
         with TerminalProgress() as progress:
-            run(pipeline.roll_back(lab, targets, progress))
-            changed = recall_topology(lab.folder, name, lab.snapshots())
+            run(pipeline.roll_back(then, targets, progress))
+            changed = recall_topology(lab.folder, name, then.snapshots())
+            run(pipeline.roll_back(lab, dict.fromkeys(newer), progress))
+            changes.drop_notes(lab.path)
             run(_go_on(open_lab(context) if changed else lab, targets, progress))
+
+
+def _lab_at(lab: Lab, snapshot: str) -> tuple[Lab, list[str]]:
+    """Return the lab with the machines that it had at a snapshot, and those that have come since.
+
+    Raises:
+        LabError: one that has left since is gone for good.
+    """
+    topology = topology_at(lab.folder, snapshot)
+    now, had = ({machine.name for machine in one.machines} for one in (lab.topology, topology or lab.topology))
+    if topology is None or now == had:
+        return lab, []
+    for name in sorted(had - now):
+        if topology.is_node(name) and not lab.made(name) and snapshot not in STAGES:
+            raise LabError(
+                f"{name} was forgotten since {snapshot!r}", where=str(lab.path), hint="go back to a later one"
+            )
+    return with_topology(lab, topology), sorted(name for name in now - had if lab.made(name))
 
 
 async def _go_on(lab: Lab, targets: dict[str, str], progress: Progress) -> None:

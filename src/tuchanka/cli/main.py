@@ -45,6 +45,7 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "status": "status mon",
         "plan": "plan",
         "apply": "apply",
+        "forget": "forget",
         "serve": "serve",
         "clusters": "restore cluster",
         "operations": "switchover standby unstandby maintenance",

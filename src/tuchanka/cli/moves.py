@@ -9,13 +9,13 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
-from tuchanka.cli.context import held_lab, lab_path, open_lab, run
+from tuchanka.cli.context import held_deployment, lab_path, open_made, read_topology, run
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json, sure
 from tuchanka.cli.progress import TerminalProgress
 from tuchanka.errors import LabBusy
 from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.moves import engine, record
 from tuchanka.moves.engine import Handed
 from tuchanka.moves.hand_over import Difference
@@ -50,7 +50,7 @@ def move_plan(
     context: typer.Context, what: What, to: Annotated[str, typer.Option(help="The instance that gets it.")]
 ) -> None:
     """Show what a move does, and what stands in its way: [bold]tuchanka move plan krogan2.shop --to krogan4[/]."""
-    lab = open_lab(context)
+    lab = open_made(context)
     asked = run(find_request(lab, what, to))
     points = run(examine(asked))
     if settings(context).json:
@@ -79,15 +79,15 @@ def move_start(
 
 
 @contextmanager
-def _held_in_turn(context: typer.Context) -> Iterator[Lab]:
+def _held_in_turn(context: typer.Context) -> Iterator[Deployment]:
     """Hold the lab; while another call copies databases, wait for its end."""
     with ExitStack() as stack:
         while True:
             try:
-                held = stack.enter_context(held_lab(context))
+                held = stack.enter_context(held_deployment(context))
                 break
             except LabBusy as busy:
-                if COPYING not in busy.what:
+                if COPYING not in busy.what or read_topology(context)[0].on_servers:
                     raise
                 free = truth(LabFolder(lab_path(context)).free)
                 with TerminalProgress() as progress, progress.step("wait", busy.what):
@@ -98,7 +98,7 @@ def _held_in_turn(context: typer.Context) -> Iterator[Lab]:
 @move_app.command("status")
 def move_status(context: typer.Context) -> None:
     """Show the moves that are under way; exit status 1 if a copy has to start again."""
-    lab = open_lab(context)
+    lab = open_made(context)
     seen = [run(engine.standing(lab, move)) for move in record.read_all(lab.path)]
     if settings(context).json:
         show_json([asdict(standing) for standing in seen])
@@ -152,7 +152,7 @@ def move_back(context: typer.Context, what: What, budget: Budget = 2.0) -> None:
 
 
 def _hand(context: typer.Context, what: str, budget: float, *, back: bool, take_vip: bool = False) -> None:
-    with held_lab(context) as lab, TerminalProgress() as progress:
+    with held_deployment(context) as lab, TerminalProgress() as progress:
         done = run(moving.cut_over(lab, what, budget, progress, back=back, take_vip=take_vip))
     if done.handed is None:
         _print(context, done.move, f"{what}: nothing to do, {done.move.serving} serves")
@@ -185,7 +185,7 @@ def show_comparison(rows: int, differences: Sequence[Difference]) -> None:
 @move_app.command("finish")
 def move_finish(context: typer.Context, what: What, yes: Yes = False) -> None:
     """End the move, and remove the copy that does not serve: [bold]tuchanka move finish krogan2.shop[/]."""
-    with held_lab(context) as held, TerminalProgress() as progress:
+    with held_deployment(context) as held, TerminalProgress() as progress:
         lab, move = run(moving.settle(held, record.find(held.path, what), progress))
         sure(f"remove {', '.join(move.databases)} from {move.following}; {move.serving} serves on", yes=yes)
         run(moving.finish(lab, move, progress))

@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from tuchanka.cli.context import held_lab, run
+from tuchanka.cli.context import held_deployment, run
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json
 from tuchanka.cli.progress import TerminalProgress
@@ -29,7 +29,7 @@ def switchover(
     to: Annotated[str | None, typer.Option(help="The new primary's node.", show_default="the best standby")] = None,
 ) -> None:
     """Move an instance's primary to a standby and measure the write outage: [bold]tuchanka switchover krogan2[/]."""
-    with held_lab(context) as lab:
+    with held_deployment(context) as lab:
         cluster = lab.topology.cluster_with_instance(instance)
         with TerminalProgress() as progress:
             done = run(switch_over(lab, cluster, cluster.instance(instance), progress, to=to))
@@ -44,10 +44,10 @@ def switchover(
                     **(asdict(gap) if gap else {}),
                 }
             )
-        elif gap is None:
+        elif switch.done:
             show(f"{instance}: nothing to do, {switch.target} is the primary")
         else:
-            show(f"{instance}: {switch.source} → {switch.target}, {words(gap)}")
+            show(f"{instance}: {switch.source} → {switch.target}, {words(gap) if gap else 'not measured'}")
         # What was measured is told before, for the old primary may not come back.
         with TerminalProgress() as progress:
             run(wait_healthy(lab, cluster, progress))
@@ -67,7 +67,7 @@ def words(gap: Gap) -> str:
 
 def standby(context: typer.Context, node: Node) -> None:
     """Move everything off a node, and wait until that is done: [bold]tuchanka standby tuchanka2a[/]."""
-    with held_lab(context) as lab:
+    with held_deployment(context) as lab:
         cluster = lab.topology.cluster_of(node)
         with TerminalProgress() as progress:
             state = run(put_in_standby(lab, cluster, node, progress))
@@ -81,7 +81,7 @@ def standby(context: typer.Context, node: Node) -> None:
 
 def unstandby(context: typer.Context, node: Node) -> None:
     """End a node's standby, and wait until it is back: [bold]tuchanka unstandby tuchanka2a[/]."""
-    with held_lab(context) as lab:
+    with held_deployment(context) as lab:
         cluster = lab.topology.cluster_of(node)
         with TerminalProgress() as progress:
             state = run(take_out_of_standby(lab, cluster, node, progress))
@@ -103,7 +103,7 @@ def maintenance(
     cluster: Annotated[str, typer.Argument(help="A cluster.")],
 ) -> None:
     """Switch a cluster's maintenance mode on or off: [bold]tuchanka maintenance on tuchanka2[/]."""
-    with held_lab(context) as lab:
+    with held_deployment(context) as lab:
         chosen = lab.topology.cluster(cluster)
         with TerminalProgress() as progress:
             run(set_maintenance(lab, chosen, mode, progress))

@@ -30,7 +30,7 @@ class Globals:
     warned: bool = False
     text: str | None = None
     command: str = ""
-    on_servers: bool = False
+    adopted: bool = False
 
     @property
     def topology_folder(self) -> Path | None:
@@ -57,7 +57,7 @@ def lab_options(ours: Globals) -> str:
 
 
 def by_hand(text: str) -> str:
-    """Return a text as it holds for servers, where no command of ours repairs anything."""
+    """Return a text as it holds for an adopted cluster, where no command of ours repairs anything."""
     text = re.sub(r"'tuchanka logs [^']+'", "its journal", text)
     text = re.sub(r"^a server that failed is tried again[^;]*; ", "", text)  # by a lab's failure-timeout
     return re.sub(
@@ -77,7 +77,7 @@ def worded(ours: Globals, text: str) -> str:
         command, separator, rest = found[1].partition(" -- ")
         return found[0] if "--help" in command else f"'{called()} {command}{lab_options(ours)}{separator}{rest}'"
 
-    text = by_hand(text) if ours.on_servers else text
+    text = by_hand(text) if ours.adopted else text
     text = re.sub(r"'tuchanka ([^']+)'", complete, text)
     return re.sub(r"\bdocs(/[\w/-]+\.md)", lambda page: f"{MANUAL}{page[1]}", text)
 

@@ -3,10 +3,10 @@
 import json
 import shutil
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import typer
 from rich.columns import Columns
@@ -165,6 +165,27 @@ def new_folder(out: Path | None, what: str) -> Path:
 
 
 # Asking before something is destroyed.
+
+
+Agreed = Annotated[
+    list[str] | None,
+    typer.Option("--yes", metavar="CLUSTER", help="Don't ask for this cluster's name.", show_default=False),
+]
+
+
+def confirm(clusters: Sequence[str], agreed: Collection[str], verb: str) -> None:
+    """Go on only if the user has named each of the clusters: with ``--yes``, or at the terminal.
+
+    Raises:
+        InputError: not so.
+    """
+    missing = [name for name in clusters if name not in agreed]
+    if missing and not sys.stdin.isatty():
+        options = " ".join(f"--yes {name}" for name in clusters)
+        raise InputError(f"this would {verb} {' and '.join(missing)}", hint=f"say {options} if that is meant")
+    for name in missing:
+        if typer.prompt(f"Type {name} to {verb} it", default="", show_default=False, err=True).strip() != name:
+            raise InputError(f"that isn't {name!r}", hint="nothing was changed")
 
 
 def sure(what: str, *, yes: bool) -> None:

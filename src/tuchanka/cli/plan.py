@@ -7,7 +7,16 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
-from tuchanka.cli.context import built_from, lab_path, need_root, open_deployment, open_lab, read_topology, run
+from tuchanka.cli.context import (
+    built_from,
+    lab_path,
+    need_root,
+    open_deployment,
+    open_lab,
+    open_servers,
+    read_topology,
+    run,
+)
 from tuchanka.cli.options import settings, worded
 from tuchanka.cli.output import show, show_json
 from tuchanka.cli.progress import TerminalProgress
@@ -21,6 +30,7 @@ from tuchanka.deploy.steps import Step, decide
 from tuchanka.errors import LabError
 from tuchanka.lab.folder import LabFolder
 from tuchanka.lab.lab import Lab
+from tuchanka.lab.servers import Servers
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Topology
 
@@ -45,13 +55,13 @@ def plan(
         _show_log(context)
         return
     topology, _ = read_topology(context)
-    if topology.on_servers:
+    if topology.adopted:
         with TerminalProgress() as progress, progress.step("compare", topology.name):
             found = run(plan_adopted(open_deployment(context)))
         _report(context, found, topology, (), "")
         return
-    turn_to_lab(context, topology)
-    lab = open_lab(context)
+    turn_to_deployment(context, topology)
+    lab = open_servers(context) if topology.on_servers else open_lab(context)
     topology = successor(lab, topology)
     found = look(lab, topology)
     steps: tuple[Step, ...] = ()
@@ -67,7 +77,7 @@ def _report(context: typer.Context, found: Plan, topology: Topology, steps: tupl
         show_json(plan_data(found, steps, topology) | {"refusal": refusal or None})
     else:
         show_plan(found, steps, topology)
-        if refusal:
+        if refusal and not found.obstacles:
             show(Text(worded(settings(context), f"apply would refuse: {refusal}")))
     if not found.empty:
         raise typer.Exit(1)
@@ -75,13 +85,16 @@ def _report(context: typer.Context, found: Plan, topology: Topology, steps: tupl
         raise typer.Exit(3)
 
 
-def turn_to_lab(context: typer.Context, topology: Topology) -> None:
+def turn_to_deployment(context: typer.Context, topology: Topology) -> None:
     """Go on as without ``--topology``: the lab opens as it was last applied, also for commands that hints suggest.
 
     Raises:
         LabError: there is no lab.
         TopologyError: the topology is a new one, and ``check`` finds an error.
     """
+    if topology.on_servers:  # the file is the only way to them
+        refuse_errors(topology, existing=False)
+        return
     ours, path = settings(context), lab_path(context)
     need_root(topology.provider, "touching a lab's machines")
     if differences(built_from(LabFolder(path)), topology):
@@ -90,7 +103,7 @@ def turn_to_lab(context: typer.Context, topology: Topology) -> None:
         ours.lab, ours.topology, ours.text = path, None, None
 
 
-def look(lab: Lab, topology: Topology) -> Plan:
+def look(lab: Lab | Servers, topology: Topology) -> Plan:
     """Make the plan, and show that this goes on."""
     with TerminalProgress() as progress, progress.step("compare", topology.name):
         return run(plan_lab(lab, topology))
@@ -102,6 +115,8 @@ def plan_data(found: Plan, steps: tuple[Step, ...], topology: Topology) -> dict[
     return {
         "topology": found.keys,
         "differences": [{key: getattr(difference, key) for key in shown} for difference in found.differences],
+        "bare": found.bare,
+        "obstacles": [asdict(obstacle) for obstacle in found.obstacles],
         "not_compared": _not_compared(found),
         "steps": [words.step_line(step, topology) for step in steps],
         "writes": words.outages(found, steps, topology),
@@ -132,8 +147,10 @@ def _show_lines(lines: Iterable[str]) -> None:
 
 
 def _show_log(context: typer.Context) -> None:
-    changes = []
-    if not read_topology(context)[0].on_servers:
+    changes, (topology, _) = [], read_topology(context)
+    if topology.on_servers:
+        changes = [] if topology.adopted else read_changes(open_servers(context).path)
+    else:
         folder = LabFolder(lab_path(context))
         folder.read_marker()
         changes = read_changes(folder.path)

@@ -47,7 +47,7 @@ class ClusterWatch:
 
     def __init__(self, lab: Deployment, chosen: tuple[Cluster, ...], say: Callable[[str], str] = str) -> None:
         self.lab, self.chosen, self.say = lab, chosen, say
-        self.here: Callable[[str], str] = by_hand if lab.topology.on_servers else str
+        self.here: Callable[[str], str] = by_hand if lab.topology.adopted else str
         self._problems: dict[str, tuple[str, ...]] = {}
         self._services: tuple[MachineHealth, ...] = ()
         self._looked = -math.inf

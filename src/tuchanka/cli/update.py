@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from tuchanka.cli.context import held_lab, run
+from tuchanka.cli.context import held_deployment, run
 from tuchanka.cli.operations import words
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json
@@ -25,7 +25,7 @@ def update(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list the packages of each node.")] = False,
 ) -> None:
     """Upgrade the packages of a cluster, node by node, the primary last: [bold]tuchanka update tuchanka2[/]."""
-    with held_lab(context) as lab:
+    with held_deployment(context) as lab:
         chosen = lab.topology.cluster(cluster)
         gaps: dict[str, Gap] = {}
         with TerminalProgress() as progress:

@@ -7,14 +7,14 @@ from typing import Annotated, Literal
 import typer
 from rich.text import Text
 
-from tuchanka.cli.context import held_lab, run
+from tuchanka.cli.context import held_deployment, run
 from tuchanka.cli.moves import show_comparison
 from tuchanka.cli.operations import words
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json, sure
 from tuchanka.cli.progress import TerminalProgress
 from tuchanka.lab.folder import version_key
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.operations import upgrade as upgrading
 from tuchanka.operations.upgrade import UpgradeWish
 
@@ -46,7 +46,7 @@ def upgrade(
     yes: Annotated[bool, typer.Option("--yes", help="Don't ask.")] = False,
 ) -> None:
     """Upgrade an instance to a newer major version: [bold]tuchanka upgrade shop1 --to 17[/]."""
-    with held_lab(context) as lab:
+    with held_deployment(context) as lab:
         cluster = lab.topology.cluster_with_instance(instance)
         wish = UpgradeWish(cluster, cluster.instance(instance), to, method, budget)
         if not settings(context).json:
@@ -65,7 +65,7 @@ def upgrade(
             _online(context, lab, wish)
 
 
-def _by_link(context: typer.Context, lab: Lab, wish: UpgradeWish, *, dry_run: bool, yes: bool) -> None:
+def _by_link(context: typer.Context, lab: Deployment, wish: UpgradeWish, *, dry_run: bool, yes: bool) -> None:
     began = time.monotonic()
     with TerminalProgress() as progress:
         plan = run(upgrading.plan_link(lab, wish, progress))
@@ -93,7 +93,7 @@ def _by_link(context: typer.Context, lab: Lab, wish: UpgradeWish, *, dry_run: bo
         raise typer.Exit(1)
 
 
-def _online(context: typer.Context, lab: Lab, wish: UpgradeWish) -> None:
+def _online(context: typer.Context, lab: Deployment, wish: UpgradeWish) -> None:
     began, name = time.monotonic(), wish.instance.name
     with TerminalProgress() as progress:
         done = run(upgrading.upgrade_online(lab, wish, progress))

@@ -1,31 +1,33 @@
 """Takes the steps of a plan while the clusters serve. The first failure stops it."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 
-from tuchanka.cluster.health import against, problems
-from tuchanka.deploy import changes
+from tuchanka.cluster.health import against
+from tuchanka.deploy import changes, machines, reshaping
+from tuchanka.deploy.course import Course, course_of
 from tuchanka.deploy.model import Difference, Plan
-from tuchanka.deploy.node import activate, reset_and_reload, try_configuration, write_files
+from tuchanka.deploy.node import activate, reset_and_reload, write_files
 from tuchanka.deploy.observe import observe
 from tuchanka.deploy.plan import machine_differences, plan_lab
-from tuchanka.deploy.scope import what_lasts
-from tuchanka.deploy.steps import Step, Work, is_below_primary
+from tuchanka.deploy.rehearsal import is_tried_late, try_step
+from tuchanka.deploy.reshape import reshape_of
+from tuchanka.deploy.steps import Step, Work, is_below_primary, new_sql
 from tuchanka.deploy.wanted import wanted_on
 from tuchanka.errors import LabError, TuchankaError
 from tuchanka.lab.configuration import configuration_of
-from tuchanka.lab.folder import keep_topology
+from tuchanka.lab.folder import STAGES, keep_image, keep_topology
 from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.progress import Note, Progress, Silent
-from tuchanka.lab.stack import stack_of
+from tuchanka.lab.servers import Servers
+from tuchanka.lab.stack import primary_node, stack_of
 from tuchanka.operations import standby, up, update
 from tuchanka.operations.outage import Gap, watch_outage
 from tuchanka.operations.switchover import switch_over
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
 from tuchanka.topology.differ import differences
-from tuchanka.topology.load import parse
 from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import apart, together, wait_until
 
@@ -41,12 +43,16 @@ class Outcome:
     gaps: dict[str, Gap]
 
 
-async def settle(lab: Lab, progress: Progress, *, only_wait: bool = False) -> None:
-    """Bring back the node that an earlier ``apply`` took out, and wait for the end of what a killed one has begun."""
-    lasting = _lasting(lab, lab.topology)
-    if node := changes.node_away(lab.path):
-        if only_wait:
-            return
+async def settle(lab: Lab | Servers, progress: Progress, *, only_wait: bool = False) -> None:
+    """Start what an earlier ``apply`` has made or taken out, and wait for the end of what a killed one has begun."""
+    course = course_of(lab, lab.topology)
+    lasting, node = course.lasting, changes.node_away(lab.path)
+    made = [one for one in lab.topology.clusters if changes.note(lab.path, "cluster", one.name) == changes.MADE]
+    if only_wait and (node or made):
+        return
+    for cluster in made:
+        await machines.start(lab, cluster, progress)
+    if node:
         cluster = lasting.topology.cluster_of(node)
         await standby.take_back(lasting, cluster, "standby", node)
         await up.bring_up(lasting, cluster, progress)
@@ -55,105 +61,127 @@ async def settle(lab: Lab, progress: Progress, *, only_wait: bool = False) -> No
         return
     for cluster in lasting.topology.clusters:
         if all(node.stack_running for node in (await stack_of(cluster).observe(lasting, cluster)).nodes):
-            with progress.step("healthy", cluster.name) as note:
-                await stack_of(cluster).wait_healthy(lasting, cluster, note)
+            await _wait_healthy(course, cluster.name, progress)
 
 
-async def rehearse(lab: Lab, topology: Topology, work: Work, progress: Progress) -> None:
-    """Find out all that can be known before anything is changed.
+async def _wait_healthy(course: Course, cluster: str, progress: Progress) -> None:
+    wrong: tuple[str, ...] = ()
+    with progress.step("healthy", cluster) as note:
 
-    Raises:
-        LabError: a cluster isn't healthy, or would do more than the plan says.
-        InputError: a server wouldn't start with the new files.
-    """
-    lasting = _lasting(lab, topology)
-    for cluster in map(lasting.topology.cluster, work.clusters):
-        if wrong := problems(await stack_of(cluster).observe(lasting, cluster), cluster):
-            hint = f"apply changes only a healthy cluster: see 'tuchanka status {cluster.name}'"
-            raise LabError(wrong[0], where=cluster.name, hint=hint)
+        async def is_healthy() -> bool:
+            nonlocal wrong
+            wrong = await course.problems(cluster)
+            note(next(iter(wrong), ""))
+            return not wrong
 
-    async def try_step(step: Step) -> None:
-        if step.action == "configure":
-            with progress.step("try", step.where):
-                instance = topology.cluster_of(step.where).instance(step.instance)
-                files = wanted_on(step.where, topology, (), {}).files
-                await try_configuration(lab.machine(step.where), instance, files)
-        elif step.action == "share":
-            cluster = topology.cluster(step.where)
-            await configuration_of(cluster).try_shared(replace(lab, topology=topology), cluster, step.subjects)
-        elif step.action == "restart stack":
-            cluster = lasting.topology.cluster(step.where)
-            for node in cluster.nodes:
-                await stack_of(cluster).plan_absence(lasting, cluster, node.name)
-
-    # None is cancelled by another's failure: each has a server to stop.
-    _, refusals = await apart(*map(try_step, work.steps))
-    if refusals:
-        raise refusals[0]
+        what = f"a healthy {cluster}"
+        await wait_until(
+            is_healthy, deadline_s=2 * READY_S, interval_s=0.5, what=what, why_not=lambda: wrong[0], hint=AGAIN
+        )
 
 
 async def apply_to_lab(
-    lab: Lab, topology: Topology, text: str, plan: Plan, work: Work, progress: Progress
+    lab: Lab | Servers, topology: Topology, text: str, plan: Plan, work: Work, progress: Progress
 ) -> Outcome:
-    """Do the work while the heartbeat runs, and make the topology, which has this text, the lab's own.
+    """Do the work while the heartbeat runs, and make the topology, which has this text, the deployment's own.
 
     Raises:
-        TuchankaError: a step failed; the lab's topology is the old one still.
+        TuchankaError: a step failed; the deployment's topology is the old one still.
     """
-    if differences(parse(text, topology.source, lab.folder.topology_folder, existing=True), topology):
+    if differences(changes.topology_in(lab, text), topology):
         hint = f"write them from /, or keep the file in {lab.folder.topology_folder}"
         raise LabError("its relative paths would lead elsewhere for the lab", where=topology.source, hint=hint)
-    lasting, changed = _lasting(lab, topology), replace(lab, topology=topology)
-    gaps: dict[str, Gap] = {}
+    if isinstance(lab, Lab):
+        keep_image(lab.folder)
+    course, gaps = course_of(lab, topology), dict[str, Gap]()
+    lasting = course.lasting
 
     async def measure(cluster: Cluster, instance: Instance, act: Callable[[], Awaitable[None]]) -> None:
         if gap := (await watch_outage(lasting, cluster, instance, act, progress)).gap:
             gaps[instance.name] = gap
 
-    act = partial(take_steps, changed, lasting, plan, work, progress)
-    for cluster in map(lasting.topology.cluster, work.clusters):
+    others = (f"{difference.where}: {difference.subject}" for difference in work.taken if not difference.asked)
+    made = (f"{name}: installed" for name in plan.bare)
+    changes.keep_profile(lab, topology)
+    change = changes.begin(lab.path, (*plan.keys, *made, *others), text)
+    # Machines take long to make, and disturb nobody.
+    first, rest = ([step for step in work.steps if (step.action == "make") == wanted] for wanted in (True, False))
+    act = partial(take_steps, course, plan, work, rest, change.number, progress)
+    for cluster in map(lasting.topology.cluster, work.serving):
         for instance in cluster.instances:
             if not is_below_primary(plan, instance.name):  # or the heartbeat would wait for fresh reads
                 act = partial(measure, cluster, instance, act)
-    others = (f"{difference.where}: {difference.subject}" for difference in work.taken if not difference.asked)
-    changes.keep_profile(lab, topology)
-    change = changes.begin(lab.path, (*plan.keys, *others), text)
     try:
+        for step in first:
+            await _make(course, step.subjects, work, progress)
         await act()
     except TuchankaError as error:
         changes.keep(lab.path, change, f"failed: {error.where and f'{error.where}: '}{error.what}")
         error.hint = error.hint or AGAIN
         raise
-    if plan.keys:
+    if plan.keys or lab.topology.on_servers:
         keep_topology(lab.folder, text, lab.snapshots())
     changes.keep(lab.path, change, changes.DONE)
-    return Outcome(await plan_lab(changed, topology), gaps)
+    changes.drop_notes(lab.path)
+    return Outcome(await plan_lab(course.lab, topology), gaps)
 
 
-def _lasting(lab: Lab, topology: Topology) -> Lab:
-    return replace(lab, topology=what_lasts(topology, (lab.topology, *changes.unfinished_topologies(lab))))
+async def _make(course: Course, names: Sequence[str], work: Work, progress: Progress) -> None:
+    lab = course.lab
+    await machines.make(lab, names, progress)
+    founded, replaced = ({step.where for step in work.steps if step.action == one} for one in ("found", "replace"))
+    for name in names:
+        if lab.topology.is_node(name) and lab.topology.cluster_of(name).name not in founded:
+            lab.keep_stages(name, STAGES)  # or ``up`` would make its cluster anew
+        if name not in replaced:
+            changes.keep_note(lab.path, "machine", name, changes.MADE)
 
 
-async def take_steps(lab: Deployment, lasting: Deployment, plan: Plan, work: Work, progress: Progress) -> None:
-    """Take each step. ``lab`` has the new topology, ``lasting`` what of it has to be healthy all the way."""
-    for step in work.steps:
-        if step.action == "restart stack":
+async def take_steps(
+    course: Course, plan: Plan, work: Work, steps: Sequence[Step], change: int, progress: Progress
+) -> None:
+    """Take each step of the change of this number, and see that the clusters are healthy."""
+    lab, lasting = course.lab, course.lasting
+    for step in steps:
+        if step.action in reshaping.STEPS:
+            await reshaping.STEPS[step.action](course, step, change, progress)
+        elif step.action == "restart stack":
             await _restart_stack(lab, lasting, step, progress)
-            continue
-        with progress.step(step.action.split()[0], step.where) as note:
-            if step.action == "write":
-                await write_files(lab.machine(step.where), lab.topology, step.subjects)
-                await activate(lab.machine(step.where), lab.topology, step.subjects)
-            elif step.action == "reload stack":
-                await _reload_stack(lab, lasting, step, note)
-            elif step.action == "share":
-                cluster = lab.topology.cluster(step.where)
-                await configuration_of(cluster).write_shared(lab, cluster, step.subjects)
-            else:
-                await _on_server(lab, lasting, step, plan, work.taken, note)
-    for cluster in map(lab.topology.cluster, work.clusters):
-        with progress.step("healthy", cluster.name) as note:
-            await stack_of(cluster).wait_healthy(lab, cluster, note)
+        else:
+            with progress.step(step.action.split()[0], step.where) as note:
+                await _in_place(course, step, plan, work, note)
+    for cluster in map(lab.topology.cluster, work.serving):
+        if reshape_of(cluster, course.topologies):  # a copy that was made long ago may need a restore
+            await up.bring_up(lab, cluster, progress)
+        else:
+            await up.wait_healthy(lab, cluster, progress)
+
+
+async def _in_place(course: Course, step: Step, plan: Plan, work: Work, note: Note) -> None:
+    lab, lasting = course.lab, course.lasting
+    if is_tried_late(work):
+        await try_step(course, step)
+    if step.action == "write":
+        await write_files(lab.machine(step.where), lab.topology, step.subjects)
+        await activate(lab.machine(step.where), lab.topology, step.subjects)
+    elif step.action == "equip":
+        await machines.equip(lab, [*course.earlier.values()], step.where, step.subjects)
+        await activate(lab.machine(step.where), lab.topology, step.subjects)
+    elif step.action == "reload stack":
+        await _reload_stack(lab, lasting, step, note)
+    elif step.action == "share":
+        cluster = lab.topology.cluster(step.where)
+        await configuration_of(cluster).write_shared(lab, cluster, step.subjects)
+    elif step.action == "run sql":
+        cluster = lasting.topology.cluster(step.where)
+        instance = cluster.instance(step.instance)
+        primary = lab.machine(await primary_node(lasting, cluster, instance))
+        for sql in new_sql(lab.topology, course.topologies[0], instance.name, lab.secrets().services):
+            await psql(
+                primary, instance.port, sql.statements, database=sql.database, programs=instance.paths.programs
+            )
+    else:
+        await _on_server(lab, lasting, step, plan, work.taken, note)
 
 
 async def _reload_stack(lab: Deployment, lasting: Deployment, step: Step, note: Note) -> None:
@@ -185,7 +213,7 @@ async def _restart_stack(lab: Deployment, lasting: Deployment, step: Step, progr
 async def _on_server(
     lab: Deployment, lasting: Deployment, step: Step, plan: Plan, taken: Sequence[Difference], note: Note
 ) -> None:
-    cluster, primary = lasting.topology.cluster_of(step.where), plan.primaries[step.instance]
+    cluster, primary = lasting.topology.cluster_of(step.where), plan.primaries.get(step.instance, "")
     instance, stack, machine = cluster.instance(step.instance), stack_of(cluster), lab.machine(step.where)
     own = [
         difference for difference in taken if (difference.where, difference.instance) == (step.where, step.instance)

@@ -11,17 +11,21 @@ from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from itertools import takewhile
 from pathlib import Path
+from typing import Literal
 
 from tuchanka.deploy.scope import obstacles
 from tuchanka.errors import LabError
 from tuchanka.files import write_atomically
 from tuchanka.lab.blueprint import profile_timeouts
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
+from tuchanka.lab.servers import Servers
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 
 DONE, UNFINISHED = "done", "not finished"
-AWAY = "away"
+AWAY, NOTES, RETIRED = "changes/away", "changes/notes", "changes/retired"
+BEGUN, MADE = "begun", "made"
+Noted = Literal["machine", "instance", "cluster"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,19 +76,36 @@ def unfinished(folder: Path) -> list[Change]:
     return list(takewhile(lambda change: change.outcome != DONE, reversed(read_changes(folder))))
 
 
-def unfinished_topologies(lab: Lab) -> list[Topology]:
-    """Return their topologies, but for those that an upgrade or a rollback has overtaken."""
-    texts = dict.fromkeys(change.topology for change in unfinished(lab.path))
-    found = (parse(text, lab.topology.source, lab.folder.topology_folder, existing=True) for text in texts)
-    return [successor(lab, topology) for topology in found if not obstacles(lab.topology, topology)]
+def unfinished_texts(lab: Deployment) -> dict[str, Topology]:
+    """Return text → topology of these, but for those that an upgrade or a rollback has overtaken."""
+    if isinstance(lab, Servers) and not lab.is_deployed:  # then all is made anew
+        return {}
+    found = {change.topology: topology_in(lab, change.topology) for change in unfinished(lab.path)}
+    return {text: topology for text, topology in found.items() if not obstacles(lab.topology, topology)}
 
 
-def successor(lab: Lab, topology: Topology) -> Topology:
-    """Return a topology for an existing lab, with the timeouts that the lab has kept of its profile."""
-    return replace(topology, profile_was=lab.folder.profiles(lab.topology.profile).get(topology.profile, {}))
+def unfinished_topologies(lab: Deployment) -> list[Topology]:
+    """Return their topologies alone."""
+    return [*unfinished_texts(lab).values()]
 
 
-def keep_profile(lab: Lab, topology: Topology) -> None:
+def topology_in(lab: Deployment, text: str) -> Topology:
+    """Return a topology that was applied, or begun."""
+    return successor(lab, parse(text, lab.topology.source, lab.folder.topology_folder, existing=True))
+
+
+def successor(lab: Deployment, topology: Topology) -> Topology:
+    """Return a topology for an existing deployment, with the timeouts that it has kept of its profile.
+
+    The way to servers is each administrator's own, and no matter for a change.
+    """
+    kept = lab.folder.profiles(lab.topology.profile).get(topology.profile, {})
+    ssh = lab.topology.ssh
+    ssh = replace(ssh, hosts={**topology.ssh.hosts, **ssh.hosts}) if topology.on_servers else topology.ssh
+    return replace(topology, profile_was=kept, ssh=ssh)
+
+
+def keep_profile(lab: Deployment, topology: Topology) -> None:
     """Have the lab keep the timeouts of a profile that is new to it: its nodes will, too."""
     kept = lab.folder.profiles(lab.topology.profile)
     if topology.profile not in kept:
@@ -93,10 +114,42 @@ def keep_profile(lab: Lab, topology: Topology) -> None:
 
 def node_away(folder: Path) -> str:
     """Return the node that a change has taken out of its cluster, and not brought back."""
-    file = folder / "changes" / AWAY
+    file = folder / AWAY
     return file.read_text(encoding="utf-8") if file.exists() else ""
 
 
 def keep_away(folder: Path, node: str) -> None:
     """Write down which node is taken out; empty when it is back."""
-    write_atomically(folder / "changes" / AWAY, node)
+    write_atomically(folder / AWAY, node)
+
+
+def note(folder: Path, kind: Noted, name: str) -> str:
+    """Return how far a change that hasn't ended has come with something that it makes: ``BEGUN``, or ``MADE``."""
+    file = folder / NOTES / f"{kind}.{name}"
+    return file.read_text(encoding="utf-8") if file.exists() else ""
+
+
+def keep_note(folder: Path, kind: Noted, name: str, how_far: str) -> None:
+    """Write that down; empty where there is nothing to say."""
+    (folder / NOTES).mkdir(parents=True, exist_ok=True)
+    write_atomically(folder / NOTES / f"{kind}.{name}", how_far)
+
+
+def drop_notes(folder: Path) -> None:
+    """Forget them: the change has ended."""
+    for file in (folder / NOTES).glob("*"):
+        file.unlink()
+
+
+def retired(lab: Deployment) -> dict[str, Topology]:
+    """Return each machine that has gone, and may have something still → the last topology that had it."""
+    files = sorted((lab.path / RETIRED).glob("*.toml"))
+    there = {machine.name for machine in lab.topology.machines}
+    return {file.stem: topology_in(lab, file.read_text(encoding="utf-8")) for file in files if file.stem not in there}
+
+
+def keep_retired(folder: Path, name: str, text: str) -> None:
+    """Write down the text of that topology; empty when nothing is left of the machine."""
+    file = folder / RETIRED / f"{name}.toml"
+    file.parent.mkdir(parents=True, exist_ok=True)
+    write_atomically(file, text) if text else file.unlink(missing_ok=True)

@@ -57,7 +57,7 @@ def _of_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None
         wanted.machine,
         "secret" if secret else "file",
         path,
-        ("hand" if observed.record else "unknown") if secret else _origin(wanted, observed, path),
+        _origin(wanted, observed, path),
         usage.consequence,
         tuple(map(public, _lines(file, found))),
         usage.instance,
@@ -87,9 +87,14 @@ def _agree(file: File | None, found: Found | None) -> bool:
 
 
 def _origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
+    if path in wanted.secrets:
+        return "given" if path in wanted.given else "hand" if observed.record else "unknown"
     file, found = wanted.files.get(path), observed.files.get(path)
     if any(_agree(files.get(path), found) for files in wanted.earlier):
         return "topology"
+    is_first = any(path not in files for files in wanted.earlier) and not wanted.usages[path].instance
+    if file and is_first and observed.record and path not in observed.record:
+        return "topology"  # what a package has brought
     if not observed.record or (found and path not in observed.record):
         return "unknown"
     if file and found and found.rights != _rights(file):

@@ -7,11 +7,12 @@ from typing import Literal, get_args
 from tuchanka.lab.configuration import Consequence
 
 Kind = Literal["file", "secret", "programs", "setting", "shared"]
-Origin = Literal["topology", "version", "pending", "first aid", "hand", "unknown", "adopted"]
+Origin = Literal["topology", "version", "pending", "first aid", "hand", "given", "unknown", "adopted"]
 """Why something isn't as wanted.
 
 ``version``: another version of tuchanka wrote it. ``pending``: the files are right, and the server runs with
-something else. ``unknown``: by hand, or by a version that kept no record. ``adopted``: nobody knows what was
+something else. ``given``: a secret was changed by hand, or in the file that the topology names for it.
+``unknown``: by hand, or by a version that kept no record. ``adopted``: nobody knows what was
 applied last.
 """
 
@@ -41,7 +42,16 @@ class Difference:
     @property
     def by_hand(self) -> bool:
         """Whether it may be somebody's work."""
-        return self.origin in {"hand", "unknown"}
+        return self.origin in {"hand", "given", "unknown"}
+
+
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """Why a server can't take its part, and what to do."""
+
+    where: str
+    what: str
+    hint: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +60,8 @@ class Plan:
 
     ``asked`` maps a machine to the files that the topology changes there, whether or not they are written already.
     ``primaries`` maps an instance to its primary's node. ``silent`` maps a machine that couldn't be asked to why not;
-    ``unseen`` has a cluster, and what else of it wasn't compared.
+    ``unseen`` has a cluster, and what else of it wasn't compared. The machines that are ``bare`` have nothing yet, or
+    nothing any more. The clusters that are ``new`` are to be made; the ``idle`` ones of a lab wait for ``up``.
     """
 
     keys: tuple[str, ...] = ()
@@ -59,11 +70,15 @@ class Plan:
     primaries: Mapping[str, str] = field(default_factory=dict)
     silent: Mapping[str, str] = field(default_factory=dict)
     unseen: tuple[tuple[str, str], ...] = ()
+    bare: tuple[str, ...] = ()
+    new: tuple[str, ...] = ()
+    idle: tuple[str, ...] = ()
+    obstacles: tuple[Obstacle, ...] = ()
 
     @property
     def empty(self) -> bool:
         """Whether all that was seen is as wanted."""
-        return not self.keys and not self.differences
+        return not (self.keys or self.differences or self.bare or self.new)
 
 
 def gravest(consequences: Iterable[Consequence]) -> Consequence:

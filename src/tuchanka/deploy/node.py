@@ -65,9 +65,15 @@ def _cause(log: str) -> str:
     return last_complaint(log) or log.strip() or "it ends without a word"
 
 
-async def write_files(machine: Node, topology: Topology, paths: Collection[str]) -> None:
-    """Replace each file in one step that outlives a loss of power, and record it; one that isn't wanted goes."""
-    wanted = wanted_on(machine.name, topology, (), {}).files
+async def write_files(
+    machine: Node, topology: Topology, paths: Collection[str], secrets: Mapping[str, File] | None = None
+) -> None:
+    """Replace each file in one step that outlives a loss of power, and record it; one that isn't wanted goes.
+
+    Of the ``secrets``, which paths may name, nothing is recorded.
+    """
+    secrets = secrets or {}
+    wanted = {**wanted_on(machine.name, topology, (), {}).files, **secrets}
     files, lines = {path: wanted[path] for path in paths if path in wanted}, [f"install -d -m 700 {REPLACED}"]
     for path in paths:
         new, place = shlex.quote(path + NEW), shlex.quote(usage_of(topology, machine.name, path).new_path or path)
@@ -75,7 +81,7 @@ async def write_files(machine: Node, topology: Topology, paths: Collection[str])
         if path in files:
             entry = shlex.quote(f"{digest(files[path].content)}  {path}")
             lines += [f"touch {new}", f"sync {new}", f"mv -T {new} {place}", f'sync "$(dirname {place})"']
-            lines.append(f"test ! -e {RECORD} || echo {entry} >> {RECORD}")
+            lines += [] if path in secrets else [f"test ! -e {RECORD} || echo {entry} >> {RECORD}"]
         else:
             lines.append(f"rm -f {place}")
     if len(files) < len(paths):  # the folder of one that goes may never have been there

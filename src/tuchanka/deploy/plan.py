@@ -1,67 +1,129 @@
 """Makes a plan: looks at all machines at once, and has what they show compared. Nothing on them is changed."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
+from tuchanka.deploy import bare as bare_servers
 from tuchanka.deploy import changes
 from tuchanka.deploy.compare import WantedSettings, file_differences, setting_differences, shared_differences
-from tuchanka.deploy.model import Difference, Origin, Plan
+from tuchanka.deploy.model import Difference, Obstacle, Origin, Plan
 from tuchanka.deploy.observe import Observed, observe
+from tuchanka.deploy.reshape import versions_of, what_lasts
 from tuchanka.deploy.wanted import Wanted, instances_on, settings_file, settings_in, wanted_on
 from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.files import File
+from tuchanka.lab.blueprint import with_topology
 from tuchanka.lab.configuration import configuration_of
-from tuchanka.lab.lab import Deployment, Lab
+from tuchanka.lab.lab import Deployment, Lab, needed_by
+from tuchanka.lab.record import digest
+from tuchanka.lab.servers import Servers
+from tuchanka.lab.system import system_files
 from tuchanka.services import registry
-from tuchanka.stages.machines import secret_files, service_files
+from tuchanka.stages.machines import all_secrets, given_secrets
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import together
 
 
-async def plan_lab(lab: Lab, topology: Topology) -> Plan:
-    """Compare the machines that a lab has installed with a topology, which need not be its own."""
-    names = {machine.name for machine in topology.machines}
-    installed = [name for name in _names(lab.topology) if name in names and "install" in lab.stages(name)]
+async def plan_lab(lab: Lab | Servers, topology: Topology) -> Plan:
+    """Compare the machines of a lab, or servers, with a topology, which need not be their own."""
     earlier = (lab.topology, *changes.unfinished_topologies(lab))
-    return await make_plan(lab, topology, earlier, {name: _secrets(lab, name) for name in installed})
+    new, idle = _unmade(lab, topology)
+    needed = needed_by(topology, [cluster for cluster in topology.clusters if cluster.name not in idle])
+    bare = [name for name in needed if len(idle) < len(topology.clusters) and _is_bare(lab, topology, name, new)]
+    names = [one.name for one in topology.machines if one.name not in bare and "install" in lab.stages(one.name)]
+    wanted = [_wanted(lab, name, topology, earlier) for name in names]
+    seen, silent = await observe_all(with_topology(lab, topology), topology, wanted)
+    emptied = [one.machine for one in wanted if one.machine in seen and is_emptied(topology, one, seen[one.machine])]
+    seen = {name: shown for name, shown in seen.items() if name not in emptied}
+    found = await _compare(with_topology(lab, topology), earlier, wanted, seen)
+    bare = [machine.name for machine in topology.machines if machine.name in {*bare, *emptied}]
+    in_the_way = await _obstacles(lab, topology, bare, new)
+    keys = differences(lab.topology, topology)
+    return replace(found, keys=keys, silent=silent, bare=tuple(bare), new=new, idle=idle, obstacles=in_the_way)
 
 
-def _names(topology: Topology) -> list[str]:
-    return [machine.name for machine in topology.machines]
+def _unmade(lab: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the clusters that ``apply`` makes, and those of a lab that it leaves to ``up``."""
+    was = {cluster.name: cluster for cluster in lab.topology.clusters}
+    set_up = {name for name in was if any("setup" in lab.stages(node.name) for node in was[name].nodes)}
+    set_up |= {name for name in was if changes.note(lab.path, "cluster", name) == changes.MADE}
+    unmade = [cluster.name for cluster in topology.clusters if cluster.name not in set_up]
+    idle = tuple(name for name in unmade if name in was and not topology.on_servers)
+    return tuple(name for name in unmade if name not in idle), idle
 
 
-def _secrets(lab: Lab, machine: str) -> dict[str, File]:
-    files = service_files(lab, machine)
-    if lab.topology.is_node(machine):
-        files |= secret_files(lab, machine)
-        files |= configuration_of(lab.topology.cluster_of(machine)).secret_files(lab)
-    consumed = {path for service in registry.used(lab.topology) for path in service.consumes}
-    return {path: file for path, file in files.items() if path not in consumed}
+def _is_bare(lab: Deployment, topology: Topology, name: str, new: Collection[str]) -> bool:
+    """Those of new clusters alone get all again: the topology may have changed since an attempt that failed."""
+    clusters = (cluster.name for cluster in topology.clusters if name in needed_by(topology, [cluster]))
+    is_begun = changes.note(lab.path, "machine", name) == changes.BEGUN
+    return is_begun or "install" not in lab.stages(name) or all(cluster in new for cluster in clusters)
 
 
-async def make_plan(
-    lab: Deployment, topology: Topology, earlier: Sequence[Topology], machines: Mapping[str, Mapping[str, File]]
+def is_emptied(topology: Topology, wanted: Wanted, observed: Observed) -> bool:
+    """Say whether a machine has nothing of ours any more, as after a new installation of its system. Pure."""
+    own = wanted.files.keys() - system_files(topology, topology.machine(wanted.machine)).keys()
+    versions = (wanted.files, *wanted.earlier)
+    ours = {(path, digest(file.content)) for files in versions for path, file in files.items() if path in own}
+    there = {(path, found.digest) for path, found in observed.files.items()}
+    return bool(own) and not (observed.record or observed.servers or ours & there)
+
+
+def _wanted(lab: Lab | Servers, name: str, topology: Topology, earlier: Sequence[Topology]) -> Wanted:
+    """Return what is wanted on a machine, with the secrets that it was given first."""
+    given = with_topology(lab, next(one for one in (*earlier, topology) if name in [m.name for m in one.machines]))
+    secrets, is_node = all_secrets(given, name), given.topology.is_node(name)
+    if is_node:
+        secrets |= configuration_of(given.topology.cluster_of(name)).secret_files(given)
+    consumed = {path for service in registry.used(given.topology) for path in service.consumes}
+    wanted = wanted_on(
+        name, topology, earlier, {path: file for path, file in secrets.items() if path not in consumed}
+    )
+    return replace(wanted, given=given_secrets(given, name).keys() if is_node else ())
+
+
+async def _compare(
+    lab: Deployment, earlier: Sequence[Topology], wanted: Sequence[Wanted], seen: Mapping[str, Observed]
 ) -> Plan:
-    """Compare machines (name → its secret files) with a topology. ``earlier`` were applied last, or begun since."""
-    wanted = [wanted_on(name, topology, earlier, secrets) for name, secrets in machines.items()]
-    seen, silent = await observe_all(lab, topology, wanted)
-    found, unseen = list[Difference](), list(unseen_servers(topology, seen))
+    """Compare what was seen with the lab's topology. ``earlier`` were applied last, or begun since."""
+    topology = lab.topology
+    lasting = what_lasts(topology, earlier)
+    found, unseen = list[Difference](), list(unseen_servers(lasting, seen))
     for machine in wanted:
         if machine.machine in seen:
             found += machine_differences(topology, machine, seen[machine.machine])
-    stacks = {cluster.name: cluster.stack for cluster in lab.topology.clusters}
+    stacks = {cluster.name: cluster.stack for cluster in earlier[0].clusters}
     clusters = [
         cluster
-        for cluster in topology.clusters
+        for cluster in lasting.clusters
         if stacks.get(cluster.name) == cluster.stack and any(node.name in seen for node in cluster.nodes)
     ]
-    for shared, why_not in await together(*(_shared(lab, topology, earlier, cluster, seen) for cluster in clusters)):
+    for shared, why_not in await together(*(_shared(lab, earlier, cluster, seen) for cluster in clusters)):
         found += shared
         unseen += why_not
     asked = {machine.machine: tuple(filter(machine.is_asked, machine.usages)) for machine in wanted}
-    return Plan(differences(lab.topology, topology), tuple(found), asked, primaries(seen), silent, tuple(unseen))
+    return Plan(differences=tuple(found), asked=asked, primaries=primaries(seen), unseen=tuple(unseen))
+
+
+async def _obstacles(
+    lab: Lab | Servers, topology: Topology, names: Sequence[str], new: Collection[str]
+) -> tuple[Obstacle, ...]:
+    """Return what is in the way on the bare machines."""
+    if isinstance(lab, Lab):
+        what, hint = (
+            "has left the lab, and its disks are kept",
+            "'tuchanka forget' deletes them; or take another name",
+        )
+        return tuple(Obstacle(name, what, hint) for name in names if name in changes.retired(lab))
+
+    async def look(name: str) -> list[Obstacle]:
+        first = (cluster for cluster in topology.clusters if cluster.name in new and cluster.nodes[0].name == name)
+        vips = [vip for cluster in first for instance in cluster.instances for vip in instance.vips]
+        ours = bool(changes.note(lab.path, "machine", name))
+        return await bare_servers.look(with_topology(lab, topology), name, vips, ours=ours, known=lab.made(name))
+
+    return tuple(obstacle for found in await together(*map(look, names)) for obstacle in found)
 
 
 async def observe_all(
@@ -132,9 +194,9 @@ def wanted_settings(topology: Topology, wanted: Wanted, observed: Observed, inst
 
 
 async def _shared(
-    lab: Deployment, topology: Topology, earlier: Sequence[Topology], cluster: Cluster, seen: Mapping[str, Observed]
+    lab: Deployment, earlier: Sequence[Topology], cluster: Cluster, seen: Mapping[str, Observed]
 ) -> tuple[list[Difference], list[tuple[str, str]]]:
-    """Return what differs in the configuration that the nodes share, or else why that isn't known."""
+    """Return what differs in the configuration that the lasting nodes share, or else why that isn't known."""
     configuration = configuration_of(cluster)
     nodes = [node.name for node in reversed(cluster.nodes) if node.name in seen]
     # A node without a server may have left the cluster, and know only what was shared then.
@@ -146,7 +208,8 @@ async def _shared(
             return [], [(cluster.name, f"{what}: it can't be read on {member}")]
         wanted, *before = [
             await configuration.render_shared(lab, other, other.cluster(cluster.name), nodes[0])
-            for other in (topology, *earlier)
+            for other in (lab.topology, *earlier)
+            if versions_of(cluster.name, [other])
         ]
     except (MachineError, DeadlineExceeded) as error:
         return [], [(cluster.name, f"{what}: {error}")]

@@ -7,15 +7,20 @@ old value still. A node gets its files only when it is its turn, so no crash sta
 Source: PostgreSQL, "Hot Standby", Administrator's Overview.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
 from tuchanka.deploy.model import Difference, Plan
-from tuchanka.deploy.scope import ANEW, obstacles, standby_vips
-from tuchanka.deploy.wanted import HOSTS, usage_of
+from tuchanka.deploy.reshape import Reshape, refuse_unsafe, reshape_of, versions_of, what_lasts
+from tuchanka.deploy.scope import ANEW, OF_MEMBERS, OF_SERVICES, keys_of, obstacles, standby_vips
+from tuchanka.deploy.wanted import HOSTS, instances_on, usage_of
 from tuchanka.errors import LabError
-from tuchanka.lab.configuration import Part, Usage, configuration_of
+from tuchanka.lab.configuration import PARTS, Part, Usage, configuration_of
+from tuchanka.lab.lab import needed_by
+from tuchanka.services import registry
+from tuchanka.services.base import Sql
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 AT_LEAST = frozenset(
@@ -34,7 +39,7 @@ class Step:
     ``subjects`` are the paths to write, or the keys to share. ``configure`` writes an instance's files,
     takes ``resets`` (file, parameter) out of others, and reloads; a ``switchover`` leads away from the machine.
     For a cluster are ``share``; ``reload stack``, which all nodes do together; and ``restart stack``, for which one
-    node after the other leaves it.
+    node after the other leaves it. ``make`` has bare machines as its subjects.
     """
 
     action: Literal[
@@ -46,6 +51,18 @@ class Step:
         "share",
         "reload stack",
         "restart stack",
+        "make",
+        "found",
+        "replace",
+        "equip",
+        "run sql",
+        "create",
+        "copy",
+        "regroup",
+        "leave",
+        "hand over",
+        "set aside",
+        "retire",
     ]
     where: str
     instance: str = ""
@@ -55,12 +72,16 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """The steps, the differences that they end, those that stay, and the clusters that have to be healthy."""
+    """The steps, the differences that they end, those that stay, and the clusters that they touch.
+
+    Those that are ``serving`` have to be healthy first, and are measured.
+    """
 
     steps: tuple[Step, ...]
     taken: tuple[Difference, ...]
     left: tuple[Difference, ...]
     clusters: tuple[str, ...]
+    serving: tuple[str, ...] = ()
 
 
 def decide(
@@ -77,25 +98,114 @@ def decide(
     Raises:
         LabError: it does nothing; the message says what to do instead.
     """
-    _refuse_keys(was, now, prune=prune)
+    earlier = (was, *begun)
+    running = [cluster for cluster in now.clusters if cluster.name not in {*plan.new, *plan.idle}]
+    _refuse_keys(plan, was, now, prune=prune)
+    for cluster in running:
+        refuse_unsafe(now, cluster, earlier, prune=prune)
+    for obstacle in plan.obstacles:
+        raise LabError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+    made = [Step("make", now.name, subjects=plan.bare)] if plan.bare else []
+    if replaced := [*_replaced(plan, now, running, earlier)]:
+        touched = {step.subjects[0] for step in replaced}
+        return Work((*made, *replaced), (), plan.differences, tuple(sorted(touched)))
     taken = [difference for difference in plan.differences if is_taken(difference, take_over=take_over)]
     left = [difference for difference in plan.differences if difference not in taken]
     _refuse_conflicts(taken, left)
-    files = _asked_files(plan, now)
-    steps = [step for machine in files if not now.is_node(machine) for step in _write(machine, files[machine])]
-    for cluster in now.clusters:
+    lasting = what_lasts(now, earlier)
+    equips = bool(plan.new) or any(map(_equips, (key for other in earlier for key in keys_of(other, now))))
+    files = _asked_files(plan, now, lasting, taken, equips=equips)
+    steps = [
+        *made,
+        *(step for machine in files if not now.is_node(machine) for step in _write(machine, files[machine])),
+    ]
+    for cluster in (cluster for cluster in now.clusters if cluster.name not in plan.new):
         _refuse_unknown_timeouts(plan, now, cluster)
-        parts = _parts(plan, cluster, files, taken)
-        for part in configuration_of(cluster).order(cluster.name, was, begun, now):
-            steps += parts[part]
-    touched = {step.where for step in steps if step.subjects != (HOSTS,)}
-    clusters = tuple(
-        cluster.name for cluster in now.clusters if touched & {cluster.name, *(node.name for node in cluster.nodes)}
+        reshape = reshape_of(cluster, earlier) if cluster in running else Reshape()
+        parts = _parts(plan, cluster, lasting.cluster(cluster.name), files, taken)
+        if cluster in running:
+            parts["nodes"] += _sql(now, lasting.cluster(cluster.name), was)
+        if reshape:
+            steps += _reshaped(cluster, reshape, parts)
+        else:
+            order = configuration_of(cluster).order(cluster.name, was, begun, now) if cluster in running else PARTS
+            steps += (step for part in order for step in parts[part])
+    steps += (Step("found", name) for name in plan.new)
+    witnesses = {other.witness.name for other in earlier if other.witness and not now.witness}
+    steps += (Step("retire", name) for name in sorted(witnesses))
+    return _work(plan, now, steps, taken, left)
+
+
+def _work(
+    plan: Plan, now: Topology, steps: Sequence[Step], taken: Sequence[Difference], left: Sequence[Difference]
+) -> Work:
+    secrets = {difference.subject for difference in taken if difference.kind == "secret"}
+
+    def clusters(chosen: Iterable[Step]) -> tuple[str, ...]:
+        places = {step.where for step in chosen if step.action != "make" and step.subjects != (HOSTS,)}
+        return tuple(one.name for one in now.clusters if places & {one.name, *(node.name for node in one.nodes)})
+
+    # A password that is wrong keeps a cluster from being healthy.
+    disturbing = (
+        step for step in steps if step.action != "found" and not (step.subjects and secrets >= {*step.subjects})
     )
+    serving = tuple(name for name in clusters(disturbing) if name not in plan.idle)
     for name, what in plan.unseen:
-        if name in clusters:
+        if name in serving:
             raise LabError(f"apply has to know {what}", where=name, hint="'tuchanka status' shows what is missing")
-    return Work(tuple(steps), tuple(taken), tuple(left), clusters)
+    return Work(tuple(steps), tuple(taken), tuple(left), clusters(steps), serving)
+
+
+def _equips(key: str) -> bool:
+    return bool(OF_MEMBERS.fullmatch(key) or OF_SERVICES.fullmatch(key))
+
+
+def _replaced(plan: Plan, now: Topology, running: Sequence[Cluster], earlier: Sequence[Topology]) -> Iterator[Step]:
+    """Yield a step for each bare machine that a running cluster has had all the time."""
+    for cluster in running:
+        had = (needed_by(other, versions_of(cluster.name, [other])) for other in (*earlier, now))
+        for name in sorted({*plan.bare}.intersection(*had)):
+            if any(keys_of(other, now) for other in earlier):
+                hint = "'tuchanka apply' with the topology as it was applied last brings it back first"
+                raise LabError("has nothing of its part any more", where=name, hint=hint)
+            yield Step("replace", name, subjects=(cluster.name,))
+
+
+def _reshaped(cluster: Cluster, reshape: Reshape, parts: Mapping[Part, list[Step]]) -> Iterator[Step]:
+    """Yield the steps of a cluster in which something comes or goes."""
+    if any(step.action.startswith(("restart", "switchover")) for step in parts["nodes"]):
+        what = "a setting needs a restart, and its members change, too"
+        raise LabError(what, where=cluster.name, hint="change the setting with an apply of its own")
+    staying = [(instance, node) for instance, node in reshape.old_copies if node not in reshape.going]
+    yield from (Step("leave", node) for node in reshape.going)
+    yield from (Step("hand over", node, one.name) for one, node in staying if one not in reshape.old_instances)
+    for part in reshape.order:
+        if part == "nodes":
+            yield from (Step("set aside", node, instance.name) for instance, node in staying)
+        if part == "quorum" and reshape.regroups:
+            yield Step(
+                "regroup", cluster.name, subjects=tuple(path for step in parts[part] for path in step.subjects)
+            )
+        else:
+            yield from parts[part]
+        if part == "nodes":
+            yield from (Step("create", cluster.name, instance.name) for instance in reshape.new_instances)
+            yield from (Step("copy", node, instance.name) for instance, node in reshape.new_copies)
+    yield from (Step("retire", node) for node in reshape.going)
+
+
+def _sql(now: Topology, cluster: Cluster, was: Topology) -> Iterator[Step]:
+    for instance in cluster.instances:
+        if new_sql(now, was, instance.name, defaultdict(str)):
+            yield Step("run sql", cluster.name, instance.name)
+
+
+def new_sql(now: Topology, was: Topology, instance: str, passwords: Mapping[str, str]) -> list[Sql]:
+    """Return what services want in an instance, and didn't before."""
+    wanted, done = (
+        registry.sql(one, one.cluster_with_instance(instance).instance(instance), passwords) for one in (now, was)
+    )
+    return [sql for sql in wanted if sql not in done]
 
 
 def is_below_primary(plan: Plan, instance: str) -> bool:
@@ -110,12 +220,13 @@ def is_below_primary(plan: Plan, instance: str) -> bool:
 
 
 def is_taken(difference: Difference, *, take_over: bool) -> bool:
-    """Say whether ``apply`` ends a difference: all of PostgreSQL's, and of the rest what the topology changes."""
-    return bool(difference.instance or difference.asked) and (take_over or not difference.by_hand)
+    """Say whether ``apply`` ends a difference: all of PostgreSQL's, and of the rest what the user has changed."""
+    is_ours = difference.instance or difference.asked or difference.origin == "given"
+    return bool(is_ours) and (take_over or not difference.by_hand)
 
 
-def _refuse_keys(was: Topology, now: Topology, *, prune: bool) -> None:
-    if found := obstacles(was, now):
+def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> None:
+    if found := obstacles(was, now, plan.new):
         (key, instead), more = found[0], f" (nor {len(found) - 1} more)" if found[1:] else ""
         raise LabError(f"apply can't change this key{more}", where=f"{now.source}: {key}", hint=instead)
     gone = sorted(vip.name for _, vip in standby_vips(was) - standby_vips(now))
@@ -161,22 +272,40 @@ def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -
             raise LabError(what, where=difference.where, hint=hint)
 
 
-def _asked_files(plan: Plan, topology: Topology) -> dict[str, dict[str, Usage]]:
-    """Return machine → the files to write that aren't PostgreSQL's. One that is written may not be in force yet."""
+def _asked_files(
+    plan: Plan, topology: Topology, lasting: Topology, taken: Sequence[Difference], *, equips: bool
+) -> dict[str, dict[str, Usage]]:
+    """Return machine → the files to write that no running server reads. One that is written may not be in force yet.
+
+    Where the change ``equips`` machines, services may get files that nothing else puts in force.
+    """
     found = {}
     for machine, paths in plan.asked.items():
         if paths and machine in plan.silent:
             what = "has files that the topology changes, and doesn't answer"
             raise LabError(what, where=machine, hint="'tuchanka up' brings it back")
-        found[machine] = {path: usage for path in paths if not (usage := usage_of(topology, machine, path)).instance}
+        serves = {instance.name for instance in instances_on(lasting, machine)}
+        usages = {path: usage_of(topology, machine, path) for path in paths}
+        found[machine] = {
+            path: Usage("service") if usage.instance else usage
+            for path, usage in usages.items()
+            if usage.instance not in serves
+        }
         for path, usage in found[machine].items():
-            if usage.activation is None:
+            if usage.activation is None and not (equips and usage.consequence == "service" and not usage.own_lines):
                 raise LabError(f"apply can't change {path}", where=machine, hint=ANEW)
-    return found
+        found[machine] |= {
+            one.subject: Usage("service") for one in taken if (one.kind, one.where) == ("secret", machine)
+        }
+    return {machine: usages for machine, usages in found.items() if machine not in plan.bare}
 
 
 def _parts(
-    plan: Plan, cluster: Cluster, files: Mapping[str, Mapping[str, Usage]], taken: Sequence[Difference]
+    plan: Plan,
+    cluster: Cluster,
+    lasting: Cluster,
+    files: Mapping[str, Mapping[str, Usage]],
+    taken: Sequence[Difference],
 ) -> dict[Part, list[Step]]:
     """Return the steps of each part. The stack restarts last of its part, for that moves primaries."""
     own = {node.name: files.get(node.name, {}) for node in cluster.nodes}
@@ -185,9 +314,12 @@ def _parts(
         return tuple({path: None for usages in own.values() for path, usage in usages.items() if wanted(usage)})
 
     on_nodes = [step for node, usages in own.items() for step in _write(node, usages)]
-    for instance in cluster.instances:
+    for instance in lasting.instances:
         of_instance = [difference for difference in taken if difference.instance == instance.name]
-        on_nodes += _instance_steps(cluster, instance, of_instance, plan.primaries.get(instance.name))
+        restarts = any(difference.consequence == "restart" for difference in of_instance)
+        # For a reload it needn't be known: it may be on a node that goes.
+        primary = plan.primaries.get(instance.name, None if restarts else instance.nodes[0])
+        on_nodes += _instance_steps(cluster, instance, of_instance, primary)
     if away := paths(lambda usage: usage.while_away):
         on_nodes.append(Step("restart stack", cluster.name, subjects=away))
     together = paths(lambda usage: usage.together)
@@ -199,8 +331,10 @@ def _parts(
 
 
 def _write(machine: str, files: Mapping[str, Usage]) -> Iterator[Step]:
-    if paths := tuple(path for path, usage in files.items() if not (usage.together or usage.while_away)):
-        yield Step("write", machine, subjects=paths)
+    alone = {path: usage for path, usage in files.items() if not (usage.together or usage.while_away)}
+    if alone:
+        equips = any(usage.activation is None for usage in alone.values())
+        yield Step("equip" if equips else "write", machine, subjects=tuple(alone))
 
 
 def _share(cluster: Cluster, differences: Sequence[Difference]) -> Iterator[Step]:

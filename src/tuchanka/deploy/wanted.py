@@ -1,12 +1,13 @@
 """What a topology wants on a machine, and what each file is for. Pure."""
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from tuchanka.files import File
 from tuchanka.lab.configuration import Usage, configuration_of
 from tuchanka.lab.stack import machine_files
+from tuchanka.lab.system import CHRONY
 from tuchanka.services.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.services.zabbix.monitored import MONITORED
 from tuchanka.topology.types import Instance, Topology
@@ -24,7 +25,8 @@ SETTING = re.compile(r"^([\w.]+) = (?:'(.*)'|(\S+))$", re.MULTILINE)
 class Wanted:
     """Path → file on one machine: by the topology, its secrets, and by each topology that was applied or begun.
 
-    Servers aren't asked for the parameters that match ``hidden``: what they answer is logged.
+    Servers aren't asked for the parameters that match ``hidden``: what they answer is logged. The secrets that are
+    ``given`` may come from the user's files.
     """
 
     machine: str
@@ -33,6 +35,7 @@ class Wanted:
     earlier: tuple[Mapping[str, File], ...]
     usages: Mapping[str, Usage]
     hidden: str = f"passphrase_command$|[.].*({SECRET_NAME})"
+    given: Collection[str] = ()
 
     def is_asked(self, path: str) -> bool:
         """Say whether the topology changes the file."""
@@ -42,7 +45,8 @@ class Wanted:
 def wanted_on(machine: str, topology: Topology, earlier: Sequence[Topology], secrets: Mapping[str, File]) -> Wanted:
     """Render the machine's files."""
     files = _files(topology, machine)
-    before = tuple(files if other == topology else _files(other, machine) for other in earlier)
+    having = [other for other in earlier if any(machine == one.name for one in other.machines)]
+    before = tuple(files if other == topology else _files(other, machine) for other in having or [topology])
     paths = sorted({*files, *secrets}.union(*before))
     return Wanted(machine, files, secrets, before, {path: usage_of(topology, machine, path) for path in paths})
 
@@ -66,6 +70,8 @@ def usage_of(topology: Topology, machine: str, path: str) -> Usage:
     for instance in instances_on(topology, machine):
         if folder == instance.paths.config:
             return Usage("reload" if name in SERVER_FILES else "nothing", instance.name)
+    if path == CHRONY:
+        return Usage("service", activation="systemctl try-restart chrony")
     if path == MONITORED:  # it has whole instances, and the collector reads none of the keys that apply changes
         return Usage("service", activation="")
     return Usage("nothing", activation="") if path in {HOSTS, ARCHIVE_SETTINGS} else Usage("service")

@@ -14,6 +14,7 @@ ORIGINS: Mapping[Origin, str] = {
     "pending": "only in the running server",
     "first aid": "raised by first aid",
     "hand": "changed by hand",
+    "given": "changed by hand, or in the file that the topology names",
     "unknown": "changed by hand, or by an earlier version",
     "adopted": "isn't what the topology says",
 }
@@ -27,6 +28,23 @@ CONSEQUENCES: Mapping[Consequence, str] = {
     "restart": "needs a restart of PostgreSQL",
     "stack": "needs a restart of the stack",
 }
+PLAIN = {
+    "restart standby": "restart the standby of {step.instance}",
+    "restart primary": "restart the primary of {step.instance} in place",
+    "switchover": "switch {step.instance} over, which restarts it here as a standby",
+    "make": "install packages, files and secrets on {subjects}",
+    "found": "make its instances in empty folders, and start it",
+    "replace": "take its place in {subjects} again",
+    "run sql": "create what services need in {step.instance}",
+    "create": "make {step.instance} in empty folders",
+    "copy": "copy {step.instance} from its primary",
+    "regroup": "tell all nodes at once who votes from now on",
+    "leave": "hand everything over, and leave the cluster",
+    "hand over": "switch {step.instance} over, if its primary is here",
+    "set aside": "keep the data of {step.instance} aside, until 'tuchanka forget'",
+    "retire": "go; what data it has is kept aside, until 'tuchanka forget'",
+}
+"""What the steps do that name no files."""
 NAMED = 3
 """Of more files a step says only how many: the plan has them."""
 
@@ -35,6 +53,9 @@ def plan_lines(plan: Plan, topology: Topology) -> Iterator[str]:
     """Yield the differences; what is the same on several machines stands once."""
     if plan.keys:
         yield from (topology.source, *(f"    {line}" for line in plan.keys), "")
+    if plan.bare:
+        yield from (f"{', '.join(plan.bare)}: nothing is installed", "")
+    yield from (line for one in plan.obstacles for line in (f"{one.where}: {one.what}", f"  {one.hint}", ""))
     alike: dict[tuple[str, str, tuple[str, ...]], list[str]] = {}
     for difference in _with_shared_joined(plan.differences, topology):
         of = f" of {difference.instance}" if difference.kind == "setting" else ""
@@ -65,6 +86,8 @@ def step_line(step: Step, topology: Topology) -> str:
     names = ", ".join(path.rpartition("/")[2] for path in step.subjects)
     names = names if len(step.subjects) <= NAMED else f"or remove {len(step.subjects)} files"
     resets = ", ".join(name for _, name in step.resets)
+    if step.action in PLAIN:
+        return f"{step.where}: {PLAIN[step.action].format(step=step, subjects=', '.join(step.subjects))}"
     match step.action:
         case "write":
             what = f"write {names}"
@@ -76,12 +99,8 @@ def step_line(step: Step, topology: Topology) -> str:
             what = f"each node in turn leaves, gets {names}, and returns; primaries last"
         case "configure":
             what = f"{names and f'write {names}, '}{resets and f'reset {resets}, '}reload {step.instance}"
-        case "restart standby":
-            what = f"restart the standby of {step.instance}"
-        case "restart primary":
-            what = f"restart the primary of {step.instance} in place"
-        case "switchover":
-            what = f"switch {step.instance} over, which restarts it here as a standby"
+        case _:
+            what = f"write {names}, and start what needs them"
     return f"{step.where}: {what}"
 
 
@@ -91,9 +110,8 @@ def outages(plan: Plan, steps: Sequence[Step], topology: Topology) -> dict[str, 
     for cluster in topology.clusters:
         places = {cluster.name, *(node.name for node in cluster.nodes)}
         if own := [difference for difference in plan.differences if difference.where in places]:
-            found[cluster.name] = _outage(
-                plan, own, [step for step in steps if step.where in places], topology, cluster
-            )
+            mine = [step for step in steps if step.where in places or step.action == "leave"]
+            found[cluster.name] = _outage(plan, own, mine, topology, cluster)
     return {name: outage for name, outage in found.items() if outage}
 
 
@@ -112,6 +130,10 @@ def _outage(
     moves = any(difference.where in serving for difference in restarts)
     parts = []
     kinds = {step.action for step in steps} & {"switchover", "restart stack"}
+    handed = [(step.instance, step.where) for step in steps if step.action == "hand over"]
+    unseen = any(instance.name not in plan.primaries for instance in cluster.instances)
+    if {*handed} & {*plan.primaries.items()} or (unseen and any(step.action == "leave" for step in steps)):
+        kinds.add("switchover")
     if kinds if steps else moves:
         seconds, twice = configuration_of(cluster).switchover_s(topology, cluster), ", twice" * (len(kinds) > 1)
         parts.append(f"writes are away for a switchover ({seconds:g} s in an idle lab){twice}")

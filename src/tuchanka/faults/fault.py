@@ -7,9 +7,9 @@ from typing import Literal
 
 from tuchanka.errors import UnknownName
 from tuchanka.events import Event
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.prediction import Reaction
-from tuchanka.providers.base import Machine
+from tuchanka.providers.base import Machine, Node
 from tuchanka.stacks.traits import StackName
 from tuchanka.topology.types import Cluster, Instance
 
@@ -60,7 +60,7 @@ def drop_event(event: Event) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class Spot:
     """What a fault hits: ``name`` is that of a node, a site, a cluster, the witness or a machine for services.
 
     ``machines`` are the machines that it stands for; ``instance`` is the one that is watched, and ``primary`` the
@@ -68,9 +68,9 @@ class Target:
     out itself, for the history of the trial of this number.
     """
 
-    lab: Lab
+    lab: Deployment
     name: str
-    machines: tuple[Machine, ...]
+    machines: tuple[Node, ...]
     cluster: Cluster | None = None
     instance: Instance | None = None
     primary: str | None = None
@@ -91,6 +91,14 @@ class Target:
         return tuple(
             cluster for cluster in self.lab.topology.clusters if mine & {node.name for node in cluster.nodes}
         )
+
+
+@dataclass(frozen=True, slots=True)
+class Target(Spot):
+    """A spot in a lab, whose machines can do more than servers."""
+
+    lab: Lab
+    machines: tuple[Machine, ...]
 
 
 Apply = Callable[[Target], Awaitable[float]]

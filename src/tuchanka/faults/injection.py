@@ -6,8 +6,9 @@ What was injected and not taken back is noted in the lab's folder: only then a l
 from collections.abc import Collection, Iterable
 
 from tuchanka.errors import MachineError
+from tuchanka.faults import drills
 from tuchanka.faults.catalogue import CATALOGUE
-from tuchanka.faults.fault import Fault, Heal, HealRank, Target
+from tuchanka.faults.fault import Fault, Heal, HealRank, Spot, Target
 from tuchanka.faults.marks import has_any_mark, mark, unmark, unmark_all
 from tuchanka.lab.lab import Lab
 from tuchanka.providers.base import make_ready
@@ -19,14 +20,19 @@ INJECTED = "injected"
 TRIES = 3
 
 
-async def inject(fault: Fault, target: Target) -> float:
+async def inject(fault: Fault, target: Spot) -> float:
     """Let the fault happen; return when it took effect, in seconds of CLOCK_MONOTONIC."""
+    if not isinstance(target, Target):
+        return await drills.DRILLS[fault.name](target)
     mark(target.lab, INJECTED, _name(fault, target))
     return await fault.apply(target)
 
 
-async def take_back(fault: Fault, target: Target) -> None:
+async def take_back(fault: Fault, target: Spot) -> None:
     """Heal the fault, and nothing else."""
+    if not isinstance(target, Target):
+        await drills.undo(target)
+        return
     await heal_by(fault.heal, target)
     unmark(target.lab, INJECTED, _name(fault, target))
 

@@ -7,41 +7,41 @@ what has a mark is taken back. And whole faults: without a mark there is nothing
 import shutil
 from pathlib import Path
 
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 
 
-def _folder(lab: Lab) -> Path:
+def _folder(lab: Deployment) -> Path:
     return lab.path / "begun"
 
 
-def mark(lab: Lab, operation: str, target: str) -> None:
+def mark(lab: Deployment, operation: str, target: str) -> None:
     """Note that the operation is about to begin."""
     file = _folder(lab) / f"{operation}.{target}"
     file.parent.mkdir(exist_ok=True)
     file.touch()
 
 
-def unmark(lab: Lab, operation: str, target: str) -> None:
+def unmark(lab: Deployment, operation: str, target: str) -> None:
     """Note that nothing of the operation is left; safe to repeat."""
     (_folder(lab) / f"{operation}.{target}").unlink(missing_ok=True)
 
 
-def has_mark(lab: Lab, operation: str, target: str) -> bool:
+def has_mark(lab: Deployment, operation: str, target: str) -> bool:
     """Say whether the operation was begun on the target, and not taken back."""
     return (_folder(lab) / f"{operation}.{target}").exists()
 
 
-def has_any_mark(lab: Lab, operation: str) -> bool:
+def has_any_mark(lab: Deployment, operation: str) -> bool:
     """Say whether the operation was begun on any target, and not taken back."""
     return any(_folder(lab).glob(f"{operation}.*"))
 
 
-def unmark_all(lab: Lab, operation: str) -> None:
+def unmark_all(lab: Deployment, operation: str) -> None:
     """Note that nothing of the operation is left on any target."""
     for file in _folder(lab).glob(f"{operation}.*"):
         file.unlink(missing_ok=True)
 
 
-def forget(lab: Lab) -> None:
+def forget(lab: Deployment) -> None:
     """Note that nothing is left of any operation: the disks are those of before."""
     shutil.rmtree(_folder(lab), ignore_errors=True)

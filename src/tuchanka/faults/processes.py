@@ -2,16 +2,16 @@
 
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Literal
 
 from tuchanka.errors import MachineError
-from tuchanka.faults.fault import Apply, Fault, HealRank, Scope, Target
+from tuchanka.faults.fault import Fault, HealRank, Scope, Spot
 from tuchanka.faults.inside import run_inside
 from tuchanka.faults.inside.signals import NOT_FOUND, Processes
 from tuchanka.prediction import Reaction
-from tuchanka.providers.base import Machine, Power, Runner
+from tuchanka.providers.base import Node, Power, Runner
 from tuchanka.stacks.traits import StackName
 from tuchanka.waiting import together
 
@@ -32,7 +32,7 @@ class Program:
 
     name: str
     what: str
-    processes: Callable[[Target], tuple[Processes, ...]]
+    processes: Callable[[Spot], tuple[Processes, ...]]
     killed: Expected
     frozen: Expected
     proves: str
@@ -41,18 +41,18 @@ class Program:
     stack: StackName | None = None
 
 
-def processes_of(path: str, title: str = "") -> Callable[[Target], tuple[Processes, ...]]:
+def processes_of(path: str, title: str = "") -> Callable[[Spot], tuple[Processes, ...]]:
     """Choose every process of one program, or those whose command line has the pattern ``title``."""
     return lambda _: (Processes(program=path, folder="", title=title),)
 
 
-def of_instances(title: str = "") -> Callable[[Target], tuple[Processes, ...]]:
+def of_instances(title: str = "") -> Callable[[Spot], tuple[Processes, ...]]:
     """Choose the processes of the target's instance, or of every instance where none is named.
 
     A server and its children all have the data directory as their current directory, even with the postmaster dead.
     """
 
-    def choose(target: Target) -> tuple[Processes, ...]:
+    def choose(target: Spot) -> tuple[Processes, ...]:
         topology = target.lab.topology
         every = [instance for cluster in topology.clusters for instance in cluster.instances]
         all_paths = [one.paths for one in ([target.instance] if target.instance else every)]
@@ -230,7 +230,7 @@ PROGRAMS = (
 )
 
 
-async def signal(machine: Machine, verb: Verb, chosen: tuple[Processes, ...]) -> float | None:
+async def signal(machine: Node, verb: Verb, chosen: tuple[Processes, ...]) -> float | None:
     """Kill, freeze or wake the chosen processes.
 
     Returns when the signal was sent, in seconds of CLOCK_MONOTONIC; ``None`` where no such process runs.
@@ -249,10 +249,10 @@ async def signal(machine: Machine, verb: Verb, chosen: tuple[Processes, ...]) ->
     return time.monotonic() - float(done.stdout.split()[1])
 
 
-def send_signal(verb: Verb, program: Program) -> Apply:
+def send_signal(verb: Verb, program: Program) -> Callable[[Spot], Awaitable[float]]:
     """Return the function that does it on every machine of a target, and says when the first was hit."""
 
-    async def act(target: Target) -> float:
+    async def act(target: Spot) -> float:
         moments = await together(*(signal(machine, verb, program.processes(target)) for machine in target.machines))
         hits = [moment for moment in moments if moment is not None]
         if not hits:
@@ -264,14 +264,14 @@ def send_signal(verb: Verb, program: Program) -> Apply:
     return act
 
 
-async def wake(target: Target) -> None:
+async def wake(target: Spot) -> None:
     """Wake everything that one of these faults may have frozen. What was killed has a supervisor, or the restore."""
     everything = tuple(
         processes for program in PROGRAMS for processes in program.processes(replace(target, instance=None))
     )
 
-    async def on_machine(machine: Machine) -> None:
-        if await machine.power_state() == "on":
+    async def on_machine(machine: Node) -> None:
+        if not isinstance(machine, Power) or await machine.power_state() == "on":
             await machine.wait_ready()  # a fault may have reset it
             await signal(machine, "wake", everything)
 

@@ -6,7 +6,8 @@ import signal
 import sys
 import uuid
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from typing import TypeVar
 
 from tuchanka.errors import HostError
@@ -129,8 +130,27 @@ def configure(
     )
 
 
-def recording(
+@asynccontextmanager
+async def recording(
     lab: Deployment, config: Config, sink: Callable[[Event], None]
-) -> AbstractAsyncContextManager[asyncio.Task[None]]:
-    """Keep a recorder running inside the block, see ``running``; ``sink`` gets every event."""
-    return running(lab, "tuchanka.heartbeat", to_json(config), sink, what="the heartbeat's recorder")
+) -> AsyncIterator[asyncio.Task[None]]:
+    """Keep a recorder running inside the block, see ``running``; ``sink`` gets every event.
+
+    Raises:
+        NoWay: it couldn't reach the servers.
+    """
+    async with AsyncExitStack() as ways:
+        instances = []
+        for instance in config.instances:
+            cluster = lab.topology.cluster_with_instance(instance.name)
+            addresses = (instance.primary, *(reader.address for reader in instance.readers))
+            addresses += tuple(probe.address for probe in instance.probes)
+            near, port = await ways.enter_async_context(lab.way_to(cluster, addresses, instance.port))
+            readers = tuple(replace(reader, address=near[reader.address]) for reader in instance.readers)
+            probes = tuple(replace(probe, address=near[probe.address]) for probe in instance.probes)
+            instances += [
+                replace(instance, port=port, primary=near[instance.primary], readers=readers, probes=probes)
+            ]
+        told = to_json(replace(config, instances=tuple(instances)))
+        async with running(lab, "tuchanka.heartbeat", told, sink, what="the heartbeat's recorder") as process:
+            yield process

@@ -8,17 +8,21 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from importlib import import_module
 from importlib.util import find_spec
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from tuchanka.errors import TopologyError
 from tuchanka.files import File
 from tuchanka.lab.configuration import Configuration
 from tuchanka.lab.lab import Lab
+from tuchanka.lab.servers import Servers
 from tuchanka.lab.stack import Stack
 from tuchanka.prediction import Reaction, TimingSheet
+from tuchanka.providers import registry
 from tuchanka.stacks.traits import NAMES, StackName
 from tuchanka.topology.remarks import Remark
 from tuchanka.topology.types import Cluster, Topology
+
+Somewhere = TypeVar("Somewhere", bound=Lab | Servers)
 
 
 class Blueprint(Protocol):
@@ -105,6 +109,14 @@ def profile_timeouts(topology: Topology) -> dict[str, int]:
 def watchdog_s(topology: Topology) -> int:
     """Return after how long a machine's watchdog resets it, unless its stack sets that by itself."""
     return timeouts_of(topology)["watchdog_s"]
+
+
+def with_topology(lab: Somewhere, topology: Topology) -> Somewhere:
+    """Return a deployment with a topology that may have other machines; its image has to be the same."""
+    if isinstance(lab, Lab):
+        provider = registry.make(lab.path, topology, watchdog_s=watchdog_s(topology))
+        return replace(lab, topology=topology, provider=provider)
+    return replace(lab, topology=topology)
 
 
 async def read_timeouts(lab: Lab) -> dict[str, int]:

@@ -10,6 +10,7 @@ from typing import Literal, Protocol, get_args
 
 from tuchanka.files import File
 from tuchanka.lab.lab import Deployment
+from tuchanka.providers.base import Node
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 Consequence = Literal["nothing", "reload", "vip", "service", "qdevice", "maintenance", "restart", "stack"]
@@ -40,12 +41,60 @@ class Usage:
     fences: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class Port:
+    """One of a machine that the ``callers`` have to reach."""
+
+    protocol: Literal["tcp", "udp"]
+    number: int
+    callers: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """What a cluster asks of a server, PostgreSQL aside. Of packages like ``a|b`` the first that there is will do.
+
+    ``taken`` is a shell script that says so where the server is another cluster's.
+    """
+
+    packages: tuple[str, ...]
+    ports: tuple[Port, ...]
+    taken: str
+    watchdog: bool = False
+
+
+class Members(Protocol):
+    """The part of a stack that changes who is in a running cluster."""
+
+    def refusal(self, was: Cluster, now: Cluster) -> tuple[str, str] | None:
+        """Return why the cluster couldn't serve on the way, and what to do instead."""
+
+    async def make_instance(self, lab: Deployment, instance: Instance) -> None:
+        """Make all copies in empty folders; they start when the shared configuration has the instance."""
+
+    async def regroup(self, lab: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
+        """Put the nodes' files of who votes in force, start the nodes that come, and forget those that have left."""
+
+    async def dismiss(self, cluster: Cluster, node: Node) -> None:
+        """Take from a node that has left all by which it could start the cluster again."""
+
+
 class Configuration(Protocol):
     """The configuration of one stack. What its nodes share is key → value, written so that equal means the same."""
 
     @property
     def shared_name(self) -> str:
         """What administrators call the shared configuration."""
+
+    @property
+    def members(self) -> Members | None:
+        """What nodes, instances and fencing devices that come or go need, if it has that."""
+
+    def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
+        """Return what a node or the witness needs for the cluster."""
+
+    async def admit(self, lab: Deployment, cluster: Cluster, machine: str) -> None:
+        """Have a node or the witness, which was installed anew, take its place again, but for its data."""
 
     def secret_files(self, lab: Deployment) -> Mapping[str, File]:
         """Return path → file with the stack's own secrets, on each of its nodes."""

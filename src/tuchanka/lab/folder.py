@@ -19,6 +19,7 @@ from tuchanka.errors import InputError, LabBusy, LabError
 from tuchanka.files import write_atomically
 from tuchanka.providers import registry
 from tuchanka.providers.paths import RUN, LabPaths
+from tuchanka.topology.found import SERVERS
 from tuchanka.topology.load import KEPT, parse
 from tuchanka.topology.types import Instance, Topology, Vip
 
@@ -160,15 +161,20 @@ class LabFolder:
             InputError: the folder holds something else.
         """
         if not self.exists:
-            self.must_be_a_lab()
-            self.path.mkdir(parents=True, exist_ok=True, mode=0o755)
+            if provider != SERVERS:  # nobody chooses that folder
+                self.must_be_a_lab()
+            self.path.mkdir(parents=True, exist_ok=True, mode=0o700 if provider == SERVERS else 0o755)
             kept = {"version": VERSION, "founded": time.time(), "provider": provider, "profile": profile}
             write_atomically(self.marker, json.dumps(kept))
             write_stages(self.record_file, {})
         if not self.topology_file.exists():
-            kept = {**self.read_marker(), "beside": str(relative_to.absolute()) if relative_to else None}
-            write_atomically(self.marker, json.dumps(kept))
+            self.keep_beside(relative_to)
             write_atomically(self.topology_file, topology_text)
+
+    def keep_beside(self, relative_to: Path | None) -> None:
+        """Have relative paths in the topology begin at this folder."""
+        kept = {**self.read_marker(), "beside": str(relative_to.absolute()) if relative_to else None}
+        write_atomically(self.marker, json.dumps(kept))
 
     def must_be_a_lab(self) -> None:
         """Refuse a folder that holds something else; one that isn't there is fine.
@@ -345,15 +351,21 @@ def with_vips(text: str, vips: Mapping[IPv4Address, Vip]) -> str:
 def keep_topology(folder: LabFolder, text: str, snapshots: Iterable[str]) -> None:
     """Make the text the lab's topology; ``snapshots`` are those whose machines are as the one before says."""
     before = folder.topology_file.read_text(encoding="utf-8")
-    versions = LabPaths(folder.path).image_versions
-    if not versions.exists():
-        was = parse(before, str(folder.topology_file), folder.topology_folder, existing=True)
-        write_atomically(versions, " ".join(map(str, was.versions)))
+    keep_image(folder)
     for name in snapshots:
         if not _topology_of(folder, name).exists():
             _topology_of(folder, name).parent.mkdir(exist_ok=True)
             write_atomically(_topology_of(folder, name), before)
     write_atomically(folder.topology_file, text)
+
+
+def keep_image(folder: LabFolder) -> None:
+    """Have the machines go on with their image, whichever versions of PostgreSQL the next topology has."""
+    versions = LabPaths(folder.path).image_versions
+    if not versions.exists():
+        text = folder.topology_file.read_text(encoding="utf-8")
+        was = parse(text, str(folder.topology_file), folder.topology_folder, existing=True)
+        write_atomically(versions, " ".join(map(str, was.versions)))
 
 
 def recall_topology(folder: LabFolder, snapshot: str, left: Iterable[str]) -> bool:

@@ -3,10 +3,11 @@
 A lab is one on machines of our own, made by a provider, with a stack on them.
 """
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, Self, TypeAlias
 
 from tuchanka.lab.folder import STAGES, LabFolder, Stages, read_stages, write_stages
 from tuchanka.lab.secrets import Secrets, ensure_keys, ensure_secrets
@@ -14,6 +15,9 @@ from tuchanka.lab.stack import Stack, stack_of, stacks_of
 from tuchanka.providers.base import Machine, Node, Provider
 from tuchanka.services import registry
 from tuchanka.topology.types import Cluster, Topology
+
+Way: TypeAlias = tuple[dict[str, str], int]
+"""Address of a cluster's → the one by which this host reaches it, and the port of all of these."""
 
 
 class Deployment(Protocol):
@@ -27,12 +31,19 @@ class Deployment(Protocol):
         """What was asked for."""
 
     @property
+    def folder(self) -> LabFolder:
+        """What is kept about it."""
+
+    @property
     def path(self) -> Path:
         """The state folder."""
 
     @property
     def stack_of(self) -> Callable[[Cluster], Stack]:
         """What returns the stack that keeps a cluster available."""
+
+    def at(self, topology: Topology) -> Self:
+        """Return the same machines with another topology."""
 
     def machine(self, name: str) -> Node:
         """Return the machine called ``name``, if the topology has it."""
@@ -46,8 +57,27 @@ class Deployment(Protocol):
     def inside(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` where the clusters' addresses can be reached."""
 
+    def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
+        """Keep a way open from ``inside`` to a port of these addresses; the first one has to serve.
+
+        Raises:
+            NoWay: there is none.
+        """
+
     def secrets(self) -> Secrets:
         """Return the passwords and keys, made on the first call."""
+
+    def stages(self, name: str) -> tuple[str, ...]:
+        """Return the stages that the machine has behind it, in order."""
+
+    def keep_stages(self, name: str, stages: Sequence[str]) -> None:
+        """Write them down; the caller holds the lock."""
+
+    def made(self, name: str) -> bool:
+        """Say whether the machine has any stage behind it."""
+
+    def snapshots(self) -> set[str]:
+        """Return the names of all snapshots that any machine has."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +97,10 @@ class Lab:
         """The state folder."""
         return self.folder.path
 
+    def at(self, topology: Topology) -> Self:
+        """Return the same machines with another topology."""
+        return replace(self, topology=topology)
+
     def machine(self, name: str) -> Machine:
         """Return the machine called ``name``, if the topology has it."""
         return self.provider.machine(self.topology.machine(name).name)
@@ -77,10 +111,7 @@ class Lab:
 
     def machines_of(self, clusters: tuple[Cluster, ...]) -> tuple[Machine, ...]:
         """Return the machines of the clusters, after the witness if any of them needs it, and the services'."""
-        witness = self.topology.witness
-        needed = [witness.name] if witness and any(cluster.witness for cluster in clusters) else []
-        needed += [machine.name for machine in self.topology.services]
-        return tuple(self.machine(name) for name in (*needed, *(n.name for c in clusters for n in c.nodes)))
+        return tuple(map(self.machine, needed_by(self.topology, clusters)))
 
     def stages(self, name: str) -> tuple[str, ...]:
         """Return the stages that the machine has behind it, in order."""
@@ -117,12 +148,29 @@ class Lab:
 
     def secrets(self) -> Secrets:
         """Return the lab's secrets, made on the first call."""
-        of_stacks = (name for stack in stacks_of(self.topology) for name in stack.secrets)
-        return ensure_secrets(self.folder, (*registry.secrets(self.topology), *of_stacks))
+        return secrets_of(self)
+
+    def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
+        """Return the addresses themselves."""
+        del cluster
+        return nullcontext(({address: address for address in addresses}, port))
 
     def ensure_keys(self) -> None:
         """Make the SSH keys that are missing."""
         ensure_keys(self.folder, self.topology)
+
+
+def needed_by(topology: Topology, clusters: Sequence[Cluster]) -> tuple[str, ...]:
+    """Return the names of the witness if any of the clusters needs it, the services' machines, and the nodes."""
+    witness = [topology.witness.name] if topology.witness and any(cluster.witness for cluster in clusters) else []
+    nodes = (node.name for cluster in clusters for node in cluster.nodes)
+    return (*witness, *(machine.name for machine in topology.services), *nodes)
+
+
+def secrets_of(lab: Deployment) -> Secrets:
+    """Return the secrets in the state folder, with all that the topology needs."""
+    of_stacks = (name for stack in stacks_of(lab.topology) for name in stack.secrets)
+    return ensure_secrets(lab.folder, (*registry.secrets(lab.topology), *of_stacks))
 
 
 _: type[Deployment] = Lab  # mypy checks here that nothing of a deployment is missing

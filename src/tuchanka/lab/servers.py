@@ -1,51 +1,112 @@
 """A deployment on servers that exist. It is no ``Lab``, so nothing that makes or breaks a cluster takes it."""
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Self
 
 from tuchanka.errors import LabError
-from tuchanka.lab.folder import USERS_ROOT
-from tuchanka.lab.lab import Deployment
+from tuchanka.lab.folder import USERS_ROOT, LabFolder, read_stages, write_stages
+from tuchanka.lab.hold import GuardedServer, Hold, server_of
+from tuchanka.lab.lab import Deployment, Way, needed_by, secrets_of
 from tuchanka.lab.secrets import Secrets
 from tuchanka.lab.stack import Stack, stack_of
 from tuchanka.providers.base import Node
-from tuchanka.providers.servers import server
+from tuchanka.topology.found import SERVERS
 from tuchanka.topology.types import Cluster, Topology
+
+
+def folder_of(topology: Topology) -> LabFolder:
+    """Return this user's copy of the state that the nodes keep; reading an adopted cluster doesn't make it."""
+    return LabFolder(USERS_ROOT / "on.servers" / topology.name)
 
 
 @dataclass(frozen=True, slots=True)
 class Servers:
-    """The servers of a topology."""
+    """The servers of a topology; a command that changes something has a ``hold`` on them."""
 
     topology: Topology
     stack_of: Callable[[Cluster], Stack] = stack_of
+    hold: Hold | None = None
+
+    @property
+    def folder(self) -> LabFolder:
+        """The copy of their state."""
+        return folder_of(self.topology)
 
     @property
     def path(self) -> Path:
-        """The state folder; reading doesn't make it."""
-        return USERS_ROOT / "on.servers" / self.topology.name
+        """The state folder."""
+        return self.folder.path
+
+    @property
+    def is_deployed(self) -> bool:
+        """Whether a cluster was made on them, as far as the copy of their state knows."""
+        return any("setup" in stages for stages in (read_stages(self.folder.record_file) or {}).values())
+
+    def begin_with(self, text: str, relative_to: Path | None, profile: Mapping[str, int]) -> None:
+        """Have the state be of this topology, whatever an earlier attempt was of; nothing is deployed yet."""
+        self.folder.topology_file.unlink(missing_ok=True)
+        self.folder.found(text, SERVERS, relative_to, profile)
+        self.folder.keep_profiles({self.topology.profile: profile})
+
+    def at(self, topology: Topology) -> Self:
+        """Return the same machines with another topology."""
+        return replace(self, topology=topology)
 
     def machine(self, name: str) -> Node:
         """Return the server called ``name``, if the topology has it."""
-        ssh = self.topology.ssh
-        return server(self.topology.machine(name).name, ssh.hosts.get(name, name), ssh.config)
+        found = server_of(self.topology, self.topology.machine(name).name)
+        return GuardedServer(found, self.hold, is_node=self.topology.is_node(name)) if self.hold else found
 
     def nodes(self, cluster: Cluster) -> tuple[Node, ...]:
         """Return the servers of a cluster."""
         return tuple(self.machine(node.name) for node in cluster.nodes)
 
     def machines_of(self, clusters: tuple[Cluster, ...]) -> tuple[Node, ...]:
-        """Return the nodes alone: a witness is often somebody else's, and the nodes tell whether it votes."""
-        return tuple(node for cluster in clusters for node in self.nodes(cluster))
+        """Return the nodes, and the witness unless it is somebody else's: the nodes tell whether it votes."""
+        names = needed_by(self.topology, clusters)
+        return tuple(self.machine(name) for name in names if self.topology.is_node(name) or not self.topology.adopted)
 
     def inside(self, argv: Sequence[str]) -> list[str]:
         """Return the command as it is."""
         return [*argv]
 
+    def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
+        """Go through the SSH connection to a node: only the nodes' own network is let in."""
+        return server_of(self.topology, cluster.nodes[-1].name).forwarded([*addresses], port)
+
     def secrets(self) -> Secrets:
-        """Raise ``LabError``: they stay on the servers."""
-        raise LabError("the passwords and keys of servers aren't known here", where=self.topology.source)
+        """Return them, made on the first call.
+
+        Raises:
+            LabError: the cluster is an adopted one.
+        """
+        if self.topology.adopted:
+            raise LabError("the passwords and keys of servers aren't known here", where=self.topology.source)
+        return secrets_of(self)
+
+    def stages(self, name: str) -> tuple[str, ...]:
+        """Return the stages that the server has behind it; ``create``: it was found bare, and is ours since."""
+        return (read_stages(self.folder.record_file) or {}).get(name, ())
+
+    def keep_stages(self, name: str, stages: Sequence[str]) -> None:
+        """Write them down."""
+        write_stages(self.folder.record_file, {**(read_stages(self.folder.record_file) or {}), name: stages})
+
+    def made(self, name: str) -> bool:
+        """Say whether the server has any stage behind it."""
+        return bool(self.stages(name))
+
+    def snapshots(self) -> set[str]:
+        """Return none."""
+        return set()
+
+
+@dataclass(frozen=True, slots=True)
+class Bare(Servers):
+    """Servers that were just seen to have no cluster: a stack's ``setup`` takes no others. See ``deploy.bare``."""
 
 
 _: type[Deployment] = Servers  # mypy checks here that nothing of a deployment is missing

@@ -17,13 +17,14 @@ from tuchanka.files import File
 from tuchanka.lab.progress import Note, Progress
 from tuchanka.lab.system import system_files
 from tuchanka.prediction import Prediction, Reaction
-from tuchanka.providers.base import Machine, Node
+from tuchanka.providers.base import Node
 from tuchanka.services import registry
 from tuchanka.stacks.traits import NAMES, StackName
 from tuchanka.topology.types import Cluster, FencingDevice, Instance, Topology
 
 if TYPE_CHECKING:
     from tuchanka.lab.lab import Deployment, Lab
+    from tuchanka.lab.servers import Bare
 
 
 Unsettled = Callable[[Mapping[str, NodeFacts]], bool]
@@ -216,10 +217,10 @@ class Stack(Protocol):
     def reinitialise(self) -> Reinitialise | None:
         """Its own command for a new copy, if it has one."""
 
-    async def install(self, lab: "Lab", machine: Machine) -> None:
+    async def install(self, lab: "Deployment", machine: Node) -> None:
         """Do for the clusters of this stack what is left on a machine that has its files: secrets, certificates."""
 
-    async def setup(self, lab: "Lab", cluster: Cluster) -> None:
+    async def setup(self, lab: "Lab | Bare", cluster: Cluster) -> None:
         """Make the cluster on machines that are installed: at the end everything is there, and nothing runs."""
 
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
@@ -287,7 +288,7 @@ class Stack(Protocol):
     async def roles(self, lab: "Deployment", cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return node → role (``primary``, ``standby``, ``stopped``) of each copy of the instance."""
 
-    async def alarms(self, lab: "Lab", cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
+    async def alarms(self, lab: "Deployment", cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
         """Return the alarms that are on, and everything that is wrong with the cluster and the services around it."""
 
     async def is_lost(self, lab: "Deployment", cluster: Cluster, node: str) -> bool:
@@ -329,7 +330,7 @@ class Stack(Protocol):
             LabError: the WAL ends before what was asked for.
         """
 
-    async def begin_audit(self, lab: "Lab", cluster: Cluster) -> FinishAudit:
+    async def begin_audit(self, lab: "Deployment", cluster: Cluster) -> FinishAudit:
         """Look at every node of the healthy cluster before a trial."""
 
 

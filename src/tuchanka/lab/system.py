@@ -10,15 +10,20 @@ ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload --quiet"
 
 Without the variable it would look after init scripts, too, which nobody reads: that takes ten times as long.
 """
+CHRONY = "/etc/chrony/chrony.conf"
 CHRONY_UNIT = "/etc/systemd/system/chrony.service.d/tuchanka.conf"
 
 
 def system_files(topology: Topology, machine: AnyMachine) -> dict[str, File]:
     """Return path → file of what doesn't depend on the machine's part in a cluster.
 
+    All of it is its owner's on a server.
+
     Raises:
         TopologyError: there is no such provider.
     """
+    if topology.on_servers:
+        return {}
     kind = registry.kind(topology.provider)
     # Debian's unit wants the right to set the clock. A machine without it only measures (chronyd(8), -x).
     unit = {} if kind.sets_clock else {CHRONY_UNIT: File("[Unit]\nConditionCapability=\n")}
@@ -34,7 +39,7 @@ def system_files(topology: Topology, machine: AnyMachine) -> dict[str, File]:
                 domain=topology.domain,
             )
         ),
-        "/etc/chrony/chrony.conf": File(chrony(topology, machine)),
+        CHRONY: File(chrony(topology, machine)),
         "/etc/default/chrony": File(f'DAEMON_OPTS="-F 1{"" if kind.sets_clock else " -x"}"\n'),
         "/etc/default/locale": File(f"LANG={topology.locale}\n"),
         "/etc/locale.gen": File(locale_gen(topology.locale)),

@@ -63,7 +63,7 @@ def settings_keep_guarantees(topology: Topology) -> Iterator[Remark]:
         for instance in cluster.instances:
             key = instance_key(cluster, instance)
             yield from _weaknesses(key, instance)
-            if not topology.on_servers:  # there they run
+            if not topology.adopted:  # there they run
                 yield from _values(topology, key, instance)
             yield from _accepted(key, instance)
 

@@ -88,6 +88,8 @@ def addresses_are_inside(topology: Topology) -> Iterator[Remark]:
     """Every address is one of the network's hosts: otherwise no node could hold it."""
     subnet = topology.network.subnet
     for key, name, address in _addresses(topology):
+        if topology.on_servers and key in {"network.host", "witness.address"}:  # a third site is often routed
+            continue
         if address not in subnet:
             what = f"{address} of {name} is outside the network {subnet}, so no machine could hold it"
             yield Remark("error", key, what, _free(topology))

@@ -65,7 +65,7 @@ CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
     timing_rules_hold,
 )
 OF_LABS = (time_zone_is_there, locale_is_there, addresses_are_inside, settings_of_services_are_theirs)
-"""About a lab's image and network; servers have their own."""
+"""About what is to be made; an adopted cluster is there."""
 
 
 def lint(topology: Topology) -> tuple[Finding, ...]:
@@ -80,6 +80,6 @@ def lint(topology: Topology) -> tuple[Finding, ...]:
     return tuple(
         Finding(one.severity, topology.source, one.key, one.what, one.instead)
         for check in CHECKS
-        if not (topology.on_servers and check in OF_LABS)
+        if not (topology.adopted and check in OF_LABS)
         for one in check(topology)
     )

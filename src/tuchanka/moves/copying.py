@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, replace
 
 from tuchanka.errors import DeadlineExceeded, LabError, MachineError
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note
 from tuchanka.moves import statements as sql
 from tuchanka.moves.definitions import make_database
@@ -350,7 +350,7 @@ class Copied:
     whole: bool
 
 
-async def copy_anew(lab: Lab, move: Move, publisher: Side, subscriber: Side, note: Note) -> Known:
+async def copy_anew(lab: Deployment, move: Move, publisher: Side, subscriber: Side, note: Note) -> Known:
     """Replace the subscriber's databases by empty ones with the same structure, and begin to copy the contents.
 
     ``note`` is told whom it waits for. Returns what both sides have beside their databases then.

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, TuchankaError
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note, Progress
 from tuchanka.moves import record
 from tuchanka.moves import statements as sql
@@ -66,7 +66,7 @@ class Handed:
     differences: tuple[Difference, ...]
 
 
-async def sides(lab: Lab, move: Move) -> tuple[Side, Side]:
+async def sides(lab: Deployment, move: Move) -> tuple[Side, Side]:
     """Return the side that serves, and the one that follows."""
     serving, following = await together(side_of(lab, move.serving), side_of(lab, move.following))
     return serving, following
@@ -104,7 +104,7 @@ class Standing:
     delay_s: float | None = None
 
 
-async def standing(lab: Lab, move: Move) -> Standing:
+async def standing(lab: Deployment, move: Move) -> Standing:
     """Look at both sides."""
     publisher, subscriber = await sides(lab, move)
     wrong = await broken(move, publisher, subscriber)
@@ -131,7 +131,7 @@ async def _delay(publisher: Side, subscriber: Side, database: str) -> float | No
         return round(time.monotonic() - began, 3)
 
 
-async def follow(lab: Lab, move: Move, progress: Progress) -> Move:
+async def follow(lab: Deployment, move: Move, progress: Progress) -> Move:
     """Wait until the other side has everything and follows; copies anew where there is no other way.
 
     Raises:
@@ -155,14 +155,14 @@ async def follow(lab: Lab, move: Move, progress: Progress) -> Move:
             move = record.find(lab.path, move.name)
 
 
-async def _timelines(lab: Lab, move: Move) -> tuple[int, ...] | None:
+async def _timelines(lab: Deployment, move: Move) -> tuple[int, ...] | None:
     try:
         return tuple(one.timeline for one in await sides(lab, move))
     except TuchankaError:
         return None
 
 
-async def _disturbed(lab: Lab, move: Move, before: tuple[int, ...] | None) -> bool:
+async def _disturbed(lab: Deployment, move: Move, before: tuple[int, ...] | None) -> bool:
     """Say whether a copy that failed may do better now. One that couldn't begin between the same servers won't."""
     now = await _timelines(lab, move)
     if now is None or now != before:
@@ -173,7 +173,7 @@ async def _disturbed(lab: Lab, move: Move, before: tuple[int, ...] | None) -> bo
         return True
 
 
-async def _follow(lab: Lab, move: Move, note: Note) -> Move:
+async def _follow(lab: Deployment, move: Move, note: Note) -> Move:
     publisher, subscriber = await sides(lab, move)
     why = await broken(move, publisher, subscriber)
     if why:
@@ -196,18 +196,18 @@ async def _follow(lab: Lab, move: Move, note: Note) -> Move:
     return move
 
 
-async def begun(lab: Lab, move: Move) -> Move:
+async def begun(lab: Deployment, move: Move) -> Move:
     """Keep that a copy was begun between the two primaries that there are now, and return the move so."""
     return _begun(lab, move, *await sides(lab, move))
 
 
-def _begun(lab: Lab, move: Move, publisher: Side, subscriber: Side) -> Move:
+def _begun(lab: Deployment, move: Move, publisher: Side, subscriber: Side) -> Move:
     move = replace(move, timelines={one.name: one.timeline for one in (publisher, subscriber)})
     record.write(lab.path, move)
     return move
 
 
-async def settle(lab: Lab, move: Move) -> Move:
+async def settle(lab: Deployment, move: Move) -> Move:
     """Bring a hand-over to its end that was interrupted: the side whose databases were opened has them."""
     if move.state == "handing over":
         old, new = await sides(lab, move)
@@ -219,7 +219,7 @@ async def settle(lab: Lab, move: Move) -> Move:
     return await with_marks(lab, move)
 
 
-async def with_marks(lab: Lab, move: Move) -> Move:
+async def with_marks(lab: Deployment, move: Move) -> Move:
     """Return the move as today's version keeps it; what an older one has begun gets what it lacks."""
     if move.known is not None:
         return move
@@ -232,7 +232,7 @@ async def with_marks(lab: Lab, move: Move) -> Move:
     return move
 
 
-async def take_back(lab: Lab, move: Move) -> None:
+async def take_back(lab: Deployment, move: Move) -> None:
     """Open the databases again where they were before a hand-over that came to nothing."""
     old = await side_of(lab, move.serving)
     await psql(old.machine, old.port, sql.limit(move.limits.items()))
@@ -246,7 +246,7 @@ async def take_back(lab: Lab, move: Move) -> None:
             await silence(new, database)
 
 
-async def ready(lab: Lab, move: Move) -> tuple[Side, Side]:
+async def ready(lab: Deployment, move: Move) -> tuple[Side, Side]:
     """Return the side that serves, and the one that can take over from it.
 
     Raises:
@@ -263,7 +263,7 @@ async def ready(lab: Lab, move: Move) -> tuple[Side, Side]:
     return old, new
 
 
-async def prepare(lab: Lab, move: Move, old: Side, new: Side, progress: Progress) -> Move:
+async def prepare(lab: Deployment, move: Move, old: Side, new: Side, progress: Progress) -> Move:
     """Do what a hand-over needs and can be done while the old side serves; return the move as it is then.
 
     Raises:
@@ -292,7 +292,7 @@ async def prepare(lab: Lab, move: Move, old: Side, new: Side, progress: Progress
     )
 
 
-async def hand(lab: Lab, move: Move, budget_s: float, progress: Progress) -> tuple[Move, Handed]:
+async def hand(lab: Deployment, move: Move, budget_s: float, progress: Progress) -> tuple[Move, Handed]:
     """Have the side that follows take over, and the other one follow it; compare what both had at that moment.
 
     Raises:
@@ -316,7 +316,7 @@ async def hand(lab: Lab, move: Move, budget_s: float, progress: Progress) -> tup
     return move, Handed(gap, rows, differences)
 
 
-async def turn_round(lab: Lab, move: Move, old: Side, new: Side) -> Move:
+async def turn_round(lab: Deployment, move: Move, old: Side, new: Side) -> Move:
     """Let what served follow what serves now, from the slot that the hand-over has made; safe to repeat."""
     await psql(old.machine, old.port, let_follow(move.databases))
     for database in move.databases:
@@ -348,7 +348,7 @@ async def compare_all(old: Sessions, new: Sessions, note: Note) -> tuple[int, tu
     return rows, tuple(differences)
 
 
-async def compare_served(lab: Lab, move: Move, progress: Progress) -> tuple[int, tuple[Difference, ...]]:
+async def compare_served(lab: Deployment, move: Move, progress: Progress) -> tuple[int, tuple[Difference, ...]]:
     """Compare both sides while one serves; its writers wait for a moment, until both show the same one."""
     serving, following = await sides(lab, move)
     with progress.step("compare", move.name) as note:
@@ -358,7 +358,7 @@ async def compare_served(lab: Lab, move: Move, progress: Progress) -> tuple[int,
             return await compare_all(there, here, note)
 
 
-async def finish(lab: Lab, move: Move, note: Note = lambda _: None) -> None:
+async def finish(lab: Deployment, move: Move, note: Note = lambda _: None) -> None:
     """End the move: the databases of the side that follows are removed, and all that the move has made.
 
     Raises:
@@ -371,7 +371,7 @@ async def finish(lab: Lab, move: Move, note: Note = lambda _: None) -> None:
     record.forget(lab.path, move)
 
 
-async def strip(lab: Lab, move: Move, note: Note = lambda _: None) -> None:
+async def strip(lab: Deployment, move: Move, note: Note = lambda _: None) -> None:
     """Remove what the move has made on the side that serves; ``note`` is told what it waits for."""
     serving = await side_of(lab, move.serving)
     await forget_slots(serving, move.databases)
@@ -379,7 +379,7 @@ async def strip(lab: Lab, move: Move, note: Note = lambda _: None) -> None:
         await strip_database(serving, database, note)
 
 
-async def end_revived(lab: Lab, instance: str) -> tuple[str, ...]:
+async def end_revived(lab: Deployment, instance: str) -> tuple[str, ...]:
     """End the moves that were finished, and that a restore has brought back; return what there is to say of them.
 
     A database that served then would refuse every change of its structure. One that followed stays closed.

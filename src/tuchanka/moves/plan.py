@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from tuchanka.errors import InputError, LabError, UnknownName
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.moves import record
 from tuchanka.moves.copying import COMPARABLE, GENERATED_SINCE, poor, read_globals
 from tuchanka.moves.global_objects import Globals, Known, alike
@@ -380,7 +380,7 @@ class Request:
         return Move(self.name, source, target, tuple(self.limits), serving=source, limits=self.limits)
 
 
-async def find_request(lab: Lab, what: str, to: str) -> Request:
+async def find_request(lab: Deployment, what: str, to: str) -> Request:
     """Look up what is meant by ``what``: ``INSTANCE.DATABASE``, or ``INSTANCE`` with all its databases.
 
     Raises:
@@ -403,7 +403,7 @@ async def find_request(lab: Lab, what: str, to: str) -> Request:
     return wish
 
 
-def _must_have_no_rival(lab: Lab, wish: Request) -> None:
+def _must_have_no_rival(lab: Deployment, wish: Request) -> None:
     if other := rival(record.read_all(lab.path), wish.move):
         what = f"{other.name} is still being moved from {other.source} to {other.target}"
         raise InputError(what, where=wish.name, hint=f"end that first: 'tuchanka move finish {other.name}'")
@@ -415,7 +415,7 @@ async def examine(wish: Request) -> tuple[Point, ...]:
     return plan(*await together(ask_server(wish.source, names), ask_server(wish.target, ())))
 
 
-async def begin_move(lab: Lab, wish: Request) -> Move:
+async def begin_move(lab: Deployment, wish: Request) -> Move:
     """Keep the move from now on.
 
     Raises:

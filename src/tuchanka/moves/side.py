@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from tuchanka.errors import DeadlineExceeded, LabError, MachineError
 from tuchanka.files import File
 from tuchanka.instance_paths import InstancePaths
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note
 from tuchanka.lab.stack import primary_of
 from tuchanka.moves.global_objects import carry_out, failures
@@ -64,7 +64,7 @@ def in_other_version(instance: Instance, version: int) -> Instance:
     return replace(instance, postgresql=version, port=instance.port + away)
 
 
-async def side_of(lab: Lab, name: str) -> Side:
+async def side_of(lab: Deployment, name: str) -> Side:
     """Look for the instance's primary; ``INSTANCE@VERSION`` is the one of that version, which may run beside it.
 
     Raises:
@@ -92,7 +92,7 @@ async def side_of(lab: Lab, name: str) -> Side:
     )
 
 
-async def _writable(lab: Lab, instance: Instance) -> str | None:
+async def _writable(lab: Deployment, instance: Instance) -> str | None:
     for name in instance.nodes:
         with contextlib.suppress(MachineError, DeadlineExceeded):
             if (await psql(lab.machine(name), instance.port, "select pg_is_in_recovery();\n")).stdout == "f\n":
@@ -114,7 +114,7 @@ async def databases_of(side: Side) -> dict[str, int]:
     return {name: int(limit) for limit, _, name in (line.partition("|") for line in lines)}
 
 
-async def let_in(lab: Lab, publisher: Side, subscriber: Side) -> None:
+async def let_in(lab: Deployment, publisher: Side, subscriber: Side) -> None:
     """Let the subscriber's nodes read everything of the publisher, by the role that its standbys have."""
     password = lab.secrets().replication
     line = f"*:*:*:replicator:{password}\n"

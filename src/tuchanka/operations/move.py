@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 
 from tuchanka.errors import InputError
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.moves import engine, record
 from tuchanka.moves.engine import Handed
@@ -12,7 +12,7 @@ from tuchanka.moves.record import Move
 from tuchanka.upgrade import in_place, logical, vip_exchange
 
 
-async def start(lab: Lab, what: str, to: str | None, progress: Progress) -> Move:
+async def start(lab: Deployment, what: str, to: str | None, progress: Progress) -> Move:
     """Copy ``what`` to the instance ``to``, or go on with that, until the copy follows.
 
     Raises:
@@ -29,7 +29,7 @@ async def start(lab: Lab, what: str, to: str | None, progress: Progress) -> Move
     return await engine.follow(lab, move, progress)
 
 
-async def settle(lab: Lab, move: Move, progress: Progress) -> tuple[Lab, Move]:
+async def settle(lab: Deployment, move: Move, progress: Progress) -> tuple[Deployment, Move]:
     """Bring what was interrupted to its end; an upgrade may have changed what the lab's topology says."""
     if place := in_place.endpoint_of(lab, move):
         return await in_place.settle(lab, move, place, progress)
@@ -40,13 +40,13 @@ async def settle(lab: Lab, move: Move, progress: Progress) -> tuple[Lab, Move]:
 class Cutover:
     """The lab and the move afterwards, and what it cost; nothing was ``handed`` where that side served already."""
 
-    lab: Lab
+    lab: Deployment
     move: Move
     handed: Handed | None
 
 
 async def cut_over(
-    lab: Lab, what: str, budget_s: float, progress: Progress, *, back: bool = False, take_vip: bool = False
+    lab: Deployment, what: str, budget_s: float, progress: Progress, *, back: bool = False, take_vip: bool = False
 ) -> Cutover:
     """Let the target serve, or with ``back`` the source, and compare both.
 
@@ -64,7 +64,7 @@ async def cut_over(
     return Cutover(lab, *await engine.hand(lab, move, budget_s, progress))
 
 
-async def finish(lab: Lab, move: Move, progress: Progress) -> None:
+async def finish(lab: Deployment, move: Move, progress: Progress) -> None:
     """End a move that is settled, and remove the copy that doesn't serve."""
     with progress.step("finish", move.name) as note:
         await (logical.finish if move.upgrades else engine.finish)(lab, move, note)

@@ -2,11 +2,12 @@
 
 import time
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from tuchanka.analysis.outages import FRESH_S, longest_without, outages
-from tuchanka.errors import LabError
+from tuchanka.errors import LabError, NoWay
 from tuchanka.events import CommitsCounted, Event, Read, Write
 from tuchanka.heartbeat.config import ranges_query
 from tuchanka.heartbeat.launch import configure, recording
@@ -135,7 +136,7 @@ async def watch_outage(
 ) -> Watched[T]:
     """Do something to the cluster while the heartbeat of the instance runs, and return what it cost.
 
-    Without ``measure`` it is only done: a trial has its own heartbeat.
+    Without ``measure`` it is only done: a trial has its own heartbeat. So it is where no way leads to the servers.
 
     Raises:
         DeadlineExceeded: the service was not there before, or did not come back.
@@ -161,7 +162,13 @@ async def watch_outage(
         return watch.missing() + (f" ({error})" if error else "")
 
     config = configure(lab, [(cluster, instance)], rate=2 * lab.topology.heartbeat.rate)
-    async with recording(lab, config, sink):
+    async with AsyncExitStack() as recorder:
+        try:
+            await recorder.enter_async_context(recording(lab, config, sink))
+        except NoWay as why:
+            with progress.step("heartbeat", instance.name) as note:
+                note(f"not measured: {why}")
+            return await watch_outage(lab, cluster, instance, act, progress, measure=False)
         with progress.step("heartbeat", instance.name):
             await wait_until(steady, deadline_s=STEADY_S, what="a steady heartbeat", why_not=why_not)
         since = time.monotonic()

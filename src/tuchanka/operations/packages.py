@@ -1,22 +1,24 @@
-"""Newer packages for a node: which there are, and how they get there.
+"""Packages for a node: which there are, and how they get there.
 
-Nodes have no way to a mirror. So this host fetches the packages with the node's own state of apt: what the node has
-installed, its sources, pins and keys are copied into a folder here, apt works on that folder, and lists and packages
-go to the places where the node's own apt looks for them. What installs them there is the command that an
-administrator would use, but for ``--no-download``.
+Servers have their own apt. A lab's nodes have no way to a mirror, so this host fetches the packages with the node's
+own state of apt: what the node has installed, its sources, pins and keys are copied into a folder here, apt works on
+that folder, and lists and packages go to the places where the node's own apt looks for them. What installs them there
+is the command that an administrator would use, but for ``--no-download``.
 """
 
 import io
 import re
 import shutil
 import tarfile
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tuchanka.errors import HostError
+from tuchanka.errors import HostError, LabError
 from tuchanka.files import write_atomically
 from tuchanka.providers import programs
 from tuchanka.providers.base import Node
+from tuchanka.providers.unattended import run_to_its_end
 
 DIES_WITH_US = ("setpriv", "--pdeathsig", "KILL", "--")
 FETCH_S = 1800.0
@@ -37,19 +39,42 @@ Acquire::Retries "3";
 """
 CHANGE = re.compile(r"^Inst (\S+) (?:\[([^\]]*)\] )?\((\S+)", re.MULTILINE)
 
-# What a stack keeps is neither stopped nor started by the packages' scripts: invoke-rc.d(8). A run that was killed
-# may have left packages half configured.
-INSTALL = """\
+# The packages' scripts neither stop nor start what begins like one of the patterns: invoke-rc.d(8). The owner's own
+# policy goes on holding. A run that was killed may have left packages half configured.
+HANDS_OFF = """\
 policy=/usr/sbin/policy-rc.d
-trap 'rm -f "$policy"' EXIT
-printf '%s\\n' '#!/bin/sh' 'case "$1" in corosync*|pacemaker*|sbd*|pcsd*|postgresql*) exit 101 ;; esac' \\
-    'case "$1" in patroni*|vip-manager*) exit 101 ;; esac' >"$policy"
+[ ! -e "$policy" ] || grep -q tuchanka "$policy" || mv "$policy" "$policy.owners"
+trap 'rm -f "$policy"; [ ! -e "$policy.owners" ] || mv "$policy.owners" "$policy"' EXIT
+printf '%s\\n' '#!/bin/sh' 'for word; do case $word in {patterns}) exit 101 ;; esac; done' \\
+    '[ ! -x "$0.owners" ] || exec "$0.owners" "$@"' '# by tuchanka' > "$policy"
 chmod 755 "$policy"
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
-dpkg --force-confdef --force-confold --configure -a &&
-    apt-get --yes --no-download --with-new-pkgs \\
-        -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold upgrade &&
-    apt-get clean
+apt="apt-get --yes -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold"
+[ -z "$(dpkg --audit)" ] || dpkg --force-confdef --force-confold --configure -a
+"""
+OF_STACKS = "corosync*|pacemaker*|sbd*|pcsd*|postgresql*|patroni*|vip-manager*"
+INSTALL = HANDS_OFF.format(patterns=OF_STACKS) + "$apt --no-download --with-new-pkgs upgrade\napt-get clean\n"
+# Arguments: packages. PostgreSQL's own would make an instance on the port 5432.
+ADD = f"""\
+case " $* " in *" postgresql-"*)
+    mkdir -p /etc/postgresql-common/createcluster.d
+    echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/tuchanka.conf ;;
+esac
+{HANDS_OFF.format(patterns=f"{OF_STACKS}|etcd*")}\
+$apt --quiet=2 --no-install-recommends --no-upgrade install "$@"
+"""
+# Arguments: packages, or choices like "a|b". It prints each that isn't installed, with what apt has for it.
+LACKING = """\
+for choices; do
+    names=$(echo "$choices" | tr '|' ' ') there=
+    dpkg-query --show --showformat='${db:Status-Status}\\n' $names 2>/dev/null | grep -qx installed && continue
+    [ -n "$listed" ] || apt-get --quiet=2 update >&2
+    listed=yes
+    for name in $names; do
+        [ -n "$there" ] || [ -z "$(apt-cache madison "$name")" ] || there=$name
+    done
+    echo "$choices $there"
+done
 """
 
 
@@ -112,6 +137,19 @@ class AptState:
         return done.stdout
 
 
+class OwnApt:
+    """The apt of a server, which reaches its mirror itself; as ``AptState``."""
+
+    async def changes(self, node: Node) -> tuple[Change, ...]:
+        """Return what its packages can be upgraded to; only apt's lists change."""
+        await node.run(["apt-get", "update", "--error-on=any"], timeout=FETCH_S)
+        return parse_changes((await node.run([*UPGRADE, "--simulate"], timeout=FETCH_S)).stdout)
+
+    async def give(self, node: Node) -> None:
+        """Have it fetch them."""
+        await node.run([*UPGRADE, "--download-only"], timeout=FETCH_S)
+
+
 def _plain(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     """Keep files and folders alone, as root's."""
     member.uid = member.gid = 0
@@ -130,4 +168,24 @@ async def install_packages(node: Node) -> None:
     Raises:
         CommandFailed, DeadlineExceeded: apt failed; running it again goes on.
     """
-    await node.run(["sh", "-s"], stdin=INSTALL.encode(), timeout=INSTALL_S)
+    await run_to_its_end(node, "apt-get upgrade", INSTALL, (), INSTALL_S)
+
+
+async def lacking_packages(server: Node, wanted: Sequence[str]) -> tuple[str, ...]:
+    """Return those that a server has to install; of ``a|b`` the first that its apt has.
+
+    Raises:
+        LabError: it has none for one.
+    """
+    shown = await server.run(["sh", "-c", LACKING, "apt-cache", *wanted], timeout=FETCH_S)
+    found = dict(line.split(" ", 1) for line in shown.stdout.splitlines())
+    if absent := [choices.replace("|", " or ") for choices, name in found.items() if not name]:
+        hint = "see 'apt-get update' there; other versions of PostgreSQL than the system's are at apt.postgresql.org"
+        raise LabError(f"its apt has no {absent[0]}", where=server.name, hint=hint)
+    return tuple(found.values())
+
+
+async def add_packages(server: Node, packages: Sequence[str]) -> None:
+    """Install them by the server's own apt, and start none of their daemons."""
+    if packages:
+        await run_to_its_end(server, "apt-get install", ADD, packages, INSTALL_S)

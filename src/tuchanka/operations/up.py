@@ -29,10 +29,11 @@ async def up(
     if heal is not None:
         await heal(lab, clusters)
     await together(*(bring_up(lab, cluster, progress) for cluster in clusters))
-    await together(*(_serve(lab, machine.name, progress) for machine in lab.topology.services))
+    await together(*(serve(lab, machine.name, progress) for machine in lab.topology.services))
 
 
-async def _serve(lab: Lab, machine: str, progress: Progress) -> None:
+async def serve(lab: Lab, machine: str, progress: Progress) -> None:
+    """Bring a machine for services up."""
     with progress.step("healthy", machine) as note:
         await service_health.serve(lab, machine, note)
 

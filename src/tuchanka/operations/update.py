@@ -16,7 +16,7 @@ from tuchanka.files import write_atomically
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.operations.outage import Gap, watch_outage
-from tuchanka.operations.packages import AptState, Change, install_packages
+from tuchanka.operations.packages import AptState, Change, OwnApt, install_packages
 from tuchanka.providers.base import Node, Power, make_ready
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together
@@ -92,22 +92,24 @@ async def _update_node(lab: Deployment, cluster: Cluster, name: str, progress: P
     with progress.step("healthy", cluster.name) as note:
         await absence.rejoin(note)
     _memory(lab, cluster).unlink(missing_ok=True)
-    if fetch:
-        shutil.rmtree(_apt_state(lab, name).root)
+    if fetch and isinstance(apt := _apt_state(lab, name), AptState):
+        shutil.rmtree(apt.root)
 
 
 async def _restart(machine: Node, progress: Progress) -> None:
-    """Restart the machine if a package asks for that."""
+    """Restart the machine if a package asks for that; a server's owner is told."""
     if (await machine.run(["test", "-e", REBOOT], check=False)).status != 0:
         return
-    with progress.step("restart", machine.name):
+    with progress.step("restart", machine.name) as note:
         if isinstance(machine, Power):
             await machine.shut_down()
             await make_ready(machine)
+        else:
+            note("left to you: a package asks for a reboot")
 
 
-def _apt_state(lab: Deployment, node: str) -> AptState:
-    return AptState(lab.path / "packages" / node)
+def _apt_state(lab: Deployment, node: str) -> AptState | OwnApt:
+    return OwnApt() if lab.topology.on_servers else AptState(lab.path / "packages" / node)
 
 
 def node_under_way(lab: Deployment, cluster: Cluster) -> str | None:

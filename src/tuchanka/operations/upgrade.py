@@ -7,7 +7,7 @@ from typing import Literal
 
 from tuchanka.errors import InputError
 from tuchanka.lab.folder import keep_topology, with_version
-from tuchanka.lab.lab import Deployment, Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.moves import engine, record
 from tuchanka.moves.engine import Handed
@@ -53,13 +53,13 @@ def _move_under_way(lab: Deployment, wish: UpgradeWish) -> Move | None:
     return move
 
 
-def _new_topology(lab: Lab, wish: UpgradeWish) -> str:
+def _new_topology(lab: Deployment, wish: UpgradeWish) -> str:
     """Return the text that the lab keeps afterwards; asked first, as what can't be written down isn't begun."""
     text = lab.folder.topology_file.read_text(encoding="utf-8")
     return with_version(text, wish.cluster.name, replace(wish.instance, postgresql=wish.to))
 
 
-async def _begin(lab: Lab, wish: UpgradeWish, progress: Progress) -> Move:
+async def _begin(lab: Deployment, wish: UpgradeWish, progress: Progress) -> Move:
     if wish.method == "physical":
         await logical.check_data_files(lab, wish.instance, wish.to)
     await link.plan(lab, wish.cluster, wish.instance, wish.to)
@@ -67,14 +67,14 @@ async def _begin(lab: Lab, wish: UpgradeWish, progress: Progress) -> Move:
     return await logical.begin_upgrade(lab, wish.instance, wish.to, progress)
 
 
-async def check_online(lab: Lab, wish: UpgradeWish, progress: Progress) -> None:
+async def check_online(lab: Deployment, wish: UpgradeWish, progress: Progress) -> None:
     """Refuse what ``upgrade_online`` would refuse, and leave nothing of that."""
     if _move_under_way(lab, wish) is None:
         await logical.finish(lab, await _begin(lab, wish, progress))
 
 
 async def upgrade_online(
-    lab: Lab, wish: UpgradeWish, progress: Progress, *, measure: bool = True
+    lab: Deployment, wish: UpgradeWish, progress: Progress, *, measure: bool = True
 ) -> Watched[tuple[Move, Handed]]:
     """Copy everything into the new version while the old one serves, let it take the place, and compare both.
 
@@ -106,7 +106,7 @@ class LinkPlan:
     lost: tuple[str, ...]
 
 
-async def plan_link(lab: Lab, wish: UpgradeWish, progress: Progress) -> LinkPlan:
+async def plan_link(lab: Deployment, wish: UpgradeWish, progress: Progress) -> LinkPlan:
     """Have pg_upgrade check the running server; ``upgrade_by_link`` or ``drop_link`` has to follow."""
     _move_under_way(lab, wish)
     upgrade = await link.plan(lab, wish.cluster, wish.instance, wish.to)
@@ -123,7 +123,7 @@ async def drop_link(lab: Deployment, plan: LinkPlan) -> None:
         await link.forget(lab, plan.wish.instance, plan.upgrade)
 
 
-async def upgrade_by_link(lab: Lab, plan: LinkPlan, progress: Progress) -> Gap | None:
+async def upgrade_by_link(lab: Deployment, plan: LinkPlan, progress: Progress) -> Gap | None:
     """Make a backup, and upgrade without a way back; return the outage, unless an earlier call had begun it."""
     cluster, instance, upgrade = plan.wish.cluster, plan.wish.instance, plan.upgrade
     text = _new_topology(lab, plan.wish)

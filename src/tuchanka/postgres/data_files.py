@@ -195,6 +195,15 @@ esac
 """
 
 
+KEPT = ".kept-"
+"""With the number of a change: what a copy is called that had to go. No restore takes it for its own."""
+
+
+async def set_aside(machine: Runner, paths: InstancePaths, change: int, verb: Verb = "put-aside") -> None:
+    """Rename the data of a stopped server as ``handle`` does, to ``KEPT``; ``drop-old`` deletes that."""
+    await machine.run(command(paths, verb), stdin=SCRIPT.replace(".old", f"{KEPT}{change}").encode(), timeout=MOVE_S)
+
+
 def command(paths: InstancePaths, verb: Verb, locations: Iterable[str] = (), *, owner: str = "postgres") -> list[str]:
     """Return the command for root that does this to an instance's data, once it reads ``SCRIPT``; see ``handle``."""
     return ["sh", "-s", verb, paths.data, str(paths.version), owner, *locations]

@@ -5,20 +5,26 @@ import math
 import os
 import re
 import shutil
+import socket
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import cache
+from ipaddress import IPv4Address
 from pathlib import Path
 
-from tuchanka.errors import HostError, InputError, MachineError, NoRoot
+from tuchanka.errors import HostError, InputError, MachineError, NoRoot, NoWay
 from tuchanka.providers.programs import run_now
 from tuchanka.providers.ssh import Destination, Master, SshNode
+from tuchanka.waiting import within
 
-BECOME = ("sh", "-c", '[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"', "become")
+BECOME = ("sh", "-c", 'umask 022; [ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"', "become")
 LOGIN_S = 7
 """For the whole way, unless the user's ``ConnectTimeout`` is longer."""
+LOOPBACK = IPv4Address("127.0.0.2")
+"""The first address of this host that stands for one behind a server."""
 PATIENCE = 2
 """For so many logins' time a server waits for a word from us."""
 # Who looks again and again isn't held up by a server that has just failed: its login goes on meanwhile.
@@ -75,6 +81,38 @@ class Server(SshNode):
             self._failure = master.failure
         self._failed = time.monotonic()
         raise login_error(self.name, " ".join((*self.destination.ssh, self.destination.host)), self._failure)
+
+    @property
+    def login(self) -> str:
+        """The mark of the last login; its keeper has it as an argument."""
+        return self._admitted.mark if self._admitted else ""
+
+    @asynccontextmanager
+    async def forwarded(self, addresses: Sequence[str], port: int) -> AsyncIterator[tuple[dict[str, str], int]]:
+        """Have a port of addresses of this host's loopback lead through the server to these; give which.
+
+        Raises:
+            NoWay: the first one can't be reached so.
+        """
+        await self.log_in()
+        master = self._connection.master()
+
+        async def ask(*words: str) -> int:
+            argv = ["ssh", "-F", os.devnull, "-S", str(master.socket), "-o", "ProxyCommand=false", *words, self.name]
+            return (await within(self._login_s, self._talk(argv, b""), what=f"a way through {self.name}"))[0]
+
+        with socket.socket() as probe:
+            probe.bind((str(LOOPBACK), 0))
+            own_port = probe.getsockname()[1]
+        here = {address: str(LOOPBACK + number) for number, address in enumerate(addresses)}
+        ways = [f"-L{near}:{own_port}:{far}:{port}" for far, near in here.items()]
+        if await ask("-W", f"{addresses[0]}:{port}") or await ask("-O", "forward", *ways):
+            hint = "does it serve, and has sshd AllowTcpForwarding?"
+            raise NoWay(f"passes no connection on to {addresses[0]}:{port}", where=self.name, hint=hint)
+        try:
+            yield here, own_port
+        finally:
+            await ask("-O", "cancel", *ways)
 
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float

@@ -6,7 +6,7 @@ A service is one module with a subclass of ``Service``, and an entry in ``regist
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import ClassVar, Literal
 
 from tuchanka.files import File
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -29,6 +29,12 @@ class Sql:
 
     database: str
     statements: str
+
+
+def unless_there(kind: Literal["role", "database"], name: str) -> str:
+    """Return the line for psql that creates it where it is missing; the name has nothing that would need quoting."""
+    catalogue = {"role": "pg_roles where rolname", "database": "pg_database where datname"}[kind]
+    return f"select 'create {kind} \"{name}\"' where not exists (select from {catalogue} = '{name}') \\gexec\n"  # noqa: S608
 
 
 class Service:

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from tuchanka.quoting import literal
-from tuchanka.services.base import Service, Sql
+from tuchanka.services.base import Service, Sql, unless_there
 from tuchanka.topology.types import Cluster, Instance, Job, Topology
 
 CRON, STATEMENTS, AUDIT = "pg_cron", "pg_stat_statements", "pgaudit"
@@ -63,13 +63,10 @@ class Jobs(Service):
         del secrets
         if CRON not in instance.extensions:
             return ()
-        databases = "".join(map(_database, sorted({job.database for job in instance.jobs})))
+        databases = "".join(
+            unless_there("database", name) for name in sorted({job.database for job in instance.jobs})
+        )
         return (Sql("postgres", databases + "".join(map(scheduled, (PURGE, *instance.jobs)))),)
-
-
-def _database(name: str) -> str:
-    missing = f"where not exists (select from pg_database where datname = '{name}')"
-    return f"select 'create database \"{name}\"' {missing} \\gexec\n"
 
 
 def created(instance: Instance) -> tuple[Sql, ...]:

@@ -5,12 +5,12 @@ from pathlib import Path
 
 from tuchanka.files import File
 from tuchanka.lab.blueprint import blueprint_of
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.record import with_record
 from tuchanka.lab.secrets import authority_files, certificate_files, ssh_files
 from tuchanka.lab.stack import machine_files, stack_of, stacks_of
 from tuchanka.lab.system import ENABLE, system_files
-from tuchanka.providers.base import LiveSnapshots, Machine, come_to_rest, make_ready
+from tuchanka.providers.base import Bmc, LiveSnapshots, Machine, Node, come_to_rest, make_ready
 from tuchanka.services import registry, store
 from tuchanka.services.accounts.names import DIRECTORY_PASSWORD
 from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
@@ -45,7 +45,7 @@ def account_files(accounts: Accounts) -> dict[str, File]:
 # --- What a node needs of the archive beside rendered files
 
 
-def archive_secrets(lab: Lab, archive: Archive) -> dict[str, File]:
+def archive_secrets(lab: Deployment, archive: Archive) -> dict[str, File]:
     """Return path → file of what the topology doesn't say: keys, the passphrase, the user's certificates.
 
     Raises:
@@ -81,40 +81,52 @@ async def create(lab: Lab, machine: Machine) -> None:
 async def install(lab: Lab, machine: Machine) -> None:
     """Put every file and secret of the machine's part in its place; it is at rest at the end."""
     await make_ready(machine)
-    topology = lab.topology
-    is_node = topology.is_node(machine.name)
-    files = with_record(machine_files(lab.topology, machine.name)) | service_files(lab, machine.name)
-    if is_node:
-        files |= secret_files(lab, machine.name)
-    await machine.put(files)
-    for script in registry.prepare(topology, machine.name):
-        await machine.run(["sh"], stdin=script.encode(), timeout=PREPARE_S)
-    await machine.run(["sh", "-e"], stdin=finish(topology, machine.name).encode())
-    if topology.locale.split(".", maxsplit=1)[0] not in {"C", "POSIX"}:
+    await put_in_place(lab, machine)
+    if lab.topology.locale.split(".", maxsplit=1)[0] not in {"C", "POSIX"}:
         await machine.run(["locale-gen"], timeout=LOCALE_S)
-    for stack in stacks_of(topology):
-        await stack.install(lab, machine)
     if isinstance(machine, LiveSnapshots):
         await machine.run(["sh", "-ec", AS_BOOTED])
     await come_to_rest(machine)
 
 
+async def put_in_place(lab: Deployment, machine: Node) -> None:
+    """Give a machine that has its packages, and runs no cluster, every file and secret of its part."""
+    await machine.put(with_record(machine_files(lab.topology, machine.name)) | all_secrets(lab, machine.name))
+    await prepare(lab.topology, machine)
+    if lab.topology.on_servers:  # which aren't booted for it
+        await machine.run(["systemctl", "daemon-reload"])
+    for stack in stacks_of(lab.topology):
+        await stack.install(lab, machine)
+
+
+async def prepare(topology: Topology, machine: Node) -> None:
+    """Do what files can't, once they are in place; safe to repeat, also while the cluster runs."""
+    for script in registry.prepare(topology, machine.name):
+        await machine.run(["sh"], stdin=script.encode(), timeout=PREPARE_S)
+    await machine.run(["sh", "-e"], stdin=finish(topology, machine.name).encode())
+
+
+def all_secrets(lab: Deployment, name: str) -> dict[str, File]:
+    """Return path → file of a machine's secrets and certificates, but for those of its stack."""
+    return service_files(lab, name) | (secret_files(lab, name) if lab.topology.is_node(name) else {})
+
+
 def finish(topology: Topology, name: str) -> str:
     """Return the script for what files can't say: links, owners of folders, and what starts on boot. Pure."""
-    lines = [f"ln -sf /usr/share/zoneinfo/{topology.timezone} /etc/localtime"]
+    lines = [] if topology.on_servers else [f"ln -sf /usr/share/zoneinfo/{topology.timezone} /etc/localtime"]
     units = [*registry.units(topology, name)]
     if topology.is_node(name):
         cluster = topology.cluster_of(name)
-        versions = sorted({one.postgresql for one in cluster.instances if name in one.nodes})
-        folders = " ".join(f"{place}/postgresql/{one}" for one in versions for place in ("/etc", "/var/lib"))
-        lines += [f"mkdir -p {folders}", f"chown -R postgres:postgres {folders}"]
+        for paths in (instance.paths for instance in cluster.instances if name in instance.nodes):
+            folders = f"{Path(paths.config).parent} {paths.config} {Path(paths.data).parent}"
+            lines += [f"mkdir -p {folders}", f"chown postgres:postgres {folders}"]
         units += blueprint_of(cluster.stack).units_on_boot(cluster)
     if units:
         lines.append(f"{ENABLE} {' '.join(units)}")
     return "\n".join([*lines, ""])
 
 
-def service_files(lab: Lab, name: str) -> dict[str, File]:
+def service_files(lab: Deployment, name: str) -> dict[str, File]:
     """Return path → file of a machine's secrets and certificates for services."""
     topology = lab.topology
     files = registry.secret_files(topology, name, lab.secrets().services)
@@ -126,25 +138,30 @@ def service_files(lab: Lab, name: str) -> dict[str, File]:
     return files
 
 
-def secret_files(lab: Lab, node: str) -> dict[str, File]:
+def secret_files(lab: Deployment, node: str) -> dict[str, File]:
     """Return path → file of a node's secrets."""
+    return replicator_files(lab.secrets().replication) | given_secrets(lab, node)
+
+
+def given_secrets(lab: Deployment, node: str) -> dict[str, File]:
+    """Return those that may come from files which the topology names."""
     cluster, archive = lab.topology.cluster_of(node), lab.topology.archive
     return (
-        replicator_files(lab.secrets().replication)
-        | blueprint_of(cluster.stack).fencing_files(cluster, node, device_passwords(lab, cluster))
+        blueprint_of(cluster.stack).fencing_files(cluster, node, device_passwords(lab, cluster))
         | account_files(lab.topology.accounts)
         | (archive_secrets(lab, archive) if archive and archived_here(cluster, node) else {})
     )
 
 
-def device_passwords(lab: Lab, cluster: Cluster) -> dict[str, str]:
+def device_passwords(lab: Deployment, cluster: Cluster) -> dict[str, str]:
     """Return node → the password of its fencing device, of those that have one.
 
     Raises:
         InputError: a password's file can't be read, or isn't one line.
     """
     devices = cluster.fencing.devices
-    of_bmcs = {device.node: lab.machine(device.node).bmc_password() for device in devices if device.bmc}
+    virtual = {device.node: lab.machine(device.node) for device in devices if device.bmc}
+    of_bmcs = {node: machine.bmc_password() for node, machine in virtual.items() if isinstance(machine, Bmc)}
     return of_bmcs | {one.node: password_in(Path(one.password_file)) for one in devices if one.password_file}
 
 

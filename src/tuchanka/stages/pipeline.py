@@ -4,13 +4,13 @@ Which stages a machine has behind it is written down when it has (``lab.folder``
 so it is done again from the snapshot that ended the one before it.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 
 from tuchanka.errors import InputError, LabError, UnknownName
 from tuchanka.lab.folder import STAGES, topology_at
 from tuchanka.lab.lab import Lab
 from tuchanka.lab.progress import Progress
-from tuchanka.providers.base import Machine, OwnClock, RunningSnapshots, make_ready
+from tuchanka.providers.base import Machine, OwnClock, RunningSnapshots, come_to_rest, make_ready
 from tuchanka.providers.images import all_there
 from tuchanka.stages import machines
 from tuchanka.stages.own_files import must_have_own_files
@@ -36,7 +36,7 @@ async def must_boot(lab: Lab, machines: Iterable[Machine], progress: Progress) -
 async def create(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> None:
     """Bring every machine of the clusters, and the witness, to the stage ``create``."""
     await make_image(lab, progress)
-    await _each_machine(lab, chosen, progress, "create", machines.create)
+    await _each_machine(lab, lab.machines_of(chosen), progress, "create", machines.create)
 
 
 async def install(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> None:
@@ -53,7 +53,7 @@ async def _install(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) ->
     if any("install" not in lab.stages(machine.name) for machine in lab.machines_of(chosen)):
         must_have_own_files(lab.topology)
     await create(lab, chosen, progress)
-    return await _each_machine(lab, chosen, progress, "install", machines.install)
+    return await _each_machine(lab, lab.machines_of(chosen), progress, "install", machines.install)
 
 
 async def setup(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> None:
@@ -62,9 +62,17 @@ async def setup(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> No
     await together(*(_setup(lab, cluster, fresh, progress) for cluster in chosen))
 
 
+async def make_machines(lab: Lab, names: Iterable[str], progress: Progress) -> None:
+    """Bring these machines to the stage ``install``."""
+    chosen = [lab.machine(name) for name in names]
+    await make_image(lab, progress)
+    await _each_machine(lab, chosen, progress, "create", machines.create)
+    await _each_machine(lab, chosen, progress, "install", machines.install)
+
+
 async def _each_machine(
     lab: Lab,
-    chosen: tuple[Cluster, ...],
+    chosen: Iterable[Machine],
     progress: Progress,
     stage: str,
     work: Callable[[Lab, Machine], Awaitable[None]],
@@ -77,7 +85,7 @@ async def _each_machine(
             await work(lab, machine)
             await _end(lab, machine, stage)
 
-    left = [machine for machine in lab.machines_of(chosen) if stage not in lab.stages(machine.name)]
+    left = [machine for machine in chosen if stage not in lab.stages(machine.name)]
     await together(*map(one, left))
     return [machine.name for machine in left]
 
@@ -92,6 +100,7 @@ async def _setup(lab: Lab, cluster: Cluster, fresh: Collection[str], progress: P
             if node.name not in fresh:
                 await go_back(lab, node, "install")
         await lab.stack_of(cluster).setup(lab, cluster)
+        await together(*map(come_to_rest, nodes))
         for node in nodes:
             await _end(lab, node, "setup")
 
@@ -173,10 +182,10 @@ def _must_do_without(lab: Lab, name: str, later: Iterable[Cluster]) -> None:
         )
 
 
-async def roll_back(lab: Lab, targets: dict[str, str], progress: Progress) -> None:
-    """Switch the machines off and roll each back to its snapshot."""
+async def roll_back(lab: Lab, targets: Mapping[str, str | None], progress: Progress) -> None:
+    """Switch the machines off and roll each back to its snapshot, or to its empty disk."""
 
-    async def one(name: str, snapshot: str) -> None:
+    async def one(name: str, snapshot: str | None) -> None:
         with progress.step("rollback", name):
             await go_back(lab, lab.machine(name), snapshot)
 

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import fields
 from functools import lru_cache
 from importlib import resources
-from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import Any, get_args, get_origin
 
@@ -21,6 +20,7 @@ from tuchanka.topology.key import key_of
 from tuchanka.topology.model import Table, TopologyInput
 from tuchanka.topology.services import Accounts, Archive, Directory, Realm
 from tuchanka.topology.types import (
+    ANYWHERE,
     BMC_USER,
     BUCKET,
     DAY_S,
@@ -33,7 +33,7 @@ from tuchanka.topology.types import (
     Fencing,
     FencingDevice,
     Helpers,
-    Network,
+    Node,
     Patroni,
     Topology,
 )
@@ -54,11 +54,24 @@ UNSEEN = {
     "\u201c\u201d\u201e\u2018\u2019": "this line has quotes of a word processor: write straight ones",
 }
 """What editors show like the right sign."""
-ONLY_ON_SERVERS = frozenset({"found", "known_as", "resource", "config", "hosts"})
-MISSING = "this key is missing", "a lab needs it"
-IN_EVERY_LAB = {"network": MISSING, "primary_vip": MISSING, "levels": ("is empty", 'write ["watchdog"]')}
-ANYWHERE = Network(IPv4Network("0.0.0.0/0"), IPv4Address(0))
-"""The network of servers whose topology names none."""
+Words = Mapping[str, tuple[str, str]]
+"""Key → what is wrong, and what to do."""
+OF_ADOPTED = ("found", "known_as", "resource")
+NOT_IN_LABS: Words = dict.fromkeys(
+    (*OF_ADOPTED, "config", "hosts"), (f'is for provider = "{SERVERS}"', "remove it: a lab has its own")
+)
+NOT_DEPLOYED: Words = {
+    **dict.fromkeys(OF_ADOPTED, ("is for an adopted cluster", "remove it, or else [network]")),
+    "bmc": ("is for labs", "name the server's BMC in a table of fencing.devices"),
+}
+DEPLOYED: Words = {
+    "primary_vip": ("this key is missing", "the standbys and the clients need it"),
+    "levels": ("is empty", 'write ["watchdog"]'),
+}
+IN_EVERY_LAB: Words = {
+    **DEPLOYED,
+    **dict.fromkeys(("network", "host", "primary_vip"), ("this key is missing", "a lab needs it")),
+}
 HTTPS = 443
 BMC_AGENT = "fence_ipmilan"
 BMC_PARAMETERS: Mapping[str, str] = {
@@ -151,7 +164,7 @@ def _first(source: str, found: tuple[Problem, ...]) -> TopologyError:
 
 def _contradictions(model: Table) -> Iterator[Problem]:
     """Yield what would leave the topology without a meaning; what merely works badly is for the lint."""
-    yield from _of_servers(model) if model.provider == SERVERS else _of_a_lab(model)
+    yield from _of_servers(model) if model.provider == SERVERS else _of_keys(model, NOT_IN_LABS, IN_EVERY_LAB)
     if model.witness:
         yield from _site(model, model.witness.site, "witness.site")
     if model.helpers.stock:
@@ -164,8 +177,12 @@ def _contradictions(model: Table) -> Iterator[Problem]:
     yield from _accounts_contradictions(model)
     for name, cluster in model.clusters.items():
         yield from _fencing_contradictions(dotted(("clusters", name, "fencing")), cluster, model)
+        numbers = _numbers(cluster)
         for node, its in cluster.nodes.items():
             yield from _site(model, its.site, dotted(("clusters", name, "nodes", node, "site")))
+            if (first := next(other for other in numbers if numbers[other] == numbers[node])) != node:
+                key = dotted(("clusters", name, "nodes", node, "number"))
+                yield Problem(key, f"{first} has the number {numbers[node]}, too", "write a free one")
         for instance, kept in cluster.instances.items():
             yield from _instance_contradictions(dotted(("clusters", name, "instances", instance)), cluster, kept)
 
@@ -173,7 +190,9 @@ def _contradictions(model: Table) -> Iterator[Problem]:
 def _of_servers(model: Table) -> Iterator[Problem]:
     """Yield what only a lab can have, and names of no node."""
     for key in sorted(model.model_fields_set & {"services", "archive", "accounts"}):
-        yield Problem(key, "is for labs: on servers nothing is installed", "remove it")
+        yield Problem(key, "is for labs: servers get no services", "remove it")
+    if model.network:
+        yield from _of_keys(model, NOT_DEPLOYED, DEPLOYED)
     nodes = [node for cluster in model.clusters.values() for node in cluster.nodes]
     named = {f"ssh.hosts.{node}": node for node in model.ssh.hosts}
     named |= {
@@ -182,22 +201,31 @@ def _of_servers(model: Table) -> Iterator[Problem]:
         if own.found
     }
     for key, node in named.items():
-        if node and node not in nodes:
+        if (
+            node
+            and node not in nodes
+            and not (key.startswith("ssh") and model.witness and node == model.witness.name)
+        ):
             yield Problem(key, f"there is no node {shown(node)}", f"choose from: {', '.join(nodes)}")
 
 
-def _of_a_lab(value: Any, path: tuple[str | int, ...] = ()) -> Iterator[Problem]:
-    """Yield what only servers can have, or lack, in a table and below it."""
+def _of_keys(value: Any, barred: Words, needed: Words, path: tuple[str | int, ...] = ()) -> Iterator[Problem]:
+    """Yield the barred keys that are there, and the needed ones that aren't, in a table and below it."""
     if isinstance(value, dict | list):
         for key, inner in value.items() if isinstance(value, dict) else enumerate(value):
-            yield from _of_a_lab(inner, (*path, key))
+            yield from _of_keys(inner, barred, needed, (*path, key))
     for name, inner in value if isinstance(value, Table) else ():
-        if name in ONLY_ON_SERVERS and inner:
-            yield Problem(dotted((*path, name)), f'is for provider = "{SERVERS}"', "remove it: a lab has its own")
-        elif name in IN_EVERY_LAB and not inner:
-            yield Problem(dotted((*path, name)), *IN_EVERY_LAB[name])
+        if words := (barred if inner else needed).get(name):
+            yield Problem(dotted((*path, name)), *words)
         else:
-            yield from _of_a_lab(inner, (*path, name))
+            yield from _of_keys(inner, barred, needed, (*path, name))
+
+
+def _numbers(cluster: Table) -> dict[str, int]:
+    numbers, last = {}, 0
+    for name, node in cluster.nodes.items():
+        last = numbers[name] = node.number or last + 1
+    return numbers
 
 
 def _site(model: Table, site: str, key: str) -> Iterator[Problem]:
@@ -339,7 +367,7 @@ def _topology(model: Table, source: str, folder: Path) -> Topology:
         model,
         source=source,
         profile_was={},
-        network=_build(model.network) if model.network else ANYWHERE,
+        network=_build(model.network, host=model.network.host or ANYWHERE.host) if model.network else ANYWHERE,
         ssh=_build(model.ssh, config=_file(folder, model.ssh.config)),
         clusters=tuple(_cluster(name, cluster, model, folder) for name, cluster in model.clusters.items()),
         helpers=STOCK if model.helpers.stock else Helpers(**model.helpers.model_dump(exclude={"stock"})),
@@ -368,8 +396,11 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
     asked = cluster.patroni
     keys = asked.model_dump(exclude={"profile", "watchdog"}, exclude_none=True)
     patroni = Patroni(asked.profile, asked.watchdog, keys)
+    nodes: tuple[Node, ...] = tuple(
+        _build(cluster.nodes[node], name=node, number=number) for node, number in _numbers(cluster).items()
+    )
     made: Cluster = _build(
-        cluster, name=name, instances=instances, fencing=_fencing(cluster, folder), patroni=patroni
+        cluster, name=name, nodes=nodes, instances=instances, fencing=_fencing(cluster, folder), patroni=patroni
     )
     return made
 

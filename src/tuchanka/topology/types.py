@@ -64,7 +64,10 @@ class Node:
         IPv4Address | None,
         Key("the address of a virtual BMC that the lab gives the machine", "Address", default=None),
     ]
-    known_as: Annotated[str | None, Key("on servers: its name in the cluster, if that differs", "OwnName")] = None
+    known_as: Annotated[str | None, Key("adopted: its name in the cluster, if that differs", "OwnName")] = None
+    number: Annotated[
+        int, Key("Corosync's node id; absent: one more than the node before it", default=None, least=1, most=65535)
+    ] = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +98,7 @@ class Vip:
 
     name: Annotated[str, Key("its host name; may be the instance's name", "HostName")]
     address: Annotated[IPv4Address, Key("its address", "Address")]
-    resource: Annotated[str | None, Key("on servers: Pacemaker's resource", "OwnName")] = None
+    resource: Annotated[str | None, Key("adopted: Pacemaker's resource", "OwnName")] = None
 
 
 NO_VIP = Vip("", IPv4Address(0))
@@ -153,7 +156,7 @@ class Instance:
     postgresql: Annotated[
         int, Key("the major version of its PostgreSQL; absent: the cluster's", "Version", default=None)
     ]
-    primary_vip: Annotated[Vip, Key("the VIP that follows the primary; only servers may have none", default=None)]
+    primary_vip: Annotated[Vip, Key("the VIP that follows the primary; adopted ones may have none", default=None)]
     standby_vips: Annotated[tuple[Vip, ...], Key("a list of VIPs for reading, at most one per standby", default=[])]
     synchronous: Annotated[
         Synchronous | None, Key("synchronous replication; without this table it is asynchronous", default=None)
@@ -187,7 +190,7 @@ class Instance:
         tuple[str, ...],
         Key("lines of `pg_hba.conf` for clients, before the one that lets the subnet in", "HbaRule", default=[]),
     ] = ()
-    found: Annotated[FoundInstance | None, Key("on servers: its own names and paths")] = None
+    found: Annotated[FoundInstance | None, Key("adopted: its own names and paths")] = None
 
     @property
     def resource(self) -> str:
@@ -231,7 +234,7 @@ class FencingDevice:
         ),
     ] = None
     bmc: bool = False
-    resource: Annotated[str | None, Key("on servers: Pacemaker's resource", "OwnName")] = None
+    resource: Annotated[str | None, Key("adopted: Pacemaker's resource", "OwnName")] = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -317,7 +320,7 @@ class Cluster:
             "then. Without it that waits for `tuchanka up`"
         ),
     ] = False
-    found: Annotated[FoundCluster | None, Key("on servers: who decides in it")] = None
+    found: Annotated[FoundCluster | None, Key("adopted: who decides in it")] = None
 
     @property
     def node_names(self) -> dict[str, str]:
@@ -351,8 +354,13 @@ class Network:
         IPv4Network, Key("the lab's IPv4 network with its prefix length (8 to 29), like `192.168.89.0/24`", "Subnet")
     ]
     host: Annotated[
-        IPv4Address, Key("the address of the lab's own network namespace, from which clients connect", "Address")
+        IPv4Address,
+        Key("where a lab's clients are: its own network namespace; servers need none", "Address", default=None),
     ]
+
+
+ANYWHERE = Network(IPv4Network("0.0.0.0/0"), IPv4Address(0))
+"""The network of an adopted cluster, whose topology names none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -436,6 +444,16 @@ class Heartbeat:
 
 
 @dataclass(frozen=True, slots=True)
+class Drills:
+    """What ``test`` may do to servers, and when."""
+
+    allow: Annotated[tuple[str, ...], Key("the faults that may be tried on servers", "FaultName")] = ("switchover",)
+    window: Annotated[
+        str | None, Key("when a trial may begin, in the topology's time zone, like `02:00-04:00`", "Window")
+    ] = None
+
+
+@dataclass(frozen=True, slots=True)
 class Helpers:
     """What is added to the stock stack, each on or off; docs/reference/failover.md says what each is for."""
 
@@ -497,7 +515,7 @@ class Topology:
     timezone: Annotated[
         str, Key("the time zone of machines and databases, like `Europe/Berlin`", "TimeZone", default="Etc/UTC")
     ]
-    network: Annotated[Network, Key("the lab's network; only servers need none", default=None)]
+    network: Annotated[Network, Key("the network of nodes and VIPs; an adopted cluster has none", default=None)]
     sites: Annotated[tuple[Site, ...], Key("a table for each site, at least one", names="GroupName", least=1)]
     witness: Annotated[Witness | None, Key("the machine that runs corosync-qnetd", default=None)]
     clusters: Annotated[
@@ -522,11 +540,17 @@ class Topology:
     libvirt: Annotated[Libvirt, Key("what only virtual machines have", default={})]
     heartbeat: Annotated[Heartbeat, Key("what measures", default={})]
     profile_was: Mapping[str, int]
+    drills: Annotated[Drills, Key("what `test` may do to servers", default={})] = field(default_factory=Drills)
 
     @property
     def on_servers(self) -> bool:
         """Whether its machines exist, and aren't ours to make or break."""
         return self.provider == SERVERS
+
+    @property
+    def adopted(self) -> bool:
+        """Whether somebody else has made its clusters, which are only read."""
+        return self.on_servers and self.network == ANYWHERE
 
     def cluster(self, name: str) -> Cluster:
         """Return the cluster called ``name``."""

@@ -404,6 +404,11 @@ def _like(*patterns: re.Pattern[str], **more: object) -> WithJsonSchema:
 TopologyName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a name for a lab", _NAME)]
 GroupName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a name for a site or a cluster", _NAME)]
 ProviderName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a name of a provider", _NAME)]
+FaultName = Annotated[str, Matching(re.compile(r"[a-z][a-z0-9-]{0,60}"), "isn't a name of a fault", _NAME)]
+_TIME = r"([01][0-9]|2[0-3]):[0-5][0-9]"
+Window = Annotated[
+    str, Matching(re.compile(f"{_TIME}-{_TIME}"), "isn't a time window", 'write it like "22:00-04:30"')
+]
 ServiceName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a name of a service", _NAME)]
 InstanceName = Annotated[
     str,

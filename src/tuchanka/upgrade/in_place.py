@@ -10,7 +10,7 @@ from typing import Protocol
 
 from tuchanka.cluster.health import problems
 from tuchanka.errors import LabError
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.moves import engine, record
 from tuchanka.moves.global_objects import open_databases
@@ -36,23 +36,23 @@ class Endpoint(Protocol):
     def port(self) -> int:
         """The port of the side that follows, once it has the place."""
 
-    async def prepare(self, lab: Lab, old: Side, new: Side) -> None:
+    async def prepare(self, lab: Deployment, old: Side, new: Side) -> None:
         """Do what can be done while the old side serves."""
 
-    async def take_back(self, lab: Lab) -> None:
+    async def take_back(self, lab: Deployment) -> None:
         """Undo what ``prepare`` did."""
 
-    async def home(self, lab: Lab) -> str:
+    async def home(self, lab: Deployment) -> str:
         """Return the node with the primary of the side that follows, whether it runs or not."""
 
-    async def swap(self, lab: Lab, home: str) -> None:
+    async def swap(self, lab: Deployment, home: str) -> None:
         """Bring the clients to the side that follows, whose databases are still closed; they wait for it."""
 
-    async def adopt(self, lab: Lab, home: str, progress: Progress) -> Lab:
+    async def adopt(self, lab: Deployment, home: str, progress: Progress) -> Deployment:
         """Let the clusters and the lab know the new order, and return the lab that does."""
 
 
-def endpoint_of(lab: Lab, move: Move) -> Endpoint | None:
+def endpoint_of(lab: Deployment, move: Move) -> Endpoint | None:
     """Return the place that changes hands with the move; ``None`` where clients have to be told another one."""
     if move.upgrades:
         return logical.versions(lab, move)
@@ -60,8 +60,8 @@ def endpoint_of(lab: Lab, move: Move) -> Endpoint | None:
 
 
 async def hand(
-    lab: Lab, move: Move, endpoint: Endpoint, budget_s: float, progress: Progress
-) -> tuple[Lab, Move, float]:
+    lab: Deployment, move: Move, endpoint: Endpoint, budget_s: float, progress: Progress
+) -> tuple[Deployment, Move, float]:
     """Let the side that follows take the place; return the lab that knows it, and the gap in seconds.
 
     Raises:
@@ -95,14 +95,14 @@ async def hand(
     return *await _go_on(lab, move, endpoint, progress), gap
 
 
-async def _must_be_healthy(lab: Lab, cluster: Cluster) -> None:
+async def _must_be_healthy(lab: Deployment, cluster: Cluster) -> None:
     reconfigurer_of(lab, cluster)
     found = problems(await lab.stack_of(cluster).observe(lab, cluster, thorough=True), cluster)
     if found:
         raise LabError(f"isn't healthy: {found[0]}", where=cluster.name, hint="'tuchanka status' shows the whole")
 
 
-async def settle(lab: Lab, move: Move, endpoint: Endpoint, progress: Progress) -> tuple[Lab, Move]:
+async def settle(lab: Deployment, move: Move, endpoint: Endpoint, progress: Progress) -> tuple[Deployment, Move]:
     """Bring a hand-over to its end that was interrupted."""
     if move.state == "swapping":
         return await _go_on(lab, move, endpoint, progress)
@@ -117,12 +117,12 @@ async def settle(lab: Lab, move: Move, endpoint: Endpoint, progress: Progress) -
     return lab, await engine.with_marks(lab, move)
 
 
-async def _serve(lab: Lab, move: Move, endpoint: Endpoint, home: str) -> None:
+async def _serve(lab: Deployment, move: Move, endpoint: Endpoint, home: str) -> None:
     await endpoint.swap(lab, home)
     await psql(lab.machine(home), endpoint.port, open_databases(move.limits))
 
 
-async def _go_on(lab: Lab, move: Move, endpoint: Endpoint, progress: Progress) -> tuple[Lab, Move]:
+async def _go_on(lab: Deployment, move: Move, endpoint: Endpoint, progress: Progress) -> tuple[Deployment, Move]:
     """Do all that comes after the hand-over, and let the side that served follow: the way back."""
     home = await endpoint.home(lab)
     await _serve(lab, move, endpoint, home)

@@ -18,7 +18,7 @@ from tuchanka.lab.progress import Progress
 from tuchanka.postgres import pg_ctl, pg_upgrade
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.providers.base import Node
-from tuchanka.stacks.common.instance import initdb
+from tuchanka.stacks.common.instance import initdb, refuse_data
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.upgrade.by_hand import take_system_settings
 from tuchanka.upgrade.maintenance import reconfigurer_of, set_maintenance
@@ -67,7 +67,10 @@ async def plan(lab: Deployment, cluster: Cluster, instance: Instance, to: int) -
     for node in instance.nodes:
         if (await lab.machine(node).run(["test", "-x", f"{programs}/pg_upgrade"], check=False)).status != 0:
             hint = "a lab's machines have the version they were made with, and Debian's own"
+            hint = f"install postgresql-{to} there" if lab.topology.on_servers else hint
             raise LabError(f"has no PostgreSQL {to}", where=node, hint=hint)
+        if lab.topology.on_servers:  # in a lab it would be ours, of an upgrade that was killed
+            await refuse_data(lab.machine(node), replace(instance, postgresql=to).paths)
     reconfigurer_of(lab, cluster)
     state = await lab.stack_of(cluster).observe(lab, cluster)
     primary = state.instance(instance.name).primary

@@ -17,7 +17,7 @@ from tuchanka.errors import InputError, LabError, TuchankaError
 from tuchanka.files import File
 from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.lab.folder import keep_topology, with_version
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note, Progress
 from tuchanka.moves import engine, hand_over, record
 from tuchanka.moves import statements as sql
@@ -58,13 +58,13 @@ class SamePort:
         """The instance's."""
         return self.following.port
 
-    async def prepare(self, lab: Lab, old: Side, new: Side) -> None:
+    async def prepare(self, lab: Deployment, old: Side, new: Side) -> None:
         """Both versions run already."""
 
-    async def take_back(self, lab: Lab) -> None:
+    async def take_back(self, lab: Deployment) -> None:
         """See ``prepare``."""
 
-    async def home(self, lab: Lab) -> str:
+    async def home(self, lab: Deployment) -> str:
         """Return the node whose data is a primary's."""
         for name in self.following.nodes:
             signal = f"{self.following.paths.data}/standby.signal"
@@ -73,14 +73,14 @@ class SamePort:
         what = f"has no primary of PostgreSQL {self.following.postgresql}"
         raise LabError(what, where=self.following.name, hint="restore one")
 
-    async def swap(self, lab: Lab, home: str) -> None:
+    async def swap(self, lab: Deployment, home: str) -> None:
         """Let the following version's server run on the instance's port of a node."""
         machine = lab.machine(home)
         if await pg_ctl.port(machine, self.following.paths) != self.port:
             await together(servers.stop_server(machine, self.serving), servers.stop_server(machine, self.following))
             await pg_ctl.start_to_stay(machine, self.following.paths)
 
-    async def adopt(self, lab: Lab, home: str, progress: Progress) -> Lab:
+    async def adopt(self, lab: Deployment, home: str, progress: Progress) -> Deployment:
         """Let the standbys follow, and the stack and the lab know the version; what served runs beside it then."""
         with progress.step("swap", self.cluster.name):
             await together(*(self.swap(lab, name) for name in self.following.nodes if name != home))
@@ -90,10 +90,10 @@ class SamePort:
         keep_topology(lab.folder, with_version(text, self.cluster.name, self.following), lab.snapshots())
         left = in_other_version(self.following, self.serving.postgresql)
         await servers.start_servers(lab, left, home, left.nodes)
-        return replace(lab, topology=with_instance(lab.topology, self.following))
+        return lab.at(with_instance(lab.topology, self.following))
 
 
-def versions(lab: Lab, move: Move) -> SamePort:
+def versions(lab: Deployment, move: Move) -> SamePort:
     """Return the instance in both versions."""
     cluster = lab.topology.cluster_with_instance(move.name)
     instance = cluster.instance(move.name)
@@ -101,7 +101,7 @@ def versions(lab: Lab, move: Move) -> SamePort:
     return SamePort(cluster, replace(instance, postgresql=serving), replace(instance, postgresql=following))
 
 
-async def begin_upgrade(lab: Lab, instance: Instance, to: int, progress: Progress) -> Move:
+async def begin_upgrade(lab: Deployment, instance: Instance, to: int, progress: Progress) -> Move:
     """Make servers of the new version, and return the move to them; ``engine.follow`` copies.
 
     Raises:
@@ -119,7 +119,7 @@ async def begin_upgrade(lab: Lab, instance: Instance, to: int, progress: Progres
         raise
 
 
-async def _make(lab: Lab, new: Instance, primary: str, progress: Progress) -> None:
+async def _make(lab: Deployment, new: Instance, primary: str, progress: Progress) -> None:
     cluster = lab.topology.cluster_with_instance(new.name)
     with progress.step("prepare", f"PostgreSQL {new.postgresql}"):
         await put_files(lab, cluster, with_instance(lab.topology, new), below=new.paths.config)
@@ -128,7 +128,7 @@ async def _make(lab: Lab, new: Instance, primary: str, progress: Progress) -> No
         await servers.make_servers(lab, in_other_version(new, new.postgresql), primary)
 
 
-async def ensure(lab: Lab, move: Move, progress: Progress) -> Move:
+async def ensure(lab: Deployment, move: Move, progress: Progress) -> Move:
     """Make the servers that follow anew where they are gone, as after a node's reset; the copy begins anew then."""
     try:
         await side_of(lab, move.following)
@@ -140,7 +140,7 @@ async def ensure(lab: Lab, move: Move, progress: Progress) -> Move:
     return move
 
 
-async def finish(lab: Lab, move: Move, note: Note = lambda _: None) -> None:
+async def finish(lab: Deployment, move: Move, note: Note = lambda _: None) -> None:
     """End the upgrade: the version that follows is removed, and all that the move has made.
 
     In that order: while it runs, it makes its slots anew.
@@ -170,7 +170,7 @@ session_replication_role = replica
 """
 
 
-async def check_data_files(lab: Lab, instance: Instance, to: int) -> None:
+async def check_data_files(lab: Deployment, instance: Instance, to: int) -> None:
     """Refuse what can't be done with data files.
 
     Raises:
@@ -188,7 +188,7 @@ async def check_data_files(lab: Lab, instance: Instance, to: int) -> None:
     await pg_upgrade.check_release(old.machine, old.paths, old.port, replace(instance, postgresql=to).paths)
 
 
-async def copy_data_files(lab: Lab, move: Move, progress: Progress) -> Move:
+async def copy_data_files(lab: Deployment, move: Move, progress: Progress) -> Move:
     """Replace the servers that follow by copies of the data files that do, too; return the move as it is kept.
 
     Raises:

@@ -7,7 +7,7 @@ from typing import Literal
 
 from tuchanka.errors import InputError
 from tuchanka.lab.folder import keep_topology, with_vips
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.moves.guards import OWN_DATABASES
 from tuchanka.moves.record import Move
@@ -31,7 +31,7 @@ LEAN_NO_MORE = "alter system reset primary_conninfo;\nselect pg_reload_conf();\n
 STREAMS = "select count(*) from pg_stat_wal_receiver where status = 'streaming' and sender_host = '{address}';\n"
 
 
-async def vip_pairs(lab: Lab, move: Move) -> dict[str, str]:
+async def vip_pairs(lab: Deployment, move: Move) -> dict[str, str]:
     """Return which VIPs of the source and of the target can change places, by their names.
 
     Raises:
@@ -102,7 +102,7 @@ class VipExchange:
     def _instance(self, name: str) -> Instance:
         return self.topology.cluster_with_instance(name).instance(name)
 
-    async def prepare(self, lab: Lab, old: Side, new: Side) -> None:
+    async def prepare(self, lab: Deployment, old: Side, new: Side) -> None:
         """Let the standbys of both sides follow their primaries by the nodes' own addresses."""
         with_vips(lab.folder.topology_file.read_text(encoding="utf-8"), self.found)  # or it isn't begun
         await together(*(self._lean(side, node) for side in (old, new) for node in side.others))
@@ -116,17 +116,17 @@ class VipExchange:
 
         await wait_until(streams, deadline_s=STREAM_S, interval_s=0.1, what=f"the replication to {node.name}")
 
-    async def take_back(self, lab: Lab) -> None:
+    async def take_back(self, lab: Deployment) -> None:
         """Let the standbys follow their primaries by the VIPs."""
         instances = [self._instance(name) for name in (self.move.serving, self.move.following)]
         nodes = [(lab.machine(name), instance.port) for instance in instances for name in instance.nodes]
         await together(*(psql(node, port, LEAN_NO_MORE) for node, port in nodes))
 
-    async def home(self, lab: Lab) -> str:
+    async def home(self, lab: Deployment) -> str:
         """Return the node of the primary."""
         return (await side_of(lab, self.move.following)).machine.name
 
-    async def swap(self, lab: Lab, home: str) -> None:
+    async def swap(self, lab: Deployment, home: str) -> None:
         """Take every address from its node to that of its counterpart.
 
         For a moment both have it. That is safe, for neither lets clients in; and those who still ask the old node
@@ -149,10 +149,10 @@ class VipExchange:
         await together(*(_set_vip(lab, new, "start", address) for address, _, new in moves))
         await together(*(_set_vip(lab, old, "stop", address) for address, old, _ in moves))
 
-    async def adopt(self, lab: Lab, home: str, progress: Progress) -> Lab:
+    async def adopt(self, lab: Deployment, home: str, progress: Progress) -> Deployment:
         """Let the stack, the standbys and the lab know which VIPs are whose."""
         now = with_changes(self.topology, self.found)
-        adopted = replace(lab, topology=now)
+        adopted = lab.at(now)
         for cluster in self.clusters:
             with progress.step("adopt", cluster.name) as note:
                 await set_maintenance(lab, cluster, "on", note)
@@ -168,6 +168,6 @@ class VipExchange:
         return adopted
 
 
-async def _set_vip(lab: Lab, node: Node, action: Literal["start", "stop"], address: str) -> None:
+async def _set_vip(lab: Deployment, node: Node, action: Literal["start", "stop"], address: str) -> None:
     stack = reconfigurer_of(lab, lab.topology.cluster_of(node.name))
     await stack.set_vip(node, action, address, lab.topology.network.subnet.prefixlen)

@@ -6,6 +6,7 @@ bed up NAME[:12]…          make those that are missing (Debian 13, or 12), swi
 bed off|on|cycle NAME…     their power: off is a cut, cycle a cut and a boot
 bed freeze|thaw NAME…      a system that hangs; its watchdog goes on
 bed unplug|plug NAME…      its network cable
+bed wipe NAME…             a new installation of its system, on empty disks
 bed console NAME COMMAND…  run it as root in front of the server, not by SSH
 bed inside COMMAND…        run it on this machine, in the servers' network: a client
 bed status                 power, watchdog and address of each
@@ -41,10 +42,20 @@ KEPT = Path("/var/tmp/tuchanka-servers/kept")
 BED = KEPT.with_name(os.environ.get("BED", "bed"))
 LIST, SSH_CONFIG, BASTION = BED / "servers.json", BED / "ssh_config", BED / "bastion"
 
+
+async def wipe(server: NspawnMachine) -> None:
+    await server.power_off()
+    await server.rollback(None)
+    await server.seed(seed(server.name))
+    await server.power_on()
+    await server.wait_ready()
+
+
 POWER: dict[str, Callable[[NspawnMachine], Awaitable[object]]] = {
     "off": lambda server: server.power_off(),
     "on": lambda server: server.power_on(),
     "cycle": lambda server: server.reset(),
+    "wipe": wipe,
     "freeze": lambda server: server.stall(),
     "thaw": lambda server: server.end_stall(),
     "unplug": lambda server: server.link(up=False),

@@ -2,7 +2,7 @@
 
 from importlib.resources import files
 
-from tuchanka.providers.base import Completed, Machine
+from tuchanka.providers.base import Completed, Runner
 
 
 def text_of(program: str) -> str:
@@ -10,7 +10,7 @@ def text_of(program: str) -> str:
     return (files(__name__) / f"{program}.py").read_text(encoding="utf-8")
 
 
-async def run_inside(machine: Machine, program: str, *arguments: str, timeout: float = 60) -> Completed:
+async def run_inside(machine: Runner, program: str, *arguments: str, timeout: float = 60) -> Completed:
     """Run one of this package's programs on the machine; a status other than 0 is for the caller to judge.
 
     Raises:

@@ -7,7 +7,7 @@ from typing import Literal
 
 from tuchanka.errors import SwitchoverRefused
 from tuchanka.faults.conditions import needs_standby, survives
-from tuchanka.faults.fault import Apply, Fault, HealRank, Scope, Target, comes_back, fits_all
+from tuchanka.faults.fault import Apply, Fault, HealRank, Scope, Spot, Target, comes_back, fits_all
 from tuchanka.faults.marks import has_mark, mark, unmark
 from tuchanka.faults.power import power_on
 from tuchanka.lab.progress import Silent
@@ -23,7 +23,7 @@ from tuchanka.waiting import together
 NODE = (Runner,)
 
 
-def instances(target: Target, cluster: Cluster) -> tuple[Instance, ...]:
+def instances(target: Spot, cluster: Cluster) -> tuple[Instance, ...]:
     """Return the instances that are meant: the one that is watched, or every one of the cluster."""
     return (target.instance,) if target.instance else cluster.instances
 
@@ -128,7 +128,7 @@ async def put_in_standby(target: Target) -> float:
     return began
 
 
-async def switch_over(target: Target) -> float:
+async def switch_over(target: Spot) -> float:
     """Move the primary to the best standby; returns when the move began, after the standby had caught up."""
     return min(
         [

@@ -22,7 +22,7 @@ from tuchanka.services.accounts.names import (
     synced_json,
 )
 from tuchanka.services.accounts.servers import keytab_text
-from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, Sql
+from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, Sql, unless_there
 from tuchanka.templating import fill
 from tuchanka.topology.services import Directory
 from tuchanka.topology.types import DIRECTORY, KDC, Cluster, Instance, Topology
@@ -156,7 +156,7 @@ class AccountsService(Service):
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
         """Return the statements for the roles that say how their members log in."""
         del instance, secrets
-        return (Sql("postgres", f"create role {PEOPLE};\ncreate role {CERTIFIED};\n"),)
+        return (Sql("postgres", unless_there("role", PEOPLE) + unless_there("role", CERTIFIED)),)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the timers of a node."""

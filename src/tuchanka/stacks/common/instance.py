@@ -3,7 +3,7 @@
 from tuchanka.errors import LabError
 from tuchanka.files import File
 from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.psql import psql
@@ -16,7 +16,7 @@ INITDB_S = 120.0
 IS_EMPTY = '[ ! -e "$1" ] || [ -z "$(ls -A "$1/" 2>&1)" ]'
 
 
-async def setup(lab: Lab, instance: Instance, roles: str = "") -> None:
+async def setup(lab: Deployment, instance: Instance, roles: str = "") -> None:
     """Make all copies of the instance; every server is stopped, in good order, at the end.
 
     ``roles`` are statements of the stack's own.

@@ -39,12 +39,12 @@ class PacemakerBlueprint:
         for timing, group in alike.items():
             yield TimingSheet(
                 clusters=tuple(cluster.name for cluster in group),
-                title="as found" if topology.on_servers else f"profile {timing.profile}",
+                title="as found" if topology.adopted else f"profile {timing.profile}",
                 word="timeout",
                 shown={
                     key: str(getattr(timing, key))
                     for key in KEYS
-                    if key in topology.overrides or not topology.on_servers
+                    if key in topology.overrides or not topology.adopted
                 },
                 values=asdict(timing),
                 rules=rules(timing),

@@ -5,7 +5,7 @@ Source: Pacemaker Explained, "Cluster-Wide Configuration" (option types), "Clust
 
 import re
 from collections.abc import Collection, Iterator, Sequence
-from xml.etree.ElementTree import Element, fromstring, tostring
+from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
 
 OWN_PROPERTIES = frozenset(
     {"have-watchdog", "dc-version", "cluster-infrastructure", "cluster-name", "last-lrm-refresh", "maintenance-mode"}
@@ -14,6 +14,7 @@ OWN_PROPERTIES = frozenset(
 AS_IF_ABSENT = frozenset({("target-role", "Started"), ("is-managed", "true"), ("maintenance", "false")})
 """What is left when a resource was stopped or unmanaged, and is no longer."""
 RESOURCES = frozenset({"primitive", "clone", "master", "group", "bundle"})
+LEVELS = "configuration/fencing-topology"
 SETS = {"instance_attributes": "parameter", "meta_attributes": "meta", "utilization": "utilization"}
 MILLISECONDS = {"ms": 1, "msec": 1, "": 1000, "s": 1000, "sec": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000}
 DURATION = re.compile(rf"(\d+) *({'|'.join(MILLISECONDS)})")
@@ -33,14 +34,25 @@ def meaning(cib: str) -> dict[str, str]:
     return found
 
 
+def resources(cib: str) -> dict[str, str]:
+    """Return each resource → its agent, or what it is made of."""
+    names = {
+        key.removeprefix("resource "): value for key, value in meaning(cib).items() if key.startswith("resource ")
+    }
+    return {name: value for name, value in names.items() if " " not in name}
+
+
 def with_keys(live: str, wanted: str, keys: Collection[str]) -> str:
-    """Return the live CIB with the options, resources and constraints that have one of the keys as wanted."""
+    """Return the live CIB with the options, resources, constraints and levels that have one of the keys as wanted."""
     tree, model = _parse(live), _parse(wanted)
 
     def is_meant(element: Element) -> bool:
         return any(key in keys for key, _ in _entries(element))
 
-    for path in ("configuration/resources", "configuration/constraints"):
+    for configuration in tree.iterfind("configuration") if model.find(LEVELS) is not None else ():
+        if tree.find(LEVELS) is None:
+            SubElement(configuration, LEVELS.rpartition("/")[2])
+    for path in ("configuration/resources", "configuration/constraints", LEVELS):
         for section in tree.iterfind(path):
             # Each keeps its place: Pacemaker places resources in their order.
             new = {element.get("id"): element for element in model.iterfind(f"{path}/*") if is_meant(element)}

@@ -3,19 +3,24 @@
 import hashlib
 import re
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
-from tuchanka.errors import CommandFailed, LabError
+from tuchanka.errors import LabError
 from tuchanka.files import File, write_atomically
 from tuchanka.helpers import files as helpers
-from tuchanka.lab.configuration import Configuration, Part, Usage
+from tuchanka.lab.configuration import Configuration, Members, Part, Usage
 from tuchanka.lab.lab import Deployment
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.providers.base import Node
 from tuchanka.providers.machine import as_tar
+from tuchanka.providers.unattended import run_to_its_end
 from tuchanka.sections import limited
 from tuchanka.stacks.pacemaker import cib
 from tuchanka.stacks.pacemaker.observe.crm import CIB, device_resource
+from tuchanka.stacks.pacemaker.operate import members as membership
+from tuchanka.stacks.pacemaker.operate.control import STOP_S
+from tuchanka.stacks.pacemaker.operate.members import COROSYNC_CONF, RELOAD
 from tuchanka.stacks.pacemaker.operate.setup import SCRIPT_S, WORK
 from tuchanka.stacks.pacemaker.render import pcs_scripts
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
@@ -26,7 +31,6 @@ from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import STOCK, Cluster, Instance, Topology
 from tuchanka.waiting import paced
 
-COROSYNC_CONF, RELOAD = "/etc/corosync/corosync.conf", "corosync-cfgtool -R"
 OF_HELPERS = (
     *(helpers.SETTINGS, helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES),
     *(f"{helpers.UNITS}/{name}" for name in (*helpers.SERVICES, "pacemaker.service.d/")),
@@ -34,14 +38,14 @@ OF_HELPERS = (
 USAGES = {
     # Nodes with different tokens lose each other. The device keeps its heartbeat until it is restarted.
     COROSYNC_CONF: Usage("qdevice", together=RELOAD, activation="systemctl restart corosync-qdevice", fences=True),
-    "/etc/default/corosync-q": Usage("qdevice"),
+    "/etc/default/corosync-q": Usage("qdevice", activation=""),
     "/etc/corosync/": Usage("stack"),
     # sbd can't be restarted without corosync.
     "/etc/default/sbd": Usage("stack", activation="", while_away=True, fences=True),
     f"{helpers.UNITS}/corosync.service.d/died.conf": Usage("nothing", activation="systemctl daemon-reload"),
     f"{helpers.UNITS}/corosync.service.d/": Usage("stack"),
     **dict.fromkeys(OF_HELPERS, Usage("service", activation=helpers.IN_FORCE)),
-    node_command.SETTINGS: Usage("nothing"),
+    node_command.SETTINGS: Usage("nothing", activation=""),
 }
 """By the beginning of a path."""
 QUERY_S, SETTLE_S, START_S = 8, 60, 1800
@@ -62,10 +66,14 @@ crm_diff --no-version --original old.xml --new new.xml > patch.xml || cibadmin -
 crm_resource --wait --timeout={SETTLE_S}s
 """
 PATCH = IN_A_FOLDER + PATCH_HERE
+DISABLE = f"""\
+for clone; do crm_resource --resource "$clone" --meta --set-parameter target-role --parameter-value Stopped; done
+crm_resource --wait --timeout={STOP_S:g}s
+"""
 # Pacemaker would restart a resource whose agent changes. In a maintenance it restarts nothing, and by a refresh it
 # forgets how the resource was started. Arguments: the archive with both CIBs, then the resources.
 EXCHANGE = f"""\
-exec > "$0.out" 2>&1 < "$1"
+exec < "$1"
 {IN_A_FOLDER}\
 maintenance="crm_attribute --type crm_config --name maintenance-mode"
 settle="crm_resource --wait --timeout={SETTLE_S}s"
@@ -83,7 +91,6 @@ BOTH_CIBS = "/run/tuchanka-cibs.tar"
 # goes with it: the loss of the node is a failover as ever. A WAL client that confirms nothing holds up a fast stop.
 # Arguments: the node, pg_ctl, the configuration, the log, seconds for the stop.
 RESTART = f"""\
-exec > "$0.out" 2>&1
 maintenance="crm_attribute --node $1 --name maintenance --lifetime reboot"
 in_cib="cibadmin --query --xpath //node_state[@uname='$1']//nvpair[@name='maintenance']"
 set -f
@@ -98,19 +105,15 @@ $pg_ctl status
 $pg_ctl stop --mode fast --timeout "$5" || $pg_ctl stop --mode immediate
 $pg_ctl start --log "$4" --timeout {START_S} || {{ tail -n 5 "$4"; exit 1; }}
 """
-# The server outlives the unit, and has no limits, as under pacemaker.service.
-AS_A_UNIT = """\
-script=$(mktemp /run/tuchanka-restart.XXXXXX); trap 'rm -f "$script" "$script.out"' EXIT
-cat > "$script"
-systemd-run --quiet --collect -p Type=oneshot -p KillMode=process -p TasksMax=infinity -p OOMPolicy=continue \\
-    flock --close /run/tuchanka-restart.lock sh -e "$script" "$@" || { cat "$script.out" >&2; exit 1; }
-"""
 
 
 class PacemakerConfiguration:
     """The files of Corosync, sbd and the helpers, and the CIB."""
 
     shared_name = "CIB"
+    members: Members = membership
+    needs = staticmethod(membership.needs)
+    admit = staticmethod(membership.admit)
 
     def secret_files(self, lab: Deployment) -> Mapping[str, File]:
         """Return corosync's key."""
@@ -160,64 +163,98 @@ class PacemakerConfiguration:
         return cib.meaning(await _render(lab, topology, cluster, lab.machine(node)))
 
     async def try_shared(self, lab: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
-        """Ask crm_simulate: nothing but VIPs of standbys and fencing devices may be started, stopped or moved."""
-        node, both = lab.nodes(cluster)[-1], await _old_and_new(lab, cluster, keys)
-        if _exchanged(cluster, keys):  # it knows nothing of the refresh, and announces a restart
+        """Ask crm_simulate."""
+        node = await _contact(lab, cluster)
+        patch = await _patch(lab, cluster, node, keys)
+        if patch.exchanged:  # it knows nothing of the refresh, and announces a restart
             return
-        said = await node.run(["sh", "-ec", SIMULATE, "crm_simulate"], stdin=both)
-        primaries = {f"{instance.primary_vip.name}-vip" for instance in cluster.instances}
-        devices = {device_resource(device.node) for device in cluster.fencing.devices}
+        said = await node.run(["sh", "-ec", SIMULATE, "crm_simulate"], stdin=patch.archive)
         for action, resource in cib.actions(said.stdout):
-            if resource in primaries or not (resource.endswith("-vip") or resource in devices):
+            if not is_foreseen(action, resource, cluster, keys):
                 what = f"with the new CIB Pacemaker would {action.lower()} {resource}, which the plan doesn't say"
                 raise LabError(what, where=cluster.name, hint="see 'tuchanka status', and constraints of your own")
 
     async def write_shared(self, lab: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
-        """Patch the CIB in one step, and wait until Pacemaker has followed."""
-        node, both = lab.nodes(cluster)[-1], await _old_and_new(lab, cluster, keys)
-        if clones := [f"{name}-clone" for name in _exchanged(cluster, keys)]:
-            await node.run(["sh", "-ec", f"umask 077; cat > {BOTH_CIBS}", "cibadmin"], stdin=both)
-            await _run_to_its_end(node, "cibadmin", EXCHANGE, [BOTH_CIBS, *clones], 5 * SETTLE_S)
+        """Patch the CIB in one step, and wait until Pacemaker has followed.
+
+        An instance that goes is stopped first: Pacemaker would stop it without a demotion, which its agent refuses.
+        """
+        node = await _contact(lab, cluster)
+        patch = await _patch(lab, cluster, node, keys)
+        if clones := sorted(name for name in patch.gone if name.endswith("-clone")):
+            await node.run(["sh", "-ec", DISABLE, "crm_resource", *clones], timeout=STOP_S + SETTLE_S)
+            patch = await _patch(lab, cluster, node, keys)
+        if patch.exchanged:
+            await node.run(["sh", "-ec", f"umask 077; cat > {BOTH_CIBS}", "cibadmin"], stdin=patch.archive)
+            await run_to_its_end(node, "cibadmin", EXCHANGE, [BOTH_CIBS, *patch.exchanged], 5 * SETTLE_S)
         else:
-            await node.run(["sh", "-ec", PATCH, "cibadmin"], stdin=both, timeout=2 * SETTLE_S)
+            await node.run(["sh", "-ec", PATCH, "cibadmin"], stdin=patch.archive, timeout=2 * SETTLE_S)
 
     async def restart_in_place(self, lab: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
         """Use pg_ctl, while the node is in maintenance."""
         paths, stop_s = instance.paths, paced(timing_of(lab.topology, cluster).stop_timeout_s)
         arguments = [node, f"{paths.programs}/pg_ctl", paths.config, paths.log, f"{stop_s:.0f}"]
-        await _run_to_its_end(
-            lab.machine(node), "pg_ctl restart", RESTART, arguments, START_S + 3 * SETTLE_S + stop_s
-        )
+        await run_to_its_end(lab.machine(node), "pg_ctl restart", RESTART, arguments, START_S + 3 * SETTLE_S + stop_s)
 
 
-async def _run_to_its_end(node: Node, what: str, script: str, arguments: Sequence[str], seconds: float) -> None:
-    """Run a script that the node ends even if the caller is killed."""
-    argv = ["sh", "-ec", AS_A_UNIT, what, *arguments]
-    done = await node.run(argv, stdin=script.encode(), timeout=seconds, check=False)
-    if done.status:
-        raise CommandFailed(node.name, what, done.status, done.stderr)
+async def _contact(lab: Deployment, cluster: Cluster) -> Node:
+    """Return the last node that runs Pacemaker: one that comes doesn't yet."""
+    first, *others = lab.nodes(cluster)
+    for node in reversed(others):
+        if not (await node.run(["systemctl", "is-active", "--quiet", "pacemaker"], check=False)).status:
+            return node
+    return first
 
 
-def _exchanged(cluster: Cluster, keys: Collection[str]) -> list[str]:
-    """Return the instances that get another agent."""
-    return [instance.name for instance in cluster.instances if f"resource {instance.name}" in keys]
+@dataclass(frozen=True, slots=True)
+class Patch:
+    """The live CIB, and the same with some keys as they are wanted."""
+
+    old: str
+    new: str
+
+    @property
+    def archive(self) -> bytes:
+        """Both as files."""
+        return as_tar({"old.xml": File(self.old), "new.xml": File(self.new)})
+
+    @property
+    def exchanged(self) -> list[str]:
+        """The clones that get another agent."""
+        old, new = cib.resources(self.old), cib.resources(self.new)
+        return [f"{name}-clone" for name in old if f"{name}-clone" in new and old[name] != new.get(name)]
+
+    @property
+    def gone(self) -> set[str]:
+        """The resources that go."""
+        return cib.resources(self.old).keys() - cib.resources(self.new).keys()
 
 
-async def _old_and_new(lab: Deployment, cluster: Cluster, keys: Collection[str]) -> bytes:
-    """Return an archive of the live CIB, and of the same with these keys as they are wanted.
+async def _patch(lab: Deployment, cluster: Cluster, node: Node, keys: Collection[str]) -> Patch:
+    """Return what makes these keys as they are wanted.
 
     Raises:
         LabError: a resource would be replaced that has something of somebody else's.
     """
-    node = lab.nodes(cluster)[-1]
     wanted = await _render(lab, lab.topology, cluster, node)
     live = (await node.run(["cibadmin", "--query"])).stdout
-    old, new = cib.with_keys(live, wanted, ()), cib.with_keys(live, wanted, keys)
-    for key, _ in sorted(cib.meaning(old).items() ^ cib.meaning(new).items()):
-        if key not in keys:
+    patch = Patch(cib.with_keys(live, wanted, ()), cib.with_keys(live, wanted, keys))
+    of_gone = tuple(f"resource {name} " for name in patch.gone)
+    for key, _ in sorted(cib.meaning(patch.old).items() ^ cib.meaning(patch.new).items()):
+        if key not in keys and not key.startswith(of_gone):
             what = f"'{key}' in the CIB was changed by hand, and would go with this change"
             raise LabError(what, where=cluster.name, hint="undo it by pcs, and set it again after apply")
-    return as_tar({"old.xml": File(old), "new.xml": File(new)})
+    return patch
+
+
+def is_foreseen(action: str, resource: str, cluster: Cluster, keys: Collection[str]) -> bool:
+    """Say whether the plan allows for what Pacemaker would do when these keys change. Pure."""
+    if f"resource {resource}" in keys:  # it comes or goes
+        return True
+    if f"resource {resource}-clone meta clone-max" in keys:
+        return action in {"Start", "Stop"}
+    standbys = (f"{vip.name}-vip" for instance in cluster.instances for vip in instance.standby_vips)
+    return resource in {*standbys, *(device_resource(node.name) for node in cluster.nodes), "watchdog"}
 
 
 async def _render(lab: Deployment, topology: Topology, cluster: Cluster, node: Node) -> str:
@@ -231,7 +268,12 @@ async def _render(lab: Deployment, topology: Topology, cluster: Cluster, node: N
             text = (await node.get(f"{WORK}/cib.xml")).decode()
         else:
             # pcs asks an agent about itself, and the node may not have ours yet. PAF's own gives the same answers.
+            # A fence agent that it lacks adds nothing to the CIB.
             files = {name: text.replace(agent, helpers.agent(STOCK)) for name, text in texts.items()}
+            files = {
+                name: text.replace("pcs stonith create ", "pcs stonith create --force ")
+                for name, text in files.items()
+            }
             files["pcs_scripts.py"] = Path(pcs_scripts.__file__).read_text(encoding="utf-8")
             archive = as_tar({name: File(content) for name, content in files.items()})
             argv = ["sh", "-ec", RENDER, "pcs", *texts]

@@ -173,6 +173,4 @@ def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[R
                 said.add(rule)
                 what = f'the rule "{rule.name}" doesn\'t hold: {rule.text} ({rule.source})'
                 key = rule.key.replace("CLUSTER", cluster.name) if rule.key == LEVELS else f"timing.{rule.key}"
-                yield Remark(
-                    "warning" if topology.on_servers and rule.key in SLOW else "error", key, what, rule.instead
-                )
+                yield Remark("warning" if topology.adopted and rule.key in SLOW else "error", key, what, rule.instead)

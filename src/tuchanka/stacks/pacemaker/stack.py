@@ -12,6 +12,7 @@ from tuchanka.files import File
 from tuchanka.helpers.files import AGENT
 from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.progress import Note, Progress
+from tuchanka.lab.servers import Bare
 from tuchanka.lab.service_health import around
 from tuchanka.lab.service_health import problems as of_services
 from tuchanka.lab.stack import (
@@ -31,7 +32,7 @@ from tuchanka.lab.stack import (
     Unsettled,
 )
 from tuchanka.prediction import Prediction, Reaction
-from tuchanka.providers.base import Machine, Node
+from tuchanka.providers.base import Node
 from tuchanka.services.archive.service import archived_here
 from tuchanka.stacks.common import audit
 from tuchanka.stacks.pacemaker.observe import audit_facts
@@ -77,11 +78,11 @@ class Pacemaker:
         """Return the pcs scripts."""
         return scripts(topology, cluster)
 
-    async def install(self, lab: Lab, machine: Machine) -> None:
+    async def install(self, lab: Deployment, machine: Node) -> None:
         """Give the nodes corosync's key, and the witness its certificate authority."""
         witness = lab.topology.witness
         if witness is not None and machine.name == witness.name:
-            await install_qnetd(machine)
+            await install_qnetd(machine, anew=not lab.topology.on_servers)
         elif lab.topology.is_node(machine.name) and lab.topology.cluster_of(machine.name).stack == "pacemaker":
             await machine.put({COROSYNC_KEY: File(lab.secrets().corosync_key, mode=0o400)})
             if lab.topology.helpers.paf_order:
@@ -89,7 +90,7 @@ class Pacemaker:
             if lab.topology.archive and archived_here(lab.topology.cluster_of(machine.name), machine.name):
                 await allow_fetches(machine)
 
-    async def setup(self, lab: Lab, cluster: Cluster) -> None:
+    async def setup(self, lab: Lab | Bare, cluster: Cluster) -> None:
         """Make instances, certificates and Pacemaker's configuration."""
         await set_up_cluster(lab, cluster)
 
@@ -149,7 +150,7 @@ class Pacemaker:
         state = await observe(lab, cluster)
         return {copy.node: copy.role for copy in state.instance(instance.name).copies}
 
-    async def alarms(self, lab: Lab, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
+    async def alarms(self, lab: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
         """Return what ``tuchanka alarms`` and ``tuchanka status`` say; a lost node isn't asked about its services."""
         state = await observe(lab, cluster, thorough=True)
         away = {node.name for node in state.nodes if not node.online}
@@ -201,7 +202,7 @@ class Pacemaker:
         """Start the cluster as one of which no copy serves."""
         await from_archive.start_from(lab, cluster, refills, progress)
 
-    async def begin_audit(self, lab: Lab, cluster: Cluster) -> FinishAudit:
+    async def begin_audit(self, lab: Deployment, cluster: Cluster) -> FinishAudit:
         """Look at Pacemaker's configuration and counters, the daemons, and every copy."""
         before = await audit.baseline(lab, cluster, audit_facts)
 

@@ -8,10 +8,21 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from tuchanka.files import File
-from tuchanka.lab.configuration import PARTS, Configuration, Part, Usage
+from tuchanka.lab.configuration import PARTS, Configuration, Needs, Part, Port, Usage
 from tuchanka.lab.lab import Deployment
 from tuchanka.stacks.patroni import planned_work, render
-from tuchanka.stacks.patroni.names import ETCD_CONFIG, NAMESPACE, SECRETS, InstanceNames, endpoints
+from tuchanka.stacks.patroni.names import (
+    CLIENT_PORT,
+    ETCD_CONFIG,
+    ETCD_DATA,
+    NAMESPACE,
+    PEER_PORT,
+    SECRETS,
+    InstanceNames,
+    endpoints,
+    instances_on,
+    members,
+)
 from tuchanka.stacks.patroni.operate import patronictl
 from tuchanka.stacks.patroni.reports import ETCD_S, read_keys
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -29,12 +40,32 @@ AT_WILL = (
     *("recovery_target", "recovery_target_lsn", "recovery_target_name", "recovery_target_time"),
     *("recovery_target_xid", "synchronized_standby_slots"),
 )
+TAKEN = f"""\
+ls {ETCD_DATA}/member/wal/*.wal > /dev/null 2>&1 && echo "it has the data of an etcd in {ETCD_DATA}"
+pgrep -x patroni > /dev/null && echo "a Patroni runs there"
+"""
 
 
 class PatroniConfiguration:
     """The files of Patroni, etcd and vip-manager, and the dynamic configuration in etcd."""
 
     shared_name = "DCS"
+    members = None
+
+    def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
+        """Return etcd for its members, and for nodes the rest."""
+        voters, nodes = (
+            tuple(one.name for one in members(topology, cluster)),
+            tuple(one.name for one in cluster.nodes),
+        )
+        ports = [Port("tcp", CLIENT_PORT, nodes), Port("tcp", PEER_PORT, voters)] if machine in voters else []
+        ports += (Port("tcp", InstanceNames(one).api_port, one.nodes) for one in instances_on(cluster, machine))
+        if machine not in nodes:
+            return Needs(("etcd-server", "etcd-client"), tuple(ports), TAKEN)
+        return Needs(cluster.traits.packages, tuple(ports), TAKEN, watchdog=cluster.patroni.watchdog == "required")
+
+    async def admit(self, lab: Deployment, cluster: Cluster, machine: str) -> None:
+        """There is nothing to do: a start replaces a member of etcd that has no data."""
 
     def secret_files(self, lab: Deployment) -> Mapping[str, File]:
         """Return the environment of Patroni's units."""

@@ -15,9 +15,10 @@ from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, MachineEr
 from tuchanka.lab.asking import ask, why_silent
 from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.progress import Note, Progress
+from tuchanka.lab.servers import Bare
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.trial_start import NOT_THE_DATA
-from tuchanka.providers.base import Node, Power, come_to_rest, make_ready
+from tuchanka.providers.base import Node, Power, make_ready
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.patroni.etcd import go_on_alone, make_room
 from tuchanka.stacks.patroni.names import (
@@ -97,13 +98,12 @@ async def name_card(lab: Deployment, node: Node) -> None:
     await node.run(["sh", "-ec", CARD, "card", str(cluster.node(node.name).address), *files])
 
 
-async def setup(lab: Lab, cluster: Cluster) -> None:
-    """Make every copy of every instance, as Patroni takes them over; the nodes are at rest at the end."""
+async def setup(lab: Lab | Bare, cluster: Cluster) -> None:
+    """Make every copy of every instance, as Patroni takes them over."""
     nodes = lab.nodes(cluster)
     await together(*map(make_ready, nodes))
     role = f"create role {REWINDER} with login password '{lab.secrets().services[REWIND]}';\n{MAY_REWIND}"
     await together(*(instances.setup(lab, instance, role) for instance in cluster.instances))
-    await together(*map(come_to_rest, nodes))
 
 
 async def observe(lab: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:

@@ -9,6 +9,7 @@ from tuchanka.events.journal import JournalRule
 from tuchanka.files import File
 from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.progress import Note, Progress
+from tuchanka.lab.servers import Bare
 from tuchanka.lab.stack import (
     Absence,
     ColdStart,
@@ -24,7 +25,7 @@ from tuchanka.lab.stack import (
     Unsettled,
 )
 from tuchanka.prediction import Prediction, Reaction
-from tuchanka.providers.base import Machine, Node
+from tuchanka.providers.base import Node
 from tuchanka.stacks.common import audit, on_duty
 from tuchanka.stacks.patroni import audit_facts, from_archive, journal, operate, planned_work, render, settings
 from tuchanka.stacks.patroni.reports import PatroniState
@@ -55,14 +56,14 @@ class Patroni:
         del topology, cluster
         return {}
 
-    async def install(self, lab: Lab, machine: Machine) -> None:
+    async def install(self, lab: Deployment, machine: Node) -> None:
         """Give the nodes the passwords, and vip-manager the name of the network card."""
         if lab.topology.is_node(machine.name) and lab.topology.cluster_of(machine.name).stack == "patroni":
             secrets = lab.secrets()
             await machine.put(render.secret_files(secrets.replication, secrets.services))
             await operate.name_card(lab, machine)
 
-    async def setup(self, lab: Lab, cluster: Cluster) -> None:
+    async def setup(self, lab: Lab | Bare, cluster: Cluster) -> None:
         """Make the instances."""
         await operate.setup(lab, cluster)
 
@@ -123,7 +124,7 @@ class Patroni:
         state = await operate.observe(lab, cluster)
         return {copy.node: copy.role for copy in state.instance(instance.name).copies}
 
-    async def alarms(self, lab: Lab, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
+    async def alarms(self, lab: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
         """Return what ``tuchanka alarms`` and ``tuchanka status`` say."""
         return await on_duty.alarms(lab, cluster, await operate.observe(lab, cluster, thorough=True))
 
@@ -181,7 +182,7 @@ class Patroni:
         """Stop only the instances that go back."""
         await from_archive.start_from(lab, cluster, refills, progress)
 
-    async def begin_audit(self, lab: Lab, cluster: Cluster) -> FinishAudit:
+    async def begin_audit(self, lab: Deployment, cluster: Cluster) -> FinishAudit:
         """Look at Patroni's configuration, the daemons, and every copy."""
         before = await audit.baseline(lab, cluster, audit_facts)
 

@@ -9,13 +9,15 @@ the nodes get the database that it is in: the way by PKCS#12 files, which that m
 slow processor in protecting the key on its way.
 """
 
+from collections.abc import Sequence
 from pathlib import Path
 
 from tuchanka.files import File
 from tuchanka.helpers.files import AGENT
 from tuchanka.lab.lab import Lab
+from tuchanka.lab.servers import Bare
 from tuchanka.lab.system import ENABLE
-from tuchanka.providers.base import Machine, Node, come_to_rest, make_ready
+from tuchanka.providers.base import Node, make_ready
 from tuchanka.services.archive.paths import REFUSED
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.crm import CIB
@@ -29,8 +31,7 @@ CLIENT = "/etc/corosync/qdevice/net"
 CERTUTIL_S = 60.0
 # The daemon runs as a user of its own, which must be able to read its keys.
 INSTALL = f"""\
-rm -rf {SERVER}
-corosync-qnetd-certutil -i
+test -s {SERVER}/qnetd-cacert.crt || {{ rm -rf {SERVER}; corosync-qnetd-certutil -i; }}
 chown -R coroqnetd:coroqnetd /etc/corosync/qnetd
 {ENABLE} corosync-qnetd
 systemctl start corosync-qnetd
@@ -50,6 +51,7 @@ flock {SERVER} corosync-qnetd-certutil -s -c "$folder/request" -n "$1" >&2
 certutil -A -d "$base" -f "$base/pwdfile.txt" -t u,u,u -n 'Cluster Cert' -i "{SERVER}/cluster-$1.crt"
 tar --create --mode=go= --directory="$folder" nssdb | base64
 """
+AUTHORITY = "certutil -L -a -n 'QNet CA' -d \"$1\""
 TAKE = f"""\
 rm -rf {CLIENT}/nssdb
 mkdir -p {CLIENT}
@@ -66,12 +68,27 @@ async def allow_fetches(node: Node) -> None:
         await node.put({REFUSED: File(f"{(found.stderr or found.stdout).strip()}\n")})
 
 
-async def install_qnetd(witness: Machine) -> None:
-    """Make the server's certificate authority and have the server start on boot; it keeps no cluster's data."""
+async def install_qnetd(witness: Node, *, anew: bool) -> None:
+    """Have the server run, and start on boot; it keeps no cluster's data.
+
+    ``anew``: with another certificate authority than it has, for that of an image is every lab's.
+    """
+    if anew:
+        await witness.run(["rm", "-rf", SERVER])
     await witness.run(["sh", "-ec", INSTALL], timeout=CERTUTIL_S)
 
 
-async def enroll_nodes(witness: Machine, nodes: tuple[Machine, ...], cluster: Cluster) -> None:
+async def enroll_strangers(witness: Node, nodes: Sequence[Node], cluster: Cluster) -> None:
+    """Enroll the nodes that don't know the witness's certificate authority."""
+    authority = await witness.run(["sh", "-c", AUTHORITY, "certutil", SERVER])
+    known = await together(
+        *(node.run(["sh", "-c", AUTHORITY, "certutil", f"{CLIENT}/nssdb"], check=False) for node in nodes)
+    )
+    if strangers := [node for node, own in zip(nodes, known, strict=True) if own.stdout != authority.stdout]:
+        await enroll_nodes(witness, strangers, cluster)
+
+
+async def enroll_nodes(witness: Node, nodes: Sequence[Node], cluster: Cluster) -> None:
     """Give the nodes of a cluster the certificate with which they may ask the server."""
     made = await witness.run(["sh", "-ec", MAKE, "make", cluster.name], timeout=CERTUTIL_S)
     await together(*(node.run(["sh", "-ec", TAKE], stdin=made.stdout.encode()) for node in nodes))
@@ -81,8 +98,8 @@ SCRIPT_S = 120.0
 WORK = "/root/pcs"
 
 
-async def set_up_cluster(lab: Lab, cluster: Cluster) -> None:
-    """Make the cluster ready to be started; its nodes are at rest at the end."""
+async def set_up_cluster(lab: Lab | Bare, cluster: Cluster) -> None:
+    """Make the cluster ready to be started."""
     nodes = lab.nodes(cluster)
     witness = lab.machine(lab.topology.witness.name) if cluster.witness and lab.topology.witness else None
     machines = (*nodes, witness) if witness else nodes
@@ -93,10 +110,9 @@ async def set_up_cluster(lab: Lab, cluster: Cluster) -> None:
         *certificates,
         *(instances.setup(lab, instance) for instance in cluster.instances),
     )
-    await together(*map(come_to_rest, nodes))
 
 
-async def write_configuration(lab: Lab, cluster: Cluster, nodes: tuple[Machine, ...]) -> None:
+async def write_configuration(lab: Lab | Bare, cluster: Cluster, nodes: Sequence[Node]) -> None:
     """Run the pcs scripts on a file on one node, and make that file every node's configuration."""
     by = nodes[-1]  # the first ones are making databases meanwhile
     rendered = scripts(lab.topology, cluster)

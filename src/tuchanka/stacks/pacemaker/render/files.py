@@ -89,8 +89,8 @@ def node_settings(cluster: Cluster, name: str) -> NodeSettings:
     )
 
 
-def quorum_files(topology: Topology, cluster: Cluster, timing: Timing) -> dict[str, File]:
-    """Return path → file of corosync and sbd; the same on every node of the cluster."""
+def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str = "") -> dict[str, File]:
+    """Return path → file of corosync and sbd; the same on every node, but that sbd is told a server's name."""
     witness = topology.witness if cluster.witness else None
     facts = {"cluster": cluster, "witness": witness, "timing": timing, "connect_ms": qdevice_connect_ms(timing)}
     corosync = fill("tuchanka.stacks.pacemaker.render", "corosync.j2", state=COROSYNC_STATE, **facts)
@@ -105,7 +105,8 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing) -> dict[s
         qdevice = fill("tuchanka.stacks.pacemaker.render", "qdevice.j2", least_ms=HEARTBEAT_LEAST_MS)
         files["/etc/default/corosync-qdevice"] = File(qdevice)
     if cluster.fencing.watchdog:
-        device = {"watchdog": WATCHDOG, "sets_watchdog": providers.kind(topology.provider).sets_watchdog}
+        sets = topology.on_servers or providers.kind(topology.provider).sets_watchdog
+        device = {"watchdog": WATCHDOG, "sets_watchdog": sets, "node": node if topology.on_servers else ""}
         sbd = fill("tuchanka.stacks.pacemaker.render", "sbd.j2", timing=timing, **device)
         files["/etc/default/sbd"] = File(sbd)
     return files
@@ -158,7 +159,7 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     if cluster.stack != "pacemaker":
         return files
     timing = timing_of(topology, cluster)
-    files |= quorum_files(topology, cluster, timing) | pcs.helpers_files(cluster, timing)
+    files |= quorum_files(topology, cluster, timing, machine) | pcs.helpers_files(cluster, timing)
     files |= command_files(cluster, machine) | fencing_files(cluster, machine)
     files |= archive_files(topology, cluster, machine, timing)
     for instance in cluster.instances:

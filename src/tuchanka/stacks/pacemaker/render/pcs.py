@@ -38,9 +38,7 @@ def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
         patience_s=timing.watch_patience_s,
         primary_addresses={instance.name: str(instance.primary_vip.address) for instance in cluster.instances},
         copies={
-            instance.name: {
-                number: node.name for number, node in enumerate(cluster.nodes, 1) if node.name in instance.nodes
-            }
+            instance.name: {node.number: node.name for node in cluster.nodes if node.name in instance.nodes}
             for instance in cluster.instances
         },
         floating_addresses=[str(vip.address) for instance in cluster.instances for vip in instance.vips],

@@ -43,6 +43,18 @@ def run(script: str, main: Any, folder: Path) -> int:
     return process.returncode
 
 
+def for_older(arguments: list[str]) -> list[str]:
+    """Return the arguments as Debian 12's pcs 0.11.5 and Pacemaker 2.1.5 take them."""
+    words = [word.replace("no-quorum-policy=fence", "no-quorum-policy=suicide") for word in arguments]
+    dropped = {at + 1 for at, word in enumerate(words) if words[at : at + 2] == ["promotable", "meta"]}
+    return [word for at, word in enumerate(words) if word != "--future" and at not in dropped]
+
+
+def is_older() -> bool:
+    """Say whether this pcs is from before 0.12, which came with Pacemaker 3."""
+    return str(importlib.import_module("pcs.settings").pcs_version).startswith("0.11.")
+
+
 def call(main: Any, arguments: list[str]) -> int:
     """Run pcs in a fork of this process and return its exit status."""
     child = os.fork()
@@ -66,9 +78,10 @@ def call(main: Any, arguments: list[str]) -> int:
 def load() -> Any:
     """Return pcs's main function; None where this release has it elsewhere, and the real pcs is run instead."""
     try:
-        return importlib.import_module("pcs.entry_points.cli").main
+        main = importlib.import_module("pcs.entry_points.cli").main
     except (ImportError, AttributeError):
         return None
+    return (lambda arguments: main(for_older(arguments))) if is_older() else main
 
 
 def run_all(scripts: list[str], main: Any) -> int:

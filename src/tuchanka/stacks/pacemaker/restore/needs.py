@@ -21,9 +21,15 @@ def need_of(state: ClusterState, purpose: Purpose) -> Need:
         case "start":
             return "nothing" if state.running else "cold start"
         case "restore":
-            if any(instance.primary for instance in state.instances):
+            if has_primaries(state):
                 return "nothing"
             return "time" if state.quorum.quorate and not _waits_for_somebody(state) else "cold start"
+
+
+def has_primaries(state: ClusterState) -> bool:
+    """Whether there is one, and none is on a node that has just been lost: the others believe in it for a while."""
+    nodes = [state.node(instance.primary) for instance in state.instances if instance.primary]
+    return bool(nodes) and all(node.stack_running or node.silent for node in nodes)
 
 
 def to_restore(state: ClusterState) -> list[str]:

@@ -11,13 +11,15 @@ from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import ColdStart, PlannedStep, Purpose, Restore
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate import control
+from tuchanka.stacks.pacemaker.render.files import noticed_ms
 from tuchanka.stacks.pacemaker.restore import bring_up, cold_start, repair
-from tuchanka.stacks.pacemaker.restore.needs import need_of, refuse_forbidden, to_restore
+from tuchanka.stacks.pacemaker.restore.needs import has_primaries, need_of, refuse_forbidden, to_restore
 from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
+from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import wait_until
 
-# A failover that is under way has ended by then.
+# A failover that is under way has ended by then, unless the timeouts are long.
 FAILOVER_S = 30.0
 
 
@@ -57,11 +59,12 @@ async def _gets_primary(lab: Deployment, cluster: Cluster, purpose: Purpose, pro
         return need == "nothing"
 
     async def has_primary() -> bool:
-        return any(instance.primary for instance in (await observe(lab, cluster)).instances)
+        return has_primaries(await observe(lab, cluster))
 
     with suppress(DeadlineExceeded), progress.step("failover", cluster.name) as note:
         note("waiting whether the cluster elects a primary by itself")
-        await wait_until(has_primary, deadline_s=FAILOVER_S, interval_s=0.5, what=f"a primary in {cluster.name}")
+        seconds = max(FAILOVER_S, 2 * noticed_ms(timing_of(lab.topology, cluster)) / 1000)
+        await wait_until(has_primary, deadline_s=seconds, interval_s=0.5, what=f"a primary in {cluster.name}")
         return True
     return False
 

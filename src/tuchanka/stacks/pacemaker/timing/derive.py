@@ -42,11 +42,11 @@ def timing_of(topology: Topology, cluster: Cluster) -> Timing:
     timing = here(derive(topology))
     if topology.on_servers:
         waits = max(map(_waits_s, cluster.fencing.devices), default=0.0)
-        synchronous = any(own.synchronous for own in cluster.instances)
+        synchronous = topology.adopted and any(own.synchronous for own in cluster.instances)
         timing = replace(timing, device_waits=waits, synchronous=synchronous, waits_for_tcp=synchronous)
     if "stonith_watchdog_timeout_ms" in topology.overrides:
         return timing
-    if topology.on_servers and not cluster.fencing.watchdog:
+    if topology.adopted and not cluster.fencing.watchdog:
         return replace(timing, stonith_watchdog_timeout_ms=0)
     profile = here(replace(PROFILES[topology.profile], **_as_made(topology)))
     fencing = profile.stonith_watchdog_timeout_ms

@@ -1,0 +1,182 @@
+"""Whether servers can take their part, found out before anything on them is changed.
+
+What is their owner's stays so: host name, network, sshd, time, locales, /etc/hosts. Clusters use addresses alone.
+"""
+
+import asyncio
+import shlex
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
+
+from tuchanka.deploy.model import Obstacle
+from tuchanka.deploy.wanted import instances_on
+from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.instance_paths import PGPASS
+from tuchanka.lab.asking import ask
+from tuchanka.lab.configuration import Needs, Port, configuration_of
+from tuchanka.lab.lab import Deployment, needed_by
+from tuchanka.lab.stack import machine_files
+from tuchanka.lint.machines import BUILT_IN
+from tuchanka.sections import limited, read_sections, side_by_side
+from tuchanka.services.extensions import AUDIT, CRON
+from tuchanka.topology.types import Topology, Vip
+from tuchanka.waiting import paced, together
+
+LOOK_S, KNOCK_S = 60, 10
+OF_NODES = ("python3", "perl", "procps", "iproute2")
+OF_EXTENSIONS = {CRON: "postgresql-{}-cron", AUDIT: "postgresql-{}-pgaudit"}
+# Arguments: the machine's address, then PROTOCOL:PORT. A port that a daemon has already answers by itself.
+LISTEN = """\
+use IO::Socket::INET; use IO::Select;
+my ($address, $all) = (shift, IO::Select->new);
+for (@ARGV) {
+    my ($protocol, $port) = split /:/;
+    my @tcp = $protocol eq 'tcp' ? (Listen => 32, ReuseAddr => 1) : ();
+    my $socket = IO::Socket::INET->new(LocalAddr => $address, LocalPort => $port, Proto => $protocol, @tcp);
+    $all->add($socket) if $socket;
+}
+while (my @ready = $all->can_read) {
+    $_->socktype == SOCK_DGRAM ? $_->recv(my $word, 9) && $_->send('here') : $_->accept for @ready;
+}
+"""
+# Arguments: seconds, then PROTOCOL:ADDRESS:PORT. It prints those that give no answer.
+KNOCK = """\
+use IO::Socket::INET; use IO::Select;
+my $end = time + shift;
+for my $way (@ARGV) {
+    next if fork;
+    my ($protocol, $peer) = split /:/, $way, 2;
+    while (time < $end) {
+        my $socket = IO::Socket::INET->new(PeerAddr => $peer, Proto => $protocol, Timeout => 1);
+        exit if $socket and $protocol eq 'tcp';
+        exit if $socket and $socket->send('there?') and IO::Select->new($socket)->can_read(1)
+            and defined $socket->recv(my $word, 9);
+        select undef, undef, undef, 0.2;
+    }
+    print "$way\\n";
+    exit;
+}
+1 while wait > 0;
+"""
+
+
+def needs_of(topology: Topology, machine: str) -> Needs:
+    """Return what all clusters ask of a server, with PostgreSQL. Pure."""
+    clusters = [cluster for cluster in topology.clusters if machine in needed_by(topology, [cluster])]
+    every = [configuration_of(cluster).needs(topology, cluster, machine) for cluster in clusters]
+    packages, ports = [name for needs in every for name in needs.packages], [p for n in every for p in n.ports]
+    for instance in instances_on(topology, machine):
+        names = ("postgresql-{}", *filter(None, map(OF_EXTENSIONS.get, instance.extensions)))
+        packages += (*OF_NODES, *(name.format(instance.postgresql) for name in names))
+        ports.append(Port("tcp", instance.port, instance.nodes))
+    taken = "".join(dict.fromkeys(needs.taken for needs in every))
+    return Needs(tuple(dict.fromkeys(packages)), tuple(ports), taken, any(needs.watchdog for needs in every))
+
+
+def sections(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[str, str]:
+    """Return section → the shell command that shows it. Pure."""
+    paths = shlex.join([*machine_files(topology, machine), *([PGPASS] if topology.is_node(machine) else [])])
+    return {
+        "system": "test -d /run/systemd/system && command -v apt-get",
+        "addresses": "ip -4 -oneline address show | awk '{ print $4 }' | cut -d / -f 1",
+        "watchdog": "ls /dev/watchdog",
+        "locales": "locale -a",
+        "listening": "ss --no-header --listening --tcp --numeric | awk '{ print $4 }'",
+        "taken": needs_of(topology, machine).taken or "true",
+        "files": f'for it in {paths}; do [ ! -e "$it" ] || dpkg --search "$it" > /dev/null || echo "$it"; done',
+    } | {f"vip {vip.name}": limited(3, f"ping -c 1 -W 1 {vip.address} > /dev/null && echo answers") for vip in vips}
+
+
+def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: bool) -> Iterator[Obstacle]:
+    """Yield what is in the way on a server; on one that is ``ours`` an earlier ``apply`` has left things. Pure."""
+    needs, address = needs_of(topology, machine), str(topology.machine(machine).address)
+    if not shown["system"]:
+        yield Obstacle(machine, "has no systemd, or no apt", "install Debian 12 or 13")
+        return
+    if address not in shown["addresses"].split():
+        yield Obstacle(machine, f"hasn't the address {address}", "write the one that it has")
+    if needs.watchdog and not shown["watchdog"]:
+        yield Obstacle(machine, "has no /dev/watchdog", "load its driver (ipmi_watchdog, iTCO_wdt …), also on boot")
+    locales = {*BUILT_IN, *shown["locales"].replace(".utf8", ".UTF-8").split()}
+    if topology.is_node(machine) and topology.locale not in locales:
+        yield Obstacle(machine, f"hasn't the locale {topology.locale}", "make it with 'dpkg-reconfigure locales'")
+    for name in (name.partition(" ")[2] for name, answer in shown.items() if name.startswith("vip ") and answer):
+        yield Obstacle(machine, f"somebody has the address of the VIP {name} already", "write a free one")
+    if ours:
+        return
+    if taken := shown["taken"].splitlines():
+        yield Obstacle(machine, f"isn't bare: {taken[0]}", "'tuchanka adopt' reads a cluster that is there")
+        return
+    listening = {place.rpartition(":")[2] for place in shown["listening"].split()}
+    for instance in instances_on(topology, machine):
+        if str(instance.port) in listening:
+            yield Obstacle(machine, f"the port {instance.port} of {instance.name} is in use", "write another one")
+    for path in shown["files"].splitlines()[:1]:
+        yield Obstacle(machine, f"{path} is somebody else's, and would be replaced", "move it away")
+
+
+async def look(lab: Deployment, machine: str, vips: Collection[Vip], *, ours: bool, known: bool) -> list[Obstacle]:
+    """Return what is in the way on a server; a ``known`` one may have our password file, on a disk that was kept."""
+    asked = sections(lab.topology, machine, vips)
+    try:
+        shown = read_sections((await ask(lab.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
+    except (MachineError, DeadlineExceeded) as error:
+        return [Obstacle(machine, error.what, error.hint)]
+    if shown.keys() != asked.keys():
+        return [Obstacle(machine, "can't be looked at", "is there room in its /tmp?")]
+    if known:
+        shown["files"] = shown["files"].replace(PGPASS, "").strip()
+    return list(judge(lab.topology, machine, shown, ours=ours))
+
+
+def ports_to_try(topology: Topology, machines: Collection[str], bare: Collection[str]) -> dict[str, list[Port]]:
+    """Return machine → its ports, with the others that call them. Corosync answers no stranger. Pure."""
+    return {
+        machine: [
+            replace(port, callers=tuple(name for name in port.callers if name != machine and name in machines))
+            for port in needs_of(topology, machine).ports
+            if port.protocol == "tcp" or machine in bare
+        ]
+        for machine in machines
+    }
+
+
+async def try_ports(lab: Deployment, machines: Collection[str], bare: Collection[str]) -> None:
+    """Listen on every port that these machines need of each other, and call it.
+
+    Raises:
+        LabError: a firewall is in between.
+    """
+    ports = ports_to_try(lab.topology, machines, bare)
+    address = {name: str(lab.topology.machine(name).address) for name in machines}
+    ways = {f"{port.protocol}:{address[to]}:{port.number}": (to, port) for to in ports for port in ports[to]}
+
+    async def listen(name: str) -> None:
+        wanted = dict.fromkeys(f"{port.protocol}:{port.number}" for port in ports[name])
+        await lab.machine(name).run(["perl", "-e", LISTEN, address[name], *wanted], timeout=LOOK_S + KNOCK_S)
+
+    async def knock(name: str) -> list[str]:
+        own = [
+            f"{port.protocol}:{address[to]}:{port.number}"
+            for to in ports
+            for port in ports[to]
+            if name in port.callers
+        ]
+        done = await lab.machine(name).run(["perl", "-e", KNOCK, f"{paced(KNOCK_S):.0f}", *own], timeout=LOOK_S)
+        return sorted(done.stdout.split())
+
+    listeners = [asyncio.create_task(listen(name)) for name in machines]
+    try:
+        closed = await together(*map(knock, machines))
+    finally:
+        for listener in listeners:
+            listener.cancel()
+        await asyncio.gather(*listeners, return_exceptions=True)
+    for name, own in zip(machines, closed, strict=True):
+        if own:
+            what = ", ".join(
+                f"{port.protocol.upper()} port {port.number} of {to}" for to, port in map(ways.__getitem__, own)
+            )
+            raise LabError(
+                f"can't reach {what}", where=name, hint="open the firewall: docs/how-to/deploy.md has all ports"
+            )

@@ -1,0 +1,86 @@
+"""What ``apply`` has kept aside. This is the only place where it is deleted."""
+
+import re
+from dataclasses import dataclass
+
+from tuchanka.deploy import changes
+from tuchanka.errors import LabError, TuchankaError
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.lab.blueprint import with_topology
+from tuchanka.lab.lab import Lab
+from tuchanka.lab.progress import Progress
+from tuchanka.lab.servers import Servers
+from tuchanka.postgres import data_files, pg_ctl
+from tuchanka.providers.base import Node
+from tuchanka.stages.pipeline import go_back
+from tuchanka.waiting import apart
+
+ROOT = "/var/lib/postgresql"
+KEPT = re.compile(rf"(\d+)\t{ROOT}/(\d+)/(\w+){re.escape(data_files.KEPT)}(\d+)(?:\.half)?")
+SIZE_S = 600.0
+
+
+@dataclass(frozen=True, slots=True)
+class Kept:
+    """A copy that the ``change`` of this number has set aside on a machine."""
+
+    machine: str
+    paths: InstancePaths
+    change: int
+    size_bytes: int
+
+    @property
+    def folder(self) -> str:
+        """Where it is."""
+        return f"{self.paths.data}{data_files.KEPT}{self.change}"
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """The copies, a lab's machines that have left, and why others couldn't be asked."""
+
+    copies: tuple[Kept, ...]
+    machines: tuple[str, ...]
+    silent: tuple[TuchankaError, ...]
+
+
+def _nodes(lab: Lab | Servers) -> dict[str, Node]:
+    """Return the nodes that are made, and those servers that were nodes."""
+    own = {one.name: lab.machine(one.name) for one in lab.topology.machines if lab.topology.is_node(one.name)}
+    gone = changes.retired(lab) if isinstance(lab, Servers) else {}
+    was = {name: Servers(topology).machine(name) for name, topology in gone.items() if topology.is_node(name)}
+    return {name: machine for name, machine in own.items() if lab.made(name)} | was
+
+
+async def find(lab: Lab | Servers) -> Found:
+    """Look everywhere."""
+
+    async def look(machine: Node) -> list[Kept]:
+        shown = await machine.run(["sh", "-c", f"du -sB1 {ROOT}/*/*{data_files.KEPT}*"], timeout=SIZE_S, check=False)
+        found = filter(None, map(KEPT.fullmatch, shown.stdout.splitlines()))
+        return [Kept(machine.name, InstancePaths(int(one[2]), one[3]), int(one[4]), int(one[1])) for one in found]
+
+    answers, failed = await apart(*map(look, _nodes(lab).values()))
+    machines = tuple(changes.retired(lab)) if isinstance(lab, Lab) else ()
+    return Found(tuple(kept for answer in answers for kept in answer), machines, tuple(failed))
+
+
+async def delete(lab: Lab | Servers, found: Found, progress: Progress) -> None:
+    """Delete it, copies with their tablespaces.
+
+    Raises:
+        LabError: somebody has started a server on one.
+    """
+    nodes = _nodes(lab)
+    for kept in found.copies:
+        with progress.step("forget", kept.machine):
+            if not (await nodes[kept.machine].run(["sh", "-c", pg_ctl.runs(kept.folder)], check=False)).status:
+                raise LabError(f"a server runs on {kept.folder}", where=kept.machine, hint="stop it first")
+            await data_files.set_aside(nodes[kept.machine], kept.paths, kept.change, "drop-old")
+    for name, topology in changes.retired(lab).items():
+        if isinstance(lab, Lab):
+            with progress.step("forget", name):
+                then = with_topology(lab, topology)
+                await go_back(then, then.machine(name), None)
+        if name not in {error.where for error in found.silent}:
+            changes.keep_retired(lab.path, name, "")

@@ -1,0 +1,105 @@
+"""Who is in a running cluster, and what a server needs for that: a ``lab.configuration.Members``.
+
+Sources: corosync.conf(5) on what a reload takes; Pacemaker Administration, "Cluster Nodes".
+"""
+
+from collections.abc import Sequence
+
+from tuchanka.lab.configuration import Needs, Port
+from tuchanka.lab.lab import Deployment
+from tuchanka.providers.base import Node, make_ready
+from tuchanka.providers.recipe import fencing_packages
+from tuchanka.stacks.common import instance as instances
+from tuchanka.stacks.pacemaker.observe.crm import CIB
+from tuchanka.stacks.pacemaker.observe.nodes import observe
+from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node
+from tuchanka.stacks.pacemaker.operate.setup import CLIENT, enroll_strangers
+from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
+from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.waiting import together, wait_until
+
+COROSYNC_CONF, RELOAD = "/etc/corosync/corosync.conf", "corosync-cfgtool -R"
+COROSYNC_PORT, QNETD_PORT = 5405, 5403
+QDEVICE, QNETD, AGENTS = "corosync-qdevice", "corosync-qnetd", "fence-agents-common"
+TOOLS = ("nftables", "iputils-arping")
+"""What the helpers call."""
+# Debian's package begins with a cluster of one node, which is none.
+NODE_TAKEN = f"""\
+[ "$(grep -s '^[^#]*ring0_addr' {COROSYNC_CONF} | wc -l)" -gt 1 ] && echo "it has the corosync.conf of a cluster"
+grep -qs '<primitive' {CIB} && echo "it has a CIB with resources"
+systemctl is-active --quiet pacemaker && echo "Pacemaker runs there"
+"""
+WITNESS_TAKEN = f"""\
+systemctl is-active --quiet {QNETD} && ! grep -qs heartbeat_interval_min /etc/default/{QNETD} &&
+    echo "{QNETD} runs there with other options than these clusters need"
+"""
+
+
+def needs(topology: Topology, cluster: Cluster, machine: str) -> Needs:
+    """Return corosync-qnetd for the witness, and for nodes the rest; Debian 12 has one package of fence agents."""
+    nodes = tuple(node.name for node in cluster.nodes)
+    if machine not in nodes:
+        return Needs((QNETD,), (Port("tcp", QNETD_PORT, nodes),), WITNESS_TAKEN)
+    own = [name for name in (*cluster.traits.packages, *TOOLS) if name not in {QNETD, AGENTS}]
+    agents = fencing_packages(topology) if cluster.fencing.devices else ()
+    own += (f"{name}|fence-agents" if name.startswith("fence-agents-") else name for name in agents)
+    return Needs(tuple(own), (Port("udp", COROSYNC_PORT, nodes),), NODE_TAKEN, watchdog=cluster.fencing.watchdog)
+
+
+def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
+    """Corosync can't number a node anew, and the quorum device withholds its vote while it learns of a change."""
+    numbers = {node.name: node.number for node in was.nodes}
+    for node in now.nodes:
+        if numbers.get(node.name, node.number) != node.number:
+            return f"{node.name} would get another node id", f"write number = {numbers[node.name]} for it"
+    staying = len(numbers.keys() & {node.name for node in now.nodes})
+    regroups = was.witness != now.witness or not staying == len(was.nodes) == len(now.nodes)
+    if regroups and any(2 * staying <= len(cluster.nodes) + cluster.witness for cluster in (was, now)):
+        what = f"the {staying} nodes that stay would have no quorum by themselves on the way"
+        return what, "change one node with each apply, and have a witness only beside an even number of them"
+    return None
+
+
+async def make_instance(lab: Deployment, instance: Instance) -> None:
+    """Make it as in a new cluster."""
+    await instances.setup(lab, instance)
+
+
+async def admit(lab: Deployment, cluster: Cluster, machine: str) -> None:
+    """Give the nodes the certificate that they lack; a new witness has another authority than they have run with."""
+    if cluster.witness and lab.topology.witness:
+        await enroll_strangers(lab.machine(lab.topology.witness.name), lab.nodes(cluster), cluster)
+        for node in lab.nodes(cluster) if machine == lab.topology.witness.name else ():
+            await node.run(["systemctl", "try-restart", QDEVICE], timeout=START_S)
+
+
+async def regroup(lab: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
+    """Have all nodes reload Corosync together; a quorum device comes or goes after that. Safe to repeat."""
+    nodes = lab.nodes(cluster)
+    await together(*map(make_ready, lab.machines_of((cluster,))))
+    await admit(lab, cluster, "")
+    by = next(node for node in nodes if node.name not in coming)
+    await by.run(RELOAD.split())
+    for node in (node for node in nodes if node.name not in coming):
+        script = (
+            f"systemctl start {QDEVICE}" if cluster.witness else f"systemctl stop {QDEVICE}; rm -rf {CLIENT}/nssdb"
+        )
+        await node.run(["sh", "-ec", script, QDEVICE], timeout=START_S)
+    for name in coming:
+        # Of a node that was to go.
+        await by.run(["crm_attribute", "--node", name, "--name", "standby", "--delete"], check=False)
+        await start_node(cluster, lab.machine(name))
+
+    async def have_joined() -> bool:
+        state = await observe(lab, cluster)
+        return all(state.node(name).online for name in coming)
+
+    await wait_until(have_joined, deadline_s=START_S, interval_s=0.5, what=f"{' and '.join(coming)} in the cluster")
+    for name in going:
+        await by.run(["crm_node", "--force", "--remove", name])
+
+
+async def dismiss(cluster: Cluster, node: Node) -> None:
+    """Stop it, and remove its configuration and keys."""
+    await stop_node(cluster, node)
+    await node.run(["sh", "-c", f"rm -rf {COROSYNC_CONF} {COROSYNC_KEY} {CLIENT}/nssdb {CIB.removesuffix('.xml')}*"])

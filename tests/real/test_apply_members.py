@@ -1,0 +1,142 @@
+"""Nodes, instances, fencing devices and services come to a lab that serves, and go."""
+
+import json
+import re
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.random.mortal import tuchanka
+from tests.real.conftest import Watched
+from tests.real.lab import UP_S, RealLab, new_lab, wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+TWO = """\
+name = "members"
+profile = "steady"
+network = { subnet = "192.168.96.0/24", host = "192.168.96.254" }
+sites = { dc1 = {}, dc2 = {}, dc3 = {} }
+witness = { name = "witness", address = "192.168.96.251", site = "dc3" }
+[clusters.pair]
+witness = true
+nodes.pga = { address = "192.168.96.11", site = "dc1" }
+nodes.pgb = { address = "192.168.96.12", site = "dc2" }
+[clusters.pair.instances.shop]
+port = 5432
+home = "pga"
+primary_vip = { name = "shop", address = "192.168.96.101" }
+standby_vips = [{ name = "shop-read", address = "192.168.96.102" }]
+"""
+THREE = TWO.replace("witness = true", "witness = false").replace(
+    "[clusters.pair.i", 'nodes.pgc = { address = "192.168.96.13", site = "dc3" }\n[clusters.pair.i'
+)
+WITHOUT_THE_FIRST = (
+    re.sub(r"nodes\.pga.*\n", "", THREE)
+    .replace("witness = false", "witness = true")
+    .replace('site = "dc2" }', 'site = "dc2", number = 2 }')
+    .replace('.13", site = "dc3"', '.13", site = "dc1"')
+    .replace('home = "pga"', 'home = "pgb"')
+)
+BOOKS = """\
+[clusters.pair.instances.books]
+port = 5433
+home = "pgb"
+primary_vip = { name = "books", address = "192.168.96.103" }
+"""
+SERVICES = """\
+extensions = ["pg_cron"]
+jobs = [{ name = "tick", schedule = "10 seconds", database = "postgres", command = "select 1" }]
+[services.depot]
+address = "192.168.96.250"
+site = "dc3"
+runs = ["store"]
+[archive]
+store = "depot"
+"""
+
+
+@dataclass(frozen=True)
+class Changing:
+    lab: RealLab
+    file: Path
+    cluster: str = "pair"
+
+    def up(self, text: str) -> None:
+        self.file.write_text(text)
+        self.lab.run("--topology", str(self.file), "up", self.cluster, seconds=UP_S)
+
+    def apply(self, text: str, *words: str, killed_at: tuple[int, ...] = ()) -> None:
+        """It ends with an empty plan, and loses no commit."""
+        self.file.write_text(text)
+        command = ("--topology", str(self.file), "--json", "apply", "--yes", self.cluster, *words)
+        for moments in killed_at:
+            sys.stdout.write(f"killed at {moments}: {tuchanka(self.lab.folder, *command, moments=moments).stderr}\n")
+        done = self.lab.run(*command, seconds=UP_S)
+        gaps = json.loads(done.stdout)["instances"]
+        sys.stdout.write(f"{done.stderr}{gaps}\n")
+        assert all(gap["acknowledged"] > 0 == gap["lost"] for gap in gaps.values())
+
+    def state(self) -> Any:
+        return json.loads(self.lab.run("status", self.cluster, "--json", status=None).stdout)[0]
+
+    def roles(self) -> dict[str, str]:
+        return {copy["node"]: copy["role"] for copy in self.state()["instances"][0]["copies"]}
+
+    def survives_the_primarys_loss(self) -> None:
+        (primary,) = (node for node, role in self.roles().items() if role == "primary")
+        self.lab.run("power-off", primary)
+        self.lab.run("restore", primary, seconds=UP_S)
+        assert self.roles()[primary] == "standby"
+
+
+def test_a_node_comes_the_first_one_goes_and_a_snapshot_has_the_old_ones(watched: Watched, tmp_path: Path) -> None:
+    assert watched
+    with new_lab() as lab:
+        pair = Changing(lab, tmp_path / "my.toml")
+        pair.up(TWO)
+        lab.sql("pga", "create table kept as select 42 as n")
+        pair.apply(THREE)
+        assert pair.roles() == {"pga": "primary", "pgb": "standby", "pgc": "standby"}
+        pair.apply(WITHOUT_THE_FIRST, "--prune")
+        assert lab.sql("pgc", "select n from kept") == "42"
+        pair.survives_the_primarys_loss()
+        assert json.loads(lab.run("forget", "--dry-run", "--json").stdout)["machines"] == ["pga"]
+        lab.run("rollback", "setup", "--yes", seconds=UP_S)
+        lab.run("up", seconds=UP_S)
+        assert pair.roles() == {"pga": "primary", "pgb": "standby"}
+
+
+def test_an_archive_jobs_and_an_instance_come_and_that_goes_again(watched: Watched, tmp_path: Path) -> None:
+    assert watched
+    with new_lab() as lab:
+        pair = Changing(lab, tmp_path / "my.toml")
+        pair.up(TWO)
+        pair.apply(TWO + SERVICES)
+        lab.run("archive", "backup", "shop", seconds=UP_S)
+        wait_for(lambda: '"succeeded"' in lab.run("jobs", "--json", status=None).stdout, "the job", every=2)
+        pair.apply(TWO + SERVICES + BOOKS)
+        lab.run("archive", "backup", "books", seconds=UP_S)
+        pair.apply(TWO + SERVICES, "--prune")
+        kept = json.loads(lab.run("forget", "--yes", "--json").stdout)["copies"]
+        assert {copy["machine"] for copy in kept} == {"pga", "pgb"}
+        assert lab.execute("pga", "ls", "/var/lib/postgresql/17") == "shop"
+
+
+def test_fencing_devices_come_and_go(watched: Watched, tmp_path: Path) -> None:
+    assert watched
+    devices = (ROOT / "examples/fencing.toml").read_text()
+    without = devices.replace('levels = ["device", "watchdog"]', 'levels = ["watchdog"]', 1)
+    with new_lab() as lab:
+        pair = Changing(lab, tmp_path / "my.toml", "tuchanka2")
+        pair.up(without)
+        pair.apply(devices)
+        assert len(pair.state()["devices"]) == 2
+        lab.run("fence", "tuchanka2b", "--yes", seconds=UP_S)
+        lab.run("restore", "tuchanka2b", seconds=UP_S)
+        pair.apply(without)
+        assert not pair.state()["devices"]
