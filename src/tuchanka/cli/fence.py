@@ -47,9 +47,8 @@ def _try(context: typer.Context, lab: Deployment, node: str) -> bool:
     else:
         show(_table(answers, true))
         wrong = f"its device says {'/'.join(sorted(told))}" if told else "its device can be reached from no node"
-        show(
-            f"{node}: {agent} tells the truth: {true}" if holds else f"{node}: {wrong}, and it is {true or 'unknown'}"
-        )
+        right = f"tells the truth: {true}" if true else f"says {'/'.join(sorted(told))}"
+        show(f"{node}: {agent} {right}" if holds else f"{node}: {wrong}, and it is {true or 'unknown'}")
     return holds
 
 

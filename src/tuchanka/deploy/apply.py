@@ -148,7 +148,7 @@ async def take_steps(
         elif step.action == "restart stack":
             await _restart_stack(lab, lasting, step, progress)
         else:
-            with progress.step(step.action.split()[0], step.where) as note:
+            with progress.step(step.action.removeprefix("run ").split()[0], step.where) as note:
                 await _in_place(course, step, plan, work, note)
     for cluster in map(lab.topology.cluster, work.serving):
         if reshape_of(cluster, course.topologies):  # a copy that was made long ago may need a restore
@@ -171,6 +171,8 @@ async def _in_place(course: Course, step: Step, plan: Plan, work: Work, note: No
         await _reload_stack(lab, lasting, step, note)
     elif step.action == "share":
         cluster = lab.topology.cluster(step.where)
+        if reshape_of(cluster, course.topologies).devices > 0:
+            await machines.ask_devices(lab, cluster, Silent())
         await configuration_of(cluster).write_shared(lab, cluster, step.subjects)
     elif step.action == "run sql":
         cluster = lasting.topology.cluster(step.where)

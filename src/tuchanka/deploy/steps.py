@@ -20,7 +20,7 @@ from tuchanka.errors import LabError
 from tuchanka.lab.configuration import PARTS, Part, Usage, configuration_of
 from tuchanka.lab.lab import needed_by
 from tuchanka.services import registry
-from tuchanka.services.base import Sql
+from tuchanka.services.base import LAB_CA, Sql
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 AT_LEAST = frozenset(
@@ -113,8 +113,11 @@ def decide(
     left = [difference for difference in plan.differences if difference not in taken]
     _refuse_conflicts(taken, left)
     lasting = what_lasts(now, earlier)
-    equips = bool(plan.new) or any(map(_equips, (key for other in earlier for key in keys_of(other, now))))
+    keys = {key for other in earlier for key in keys_of(other, now)}
+    equips = any(OF_SERVICES.fullmatch(key) or OF_MEMBERS.fullmatch(key) for key in keys)
     files = _asked_files(plan, now, lasting, taken, equips=equips)
+    if registry.certified(now) and not all(map(registry.certified, earlier)):  # the first certificates come
+        files = {machine: {**usages, LAB_CA: Usage("service")} for machine, usages in files.items()}
     steps = [
         *made,
         *(step for machine in files if not now.is_node(machine) for step in _write(machine, files[machine])),
@@ -154,10 +157,6 @@ def _work(
         if name in serving:
             raise LabError(f"apply has to know {what}", where=name, hint="'tuchanka status' shows what is missing")
     return Work(tuple(steps), tuple(taken), tuple(left), clusters(steps), serving)
-
-
-def _equips(key: str) -> bool:
-    return bool(OF_MEMBERS.fullmatch(key) or OF_SERVICES.fullmatch(key))
 
 
 def _replaced(plan: Plan, now: Topology, running: Sequence[Cluster], earlier: Sequence[Topology]) -> Iterator[Step]:

@@ -37,6 +37,10 @@ async def adopt(
     await set_maintenance(lab, cluster, "on", note)
     note("files")
     await put_files(lab, cluster, with_instance(lab.topology, upgraded))
+    # Or ``plan`` would say that its files are newer than what it has read; a server that is stopped reads them later.
+    reload = [f"{upgraded.paths.programs}/pg_ctl", "reload", "--pgdata", upgraded.paths.data]
+    if_it_runs = ["sh", "-c", f'! {pg_ctl.runs(upgraded.paths.data)} || exec "$@"', "reload", *reload]
+    await together(*(lab.machine(node).run(if_it_runs, user="postgres") for node in upgraded.nodes))
     note("parameters")
     await reconfigurer_of(lab, cluster).adopt_version(lab, cluster, upgraded)
     return await set_maintenance(lab, cluster, "off", note)

@@ -49,9 +49,8 @@ def with_keys(live: str, wanted: str, keys: Collection[str]) -> str:
     def is_meant(element: Element) -> bool:
         return any(key in keys for key, _ in _entries(element))
 
-    for configuration in tree.iterfind("configuration") if model.find(LEVELS) is not None else ():
-        if tree.find(LEVELS) is None:
-            SubElement(configuration, LEVELS.rpartition("/")[2])
+    if tree.find(LEVELS) is None and any(map(is_meant, model.iterfind(f"{LEVELS}/*"))):
+        SubElement(next(tree.iterfind("configuration")), LEVELS.rpartition("/")[2])
     for path in ("configuration/resources", "configuration/constraints", LEVELS):
         for section in tree.iterfind(path):
             # Each keeps its place: Pacemaker places resources in their order.
