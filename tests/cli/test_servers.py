@@ -44,7 +44,9 @@ def test_what_needs_a_lab_says_so_and_makes_nothing(tuchanka: Tuchanka, file: Pa
 
 
 @pytest.mark.parametrize("name", sorted(set(COMMANDS) - WITHOUT_MACHINES))
-def test_no_command_gets_far_with_servers_to_deploy_that_nobody_reaches(tuchanka: Tuchanka, file: Path, name: str) -> None:
+def test_no_command_gets_far_with_servers_to_deploy_that_nobody_reaches(
+    tuchanka: Tuchanka, file: Path, name: str
+) -> None:
     if name in {"mon", "serve", "metrics", "measure", "ready"} or not shutil.which("ssh"):
         pytest.skip("it would go on trying")
     file.write_text(TO_DEPLOY)
@@ -52,7 +54,7 @@ def test_no_command_gets_far_with_servers_to_deploy_that_nobody_reaches(tuchanka
     words = [word for parameter in needed for word in (*(o for o in parameter.opts[:1] if o[0] == "-"), "18")]
     done = tuchanka("--topology", file, *name.split(), *WORDS.get(name, words))
     assert "Traceback" not in done.err
-    assert ("needs a lab" in done.err) == (name.split()[0] not in DEPLOYED), done.err
+    assert ("needs a lab" in done.err) == (name.split(maxsplit=1)[0] not in DEPLOYED), done.err
 
 
 @needs_ssh

@@ -202,7 +202,7 @@ async def test_a_cluster_that_does_not_stop_for_a_restore_loses_its_power_if_all
     [
         (join_reports(CLUSTER, healthy()), ["time", "nothing", "nothing"]),
         # The primary has just lost its power, and the standby's Pacemaker hasn't noticed.
-        (join_reports(CLUSTER, healthy() | {A: NodeReport("off")}), ["time", "time", "nothing"]),
+        (join_reports(CLUSTER, healthy() | {A: NodeReport("off", "absent")}), ["time", "time", "nothing"]),
         (NOBODY, ["time", "cold start", "nothing"]),
         (replace(NOBODY, quorum=replace(NOBODY.quorum, quorate=True)), ["time", "time", "nothing"]),
         (join_reports(CLUSTER, dict.fromkeys((A, B), NodeReport("on", "armed"))), ["cold start"] * 3),

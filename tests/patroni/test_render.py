@@ -3,10 +3,11 @@
 from tests.patroni.clusters import VIP, changed, example
 from tuchanka.lab.stack import machine_files
 from tuchanka.lint.topology import lint
-from tuchanka.providers.recipe import recipe, stack_packages
+from tuchanka.providers.recipe import recipe
 from tuchanka.stacks.patroni.render import WATCHDOG_UNIT, secret_files
 from tuchanka.stacks.traits import PATRONI
 from tuchanka.topology.load import load
+from tuchanka.topology.packages import stack_packages
 
 YML = "/etc/patroni/17-krogan2.yml"
 

@@ -58,6 +58,8 @@ runs = ["store"]
 [archive]
 store = "depot"
 """
+KILLED_AT = tuple(range(40, 240, 20))
+"""Each call gets further than the one before it."""
 
 
 @dataclass(frozen=True)
@@ -75,7 +77,11 @@ class Changing:
         self.file.write_text(text)
         command = ("--topology", str(self.file), "--json", "apply", "--yes", self.cluster, *words)
         for moments in killed_at:
-            sys.stdout.write(f"killed at {moments}: {tuchanka(self.lab.folder, *command, moments=moments).stderr}\n")
+            died = tuchanka(self.lab.folder, *command, moments=moments)
+            assert died.returncode <= 0, died.stderr
+            sys.stdout.write(
+                f"killed at {moments}: {[line for line in died.stderr.splitlines() if '✓' in line][-1:]}\n"
+            )
         done = self.lab.run(*command, seconds=UP_S)
         gaps = json.loads(done.stdout)["instances"]
         sys.stdout.write(f"{done.stderr}{gaps}\n")
@@ -100,9 +106,9 @@ def test_a_node_comes_the_first_one_goes_and_a_snapshot_has_the_old_ones(watched
         pair = Changing(lab, tmp_path / "my.toml")
         pair.up(TWO)
         lab.sql("pga", "create table kept as select 42 as n")
-        pair.apply(THREE)
+        pair.apply(THREE, killed_at=KILLED_AT)
         assert pair.roles() == {"pga": "primary", "pgb": "standby", "pgc": "standby"}
-        pair.apply(WITHOUT_THE_FIRST, "--prune")
+        pair.apply(WITHOUT_THE_FIRST, "--prune", killed_at=KILLED_AT)
         assert lab.sql("pgc", "select n from kept") == "42"
         pair.survives_the_primarys_loss()
         assert json.loads(lab.run("forget", "--dry-run", "--json").stdout)["machines"] == ["pga"]

@@ -98,6 +98,7 @@ def test_it_is_empty_exactly_if_nothing_differs(taken: set[str]):
 
 
 OTHER = """
+drills.allow = []
 name = "other"
 domain = "example"
 provider = "libvirt"

@@ -234,7 +234,7 @@ def open_servers(context: typer.Context, hold: Hold | None = None) -> Servers:
 
 @contextmanager
 def held_servers(context: typer.Context) -> Iterator[Servers]:
-    """Open the servers for one command alone, whoever types another one wherever."""
+    """Open the servers for one command alone, of all administrators."""
     wanted, _ = read_topology(context)
     hold = Hold(folder_of(wanted), wanted, context.info_name or "")
     servers = open_servers(context, hold)

@@ -16,7 +16,6 @@ from tuchanka.lab.asking import ask
 from tuchanka.lab.configuration import Needs, Port, configuration_of
 from tuchanka.lab.lab import Deployment, needed_by
 from tuchanka.lab.stack import machine_files
-from tuchanka.lint.machines import BUILT_IN
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.services.extensions import AUDIT, CRON
 from tuchanka.topology.types import Topology, Vip
@@ -97,7 +96,7 @@ def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: b
         yield Obstacle(machine, f"hasn't the address {address}", "write the one that it has")
     if needs.watchdog and not shown["watchdog"]:
         yield Obstacle(machine, "has no /dev/watchdog", "load its driver (ipmi_watchdog, iTCO_wdt …), also on boot")
-    locales = {*BUILT_IN, *shown["locales"].replace(".utf8", ".UTF-8").split()}
+    locales = shown["locales"].replace(".utf8", ".UTF-8").split()
     if topology.is_node(machine) and topology.locale not in locales:
         yield Obstacle(machine, f"hasn't the locale {topology.locale}", "make it with 'dpkg-reconfigure locales'")
     for name in (name.partition(" ")[2] for name, answer in shown.items() if name.startswith("vip ") and answer):

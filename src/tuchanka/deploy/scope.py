@@ -3,9 +3,9 @@
 import re
 from collections.abc import Callable, Collection, Iterator
 
-from tuchanka.providers.recipe import fencing_packages, stack_packages
 from tuchanka.services import registry
 from tuchanka.topology.differ import differences
+from tuchanka.topology.packages import fencing_packages, stack_packages
 from tuchanka.topology.types import OWN_VERSION, Instance, Topology, Vip
 
 CLUSTER = r"clusters\.[^.]+"

@@ -11,9 +11,10 @@ from tuchanka.providers.bmc import control as bmcs
 from tuchanka.providers.bmc.control import BmcSpec
 from tuchanka.providers.bridge import BridgeTraffic
 from tuchanka.providers.paths import DATA, LabPaths
-from tuchanka.providers.recipe import Recipe, fencing_packages, recipe, service_recipe, stack_packages
+from tuchanka.providers.recipe import Recipe, recipe, service_recipe
 from tuchanka.services import registry
 from tuchanka.topology.load import KEPT
+from tuchanka.topology.packages import fencing_packages, stack_packages
 from tuchanka.topology.types import Topology
 from tuchanka.waiting import together
 

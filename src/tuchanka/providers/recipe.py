@@ -5,8 +5,9 @@ import json
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, replace
 
-from tuchanka.stacks.traits import DEFAULT, NAMES, traits_of
-from tuchanka.topology.types import IPMI_AGENTS, OWN_VERSION, Topology
+from tuchanka.stacks.traits import DEFAULT, traits_of
+from tuchanka.topology.packages import OTHER_STACKS
+from tuchanka.topology.types import OWN_VERSION
 
 # Every unit that Debian enables and that must not start by itself: the cluster and the databases wait for a person,
 # and the timers would only disturb what is measured.
@@ -32,7 +33,6 @@ BASE = (
     *("procps", "locales", "less", "openssh-server", "sudo", "chrony"),
 )
 ON_BOOT = ("systemd-networkd.service", "chrony.service", "ssh.service")
-OTHER_STACKS = tuple(traits_of(name) for name in NAMES if name != DEFAULT)
 # What a virtual machine's own kernel needs beside it, and the tools that let its disk fail.
 KERNEL = ("linux-image-cloud-amd64", "busybox-static", "dmsetup")
 # What only looks for hardware, logins or files that these machines never have; under emulation it is half of a boot.
@@ -173,19 +173,6 @@ def with_kernel(recipe: Recipe) -> Recipe:
     """Return the recipe of the same image for virtual machines."""
     mask = f'chroot "$1" systemctl mask --quiet {" ".join(NOT_IN_MACHINES)}'
     return replace(recipe, packages=(*recipe.packages, *KERNEL), after=(*recipe.after, mask))
-
-
-def fencing_packages(topology: Topology) -> tuple[str, ...]:
-    """Return the Debian packages of the fence agents that the topology names, and that for BMCs of a lab."""
-    agents = {device.agent for cluster in topology.clusters for device in cluster.fencing.devices} - IPMI_AGENTS
-    named = sorted(agent.replace("fence_", "fence-agents-").replace("_", "-") for agent in agents)
-    return ("fence-agents-ipmilan", "ipmitool", *named)
-
-
-def stack_packages(topology: Topology) -> tuple[str, ...]:
-    """Return the Debian packages of the stacks that aren't in every image: labs without Patroni don't pay for it."""
-    used = {cluster.traits for cluster in topology.clusters}
-    return tuple(package for stack in OTHER_STACKS if stack in used for package in stack.packages)
 
 
 def mmdebstrap_command(recipe: Recipe, target: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""Names and paths of a cluster that somebody else has made; in a lab they follow from the topology. No I/O."""
+"""What only servers have: names and paths of a cluster that somebody else has made, and drills. No I/O."""
 
 from dataclasses import dataclass
 from typing import Annotated
@@ -43,3 +43,13 @@ class FoundCluster:
     etcd: Annotated[
         tuple[str, ...], Key("the members of etcd, where the nodes' `etcdctl` is let in as it is", "Url", default=[])
     ] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Drills:
+    """What ``test`` may do to servers, and when."""
+
+    allow: Annotated[tuple[str, ...], Key("the faults that may be tried on servers", "FaultName")] = ("switchover",)
+    window: Annotated[
+        str | None, Key("when a trial may begin, in the topology's time zone, like `02:00-04:00`", "Window")
+    ] = None

@@ -31,7 +31,7 @@ TABLES: Mapping[type, str] = {
     types.Ssh: "``[ssh]``.",
     types.Libvirt: "``[libvirt]``.",
     types.Heartbeat: "``[heartbeat]``.",
-    types.Drills: "``[drills]``.",
+    found.Drills: "``[drills]``.",
     types.Helpers: "``[helpers]``.",
     services.Archive: "``[archive]``.",
     services.Directory: "``[accounts.directory]``.",

@@ -11,7 +11,7 @@ from typing import Annotated, Literal, Protocol, TypeAlias, TypeVar
 from tuchanka.errors import UnknownName
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.stacks.traits import DEFAULT, StackName, Traits, traits_of
-from tuchanka.topology.found import SERVERS, FoundCluster, FoundInstance
+from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.key import Key
 from tuchanka.topology.services import Accounts, Archive
 
@@ -441,16 +441,6 @@ class Heartbeat:
             most=50,
         ),
     ]
-
-
-@dataclass(frozen=True, slots=True)
-class Drills:
-    """What ``test`` may do to servers, and when."""
-
-    allow: Annotated[tuple[str, ...], Key("the faults that may be tried on servers", "FaultName")] = ("switchover",)
-    window: Annotated[
-        str | None, Key("when a trial may begin, in the topology's time zone, like `02:00-04:00`", "Window")
-    ] = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,13 +8,13 @@ from collections.abc import Sequence
 from tuchanka.lab.configuration import Needs, Port
 from tuchanka.lab.lab import Deployment
 from tuchanka.providers.base import Node, make_ready
-from tuchanka.providers.recipe import fencing_packages
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node
 from tuchanka.stacks.pacemaker.operate.setup import CLIENT, enroll_strangers
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
+from tuchanka.topology.packages import fencing_packages
 from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import together, wait_until
 

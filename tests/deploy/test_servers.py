@@ -1,0 +1,112 @@
+"""What is in the way on a server, whose state counts, and what a drill may do."""
+
+from dataclasses import replace
+from datetime import UTC, datetime
+
+import pytest
+
+from tests.conftest import ROOT
+from tuchanka.deploy.bare import judge, needs_of, ports_to_try
+from tuchanka.errors import InputError, LabError
+from tuchanka.faults.catalogue import CATALOGUE
+from tuchanka.faults.drills import DRILLS, is_in_window, refuse_forbidden
+from tuchanka.lab.hold import Version, to_fetch, version_in
+from tuchanka.lab.stack import machine_files
+from tuchanka.stacks.pacemaker.render.pcs_scripts import for_older
+from tuchanka.topology.found import Drills
+from tuchanka.topology.load import load
+
+PROD = load(ROOT / "examples/servers.toml")
+FIT = {
+    "system": "/usr/bin/apt-get",
+    "addresses": "127.0.0.1\n10.77.0.11",
+    "watchdog": "/dev/watchdog",
+    "locales": "C\nC.utf8\nPOSIX",
+    "listening": "0.0.0.0:22\n[::]:22",
+    "taken": "",
+    "files": "",
+    "vip shop": "",
+}
+
+
+@pytest.mark.parametrize(
+    ("section", "shown", "words", "also_on_ours"),
+    [
+        ("system", "", "has no systemd", True),
+        ("addresses", "10.77.0.111", "hasn't the address 10.77.0.11", True),
+        ("watchdog", "", "has no /dev/watchdog", True),
+        ("locales", "C", "hasn't the locale C.UTF-8", True),
+        ("vip shop", "answers", "the VIP shop", True),
+        ("listening", "127.0.0.1:5432", "the port 5432 of shop is in use", False),
+        ("taken", "Pacemaker runs there", "isn't bare: Pacemaker runs there", False),
+        ("files", "/var/lib/postgresql/.pgpass", ".pgpass is somebody else's", False),
+    ],
+)
+def test_what_is_in_the_way_is_named(section: str, shown: str, words: str, also_on_ours: bool):
+    assert not [*judge(PROD, "pg1", FIT, ours=False)]
+    (found,) = judge(PROD, "pg1", FIT | {section: shown}, ours=False)
+    assert words in found.what
+    assert bool([*judge(PROD, "pg1", FIT | {section: shown}, ours=True)]) == also_on_ours
+
+
+def test_a_server_gets_what_its_part_needs_and_nothing_that_is_its_owners():
+    assert needs_of(PROD, "qw").packages == ("corosync-qnetd",)
+    assert {"postgresql-17", "pacemaker"} <= {*needs_of(PROD, "pg1").packages}
+    owners = ("/etc/host", "/etc/chrony", "/etc/ssh", "/etc/systemd/network", "/etc/locale", "/etc/timezone")
+    assert not [path for path in machine_files(PROD, "pg1") if path.startswith(owners)]
+
+
+def test_a_corosync_that_runs_is_not_called():
+    ports = ports_to_try(PROD, ["pg1", "pg2", "qw"], bare=["pg2"])
+    assert {name: {(port.number, *port.callers) for port in own} for name, own in ports.items()} == {
+        "pg1": {(5432, "pg2")},
+        "pg2": {(5432, "pg1"), (5405, "pg1")},
+        "qw": {(5403, "pg1", "pg2")},
+    }
+
+
+def test_an_older_pcs_gets_its_own_words():
+    assert for_older(["resource", "create", "--future", "a", "promotable", "meta", "notify=true"])[2:] == [
+        *("a", "promotable", "notify=true")
+    ]
+    assert for_older(["no-quorum-policy=fence", "meta"]) == ["no-quorum-policy=suicide", "meta"]
+
+
+OWN = Version(5, "ours", "a")
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "fetched"),
+    [
+        (OWN, Version(4, "ours", "b"), None),
+        (Version(4, "ours", "b"), Version(), None),
+        (OWN, Version(6, "ours", "b"), "pg2"),
+        (Version(5, "ours", "of a colleague"), Version(), "pg1"),
+        (Version(1, "another", "b"), Version(), "pg1"),
+    ],
+)
+def test_the_newest_state_counts(first: Version, second: Version, fetched: str | None):
+    assert to_fetch(OWN, {"pg1": first, "pg2": second}) == fetched
+    assert version_in(str(OWN)) == OWN
+
+
+def test_the_nodes_of_two_deployments_are_not_mixed():
+    with pytest.raises(LabError, match="weren't deployed together"):
+        to_fetch(OWN, {"pg1": OWN, "pg2": Version(1, "another", "b")})
+
+
+@pytest.mark.parametrize(
+    ("window", "hour", "inside"),
+    [("02:00-04:00", 1, True), ("02:00-04:00", 3, False), ("22:00-04:00", 22, True), ("22:00-04:00", 12, False)],
+)
+def test_a_window_is_in_the_topologys_time(window: str, hour: int, inside: bool):
+    berlin = replace(PROD, timezone="Europe/Berlin", drills=Drills(window=window))
+    assert is_in_window(berlin, datetime(2027, 1, 5, hour, tzinfo=UTC)) == inside
+
+
+def test_a_drill_is_what_undoes_itself_and_was_allowed():
+    assert DRILLS.keys() <= CATALOGUE.keys()
+    refuse_forbidden(PROD, ["switchover"], datetime.now(UTC))
+    for fault, words in (("kill-postgres", "isn't allowed"), ("power-off", "is no fault for servers")):
+        with pytest.raises(InputError, match=words):
+            refuse_forbidden(PROD, [fault], datetime.now(UTC))
