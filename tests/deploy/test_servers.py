@@ -38,7 +38,7 @@ FIT = {
         ("locales", "C", "hasn't the locale C.UTF-8", True),
         ("vip shop", "answers", "the VIP shop", True),
         ("listening", "127.0.0.1:5432", "the port 5432 of shop is in use", False),
-        ("taken", "Pacemaker runs there", "isn't bare: Pacemaker runs there", False),
+        ("taken", "Corosync runs there", "isn't bare: Corosync runs there", False),
         ("files", "/var/lib/postgresql/.pgpass", ".pgpass is somebody else's", False),
     ],
 )

@@ -207,7 +207,7 @@ def check(
 
 def _findings(read: Topology, *, offline: bool) -> tuple[Finding, ...]:
     """Return those of the file, and of its servers."""
-    return (*refuse.findings(read), *(run(survey.findings(read)) if read.on_servers and not offline else ()))
+    return (*refuse.findings(read), *(run(survey.findings(read)) if read.adopted and not offline else ()))
 
 
 def _check_for(context: typer.Context, form: Literal["github", "sarif"], *, offline: bool) -> None:

@@ -20,7 +20,7 @@ from tuchanka.lab.blueprint import profile_timeouts
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.servers import Servers
 from tuchanka.topology.load import parse
-from tuchanka.topology.types import Topology
+from tuchanka.topology.types import Cluster, Topology
 
 DONE, UNFINISHED = "done", "not finished"
 AWAY, NOTES, RETIRED = "changes/away", "changes/notes", "changes/retired"
@@ -133,6 +133,12 @@ def keep_note(folder: Path, kind: Noted, name: str, how_far: str) -> None:
     """Write that down; empty where there is nothing to say."""
     (folder / NOTES).mkdir(parents=True, exist_ok=True)
     write_atomically(folder / NOTES / f"{kind}.{name}", how_far)
+
+
+def is_set_up(lab: Deployment, cluster: Cluster) -> bool:
+    """Say whether a cluster has data that counts, also where its change hasn't ended."""
+    made = note(lab.path, "cluster", cluster.name) == MADE
+    return made or all("setup" in lab.stages(node.name) for node in cluster.nodes)
 
 
 def drop_notes(folder: Path) -> None:

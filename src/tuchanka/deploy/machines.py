@@ -86,12 +86,13 @@ async def found(lab: Deployment, cluster: Cluster, change: int, progress: Progre
         await up.up(lab, (cluster,), progress)
         return
     assert isinstance(lab, Servers)  # noqa: S101 - there is no third kind
-    await ask_devices(lab, cluster, progress)
-    with progress.step("setup", cluster.name):
-        for instance in cluster.instances:
-            await copies.make_room(lab, instance, change)
-        await stack_of(cluster).setup(Bare(lab.topology, lab.stack_of, lab.hold), cluster)
-        await together(*map(sync, lab.nodes(cluster)))
+    if not changes.is_set_up(lab, cluster):
+        await ask_devices(lab, cluster, progress)
+        with progress.step("setup", cluster.name):
+            for instance in cluster.instances:
+                await copies.make_room(lab, instance, change)
+            await stack_of(cluster).setup(Bare(lab.topology, lab.stack_of, lab.hold), cluster)
+            await together(*map(sync, lab.nodes(cluster)))
     changes.keep_note(lab.path, "cluster", cluster.name, changes.MADE)
     await start(lab, cluster, progress)
 

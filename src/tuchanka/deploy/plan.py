@@ -48,7 +48,7 @@ def _unmade(lab: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple
     """Return the clusters that ``apply`` makes, and those of a lab that it leaves to ``up``."""
     was = {cluster.name: cluster for cluster in lab.topology.clusters}
     set_up = {name for name in was if any("setup" in lab.stages(node.name) for node in was[name].nodes)}
-    set_up |= {name for name in was if changes.note(lab.path, "cluster", name) == changes.MADE}
+    set_up |= {name for name in was if changes.is_set_up(lab, was[name])}
     unmade = [cluster.name for cluster in topology.clusters if cluster.name not in set_up]
     idle = tuple(name for name in unmade if name in was and not topology.on_servers)
     return tuple(name for name in unmade if name not in idle), idle
@@ -56,9 +56,12 @@ def _unmade(lab: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple
 
 def _is_bare(lab: Deployment, topology: Topology, name: str, new: Collection[str]) -> bool:
     """Those of new clusters alone get all again: the topology may have changed since an attempt that failed."""
-    clusters = (cluster.name for cluster in topology.clusters if name in needed_by(topology, [cluster]))
-    is_begun = changes.note(lab.path, "machine", name) == changes.BEGUN
-    return is_begun or "install" not in lab.stages(name) or all(cluster in new for cluster in clusters)
+    if changes.note(lab.path, "machine", name) == changes.BEGUN or name in changes.retired(lab):
+        return True
+    clusters = (cluster for cluster in topology.clusters if name in needed_by(topology, [cluster]))
+    return "install" not in lab.stages(name) or all(
+        cluster.name in new and not changes.is_set_up(lab, cluster) for cluster in clusters
+    )
 
 
 def is_emptied(topology: Topology, wanted: Wanted, observed: Observed) -> bool:

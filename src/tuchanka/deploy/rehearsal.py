@@ -1,6 +1,7 @@
 """Finds out all that can be known of a change before anything is changed."""
 
 from tuchanka.deploy import bare, copies
+from tuchanka.deploy.changes import is_set_up
 from tuchanka.deploy.course import Course
 from tuchanka.deploy.model import Plan
 from tuchanka.deploy.node import try_configuration
@@ -75,7 +76,7 @@ async def _refuse_data(course: Course, plan: Plan, step: Step) -> None:
     def is_there(name: str) -> bool:
         return topology.on_servers or name not in plan.bare
 
-    if step.action in {"found", "create"}:
+    if step.action == "create" or (step.action == "found" and not is_set_up(lab, topology.cluster(step.where))):
         for instance in topology.cluster(step.where).instances:
             if step.instance in {"", instance.name}:
                 await copies.refuse_occupied(lab, instance, filter(is_there, instance.nodes))

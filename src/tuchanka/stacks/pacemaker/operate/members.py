@@ -27,7 +27,7 @@ TOOLS = ("nftables", "iputils-arping")
 NODE_TAKEN = f"""\
 [ "$(grep -s '^[^#]*ring0_addr' {COROSYNC_CONF} | wc -l)" -gt 1 ] && echo "it has the corosync.conf of a cluster"
 grep -qs '<primitive' {CIB} && echo "it has a CIB with resources"
-systemctl is-active --quiet pacemaker && echo "Pacemaker runs there"
+systemctl is-active --quiet corosync && echo "Corosync runs there"
 """
 WITNESS_TAKEN = f"""\
 systemctl is-active --quiet {QNETD} && ! grep -qs heartbeat_interval_min /etc/default/{QNETD} &&
