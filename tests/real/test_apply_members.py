@@ -58,6 +58,20 @@ runs = ["store"]
 [archive]
 store = "depot"
 """
+PEOPLE = """\
+[services.depot]
+address = "192.168.96.250"
+site = "dc3"
+runs = ["store", "kdc", "directory", "zabbix"]
+[archive]
+store = "depot"
+[accounts]
+groups.dba = ["pg_monitor"]
+people.alice = ["dba"]
+"""
+SYNCHRONOUS = 'synchronous = { method = "ANY", count = 1 }\n'
+FOURTH = 'nodes.pgd = { address = "192.168.96.14", site = "dc2" }\n[clusters.pair.i'
+FOUR = THREE.replace("witness = false", "witness = true").replace("[clusters.pair.i", FOURTH)
 KILLED_AT = tuple(range(40, 240, 20))
 """Each call gets further than the one before it."""
 
@@ -131,6 +145,31 @@ def test_an_archive_jobs_and_an_instance_come_and_that_goes_again(watched: Watch
         kept = json.loads(lab.run("forget", "--yes", "--json").stdout)["copies"]
         assert {copy["machine"] for copy in kept} == {"pga", "pgb"}
         assert lab.execute("pga", "ls", "/var/lib/postgresql/17") == "shop"
+
+
+def test_accounts_and_monitoring_come(watched: Watched, tmp_path: Path) -> None:
+    assert watched
+    with new_lab() as lab:
+        pair = Changing(lab, tmp_path / "my.toml")
+        pair.up(TWO)
+        pair.apply(TWO + PEOPLE)
+        wait_for(lambda: lab.sql("pga", "select 1 from pg_roles where rolname = 'alice'"), "her role", every=2)
+        wait_for(lambda: pair.state()["healthy"], "services without a problem", every=2)
+
+
+def test_a_dead_node_of_four_goes_and_a_copy_goes_and_comes(watched: Watched, tmp_path: Path) -> None:
+    assert watched
+    with new_lab() as lab:
+        four = Changing(lab, tmp_path / "my.toml")
+        four.up(FOUR + SYNCHRONOUS)
+        lab.run("power-off", "pgd")
+        wait_for(lambda: four.state()["fenced"], "its fencing", every=2)
+        four.apply(THREE + SYNCHRONOUS, "--prune")
+        four.apply(THREE.replace('home = "pga"', 'home = "pgb"\nnodes = ["pgb", "pgc"]') + SYNCHRONOUS, "--prune")
+        four.apply(THREE + SYNCHRONOUS)
+        lab.run("forget", "--yes")
+        four.apply(FOUR + SYNCHRONOUS)
+        assert sorted(four.roles().values()) == ["primary", "standby", "standby", "standby"]
 
 
 def test_fencing_devices_come_and_go(watched: Watched, tmp_path: Path) -> None:
