@@ -163,11 +163,12 @@ def test_a_dead_node_of_four_goes_and_a_copy_goes_and_comes(watched: Watched, tm
         four = Changing(lab, tmp_path / "my.toml")
         four.up(FOUR + SYNCHRONOUS)
         lab.run("power-off", "pgd")
-        wait_for(lambda: four.state()["fenced"], "its fencing", every=2)
         four.apply(THREE + SYNCHRONOUS, "--prune")
-        four.apply(THREE.replace('home = "pga"', 'home = "pgb"\nnodes = ["pgb", "pgc"]') + SYNCHRONOUS, "--prune")
-        four.apply(THREE + SYNCHRONOUS)
         lab.run("forget", "--yes")
+        four.apply(FOUR + SYNCHRONOUS)
+        fewer = FOUR.replace('home = "pga"', 'home = "pgb"\nnodes = ["pgb", "pgc", "pgd"]')
+        four.apply(fewer + SYNCHRONOUS, "--prune")
+        assert sorted(four.roles()) == ["pgb", "pgc", "pgd"]
         four.apply(FOUR + SYNCHRONOUS)
         assert sorted(four.roles().values()) == ["primary", "standby", "standby", "standby"]
 

@@ -7,7 +7,7 @@ from tuchanka.deploy.course import Course
 from tuchanka.deploy.node import write_files
 from tuchanka.deploy.reshape import reshape_of
 from tuchanka.deploy.steps import Step
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.lab.configuration import configuration_of
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
@@ -15,7 +15,10 @@ from tuchanka.lab.stack import primary_node, require, stack_of
 from tuchanka.operations import up
 from tuchanka.operations.switchover import switch_over
 from tuchanka.postgres import pg_ctl
-from tuchanka.waiting import together
+from tuchanka.waiting import together, wait_until
+
+GIVEN_UP_S = 120
+"""A node that has just died is a member until it is fenced."""
 
 
 async def _found(course: Course, step: Step, change: int, progress: Progress) -> None:
@@ -73,12 +76,18 @@ async def _answers(lab: Deployment, name: str) -> bool:
 async def _leave(course: Course, step: Step, _change: int, progress: Progress) -> None:
     lab = course.lasting_with(step.where)
     cluster = lab.topology.cluster_of(step.where)
-    node = (await stack_of(cluster).observe(lab, cluster)).node(step.where)
-    if node.stack_running:
-        await (await stack_of(cluster).plan_absence(lab, cluster, step.where)).leave(progress)
-    elif node.online or node.unclean:
-        hint = "switch it off, and apply again when it is fenced"
-        raise LabError("is in the cluster, and can't be asked to leave", where=step.where, hint=hint)
+    stack = stack_of(cluster)
+    if (await stack.observe(lab, cluster)).node(step.where).stack_running:
+        await (await stack.plan_absence(lab, cluster, step.where)).leave(progress)
+        return
+    with progress.step("given up", step.where):
+        await wait_until(
+            lambda: stack.is_lost(lab, cluster, step.where),
+            deadline_s=GIVEN_UP_S,
+            interval_s=1,
+            what=f"the cluster to give up {step.where}, which can't be asked to leave",
+            hint="switch it off, and apply again when 'tuchanka status' shows it fenced",
+        )
 
 
 async def _hand_over(course: Course, step: Step, _change: int, progress: Progress) -> None:
