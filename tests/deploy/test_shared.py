@@ -9,6 +9,7 @@ from tuchanka.deploy.compare import shared_differences
 from tuchanka.lab.configuration import Usage, configuration_of
 from tuchanka.lab.stack import machine_files
 from tuchanka.stacks.pacemaker.cib import actions, meaning, with_keys, with_provider
+from tuchanka.stacks.pacemaker.configuration import Patch
 from tuchanka.stacks.patroni.configuration import flatten, read_bootstrap
 from tuchanka.topology.load import load
 
@@ -47,6 +48,13 @@ def test_a_vip_goes_and_comes_beside_somebodys_constraint():
     after = with_keys(live, LESS, keys)
     assert meaning(after) == meaning(LESS.replace("<constraints>", BAN))
     assert meaning(with_keys(after, RENDERED, keys)) == meaning(live)
+
+
+def test_a_copy_that_goes_is_known_by_its_new_ban():
+    banned = LIVE.replace("<constraints>", BAN)
+    assert Patch(LIVE, banned).bans == ["location node=tuchanka2b rsc=krogan2-clone score=-INFINITY"]
+    assert Patch(banned, banned).bans == Patch(banned, LIVE).bans == []
+    assert Patch(LIVE.replace("krogan2", "other"), banned).bans == []
 
 
 def test_options_and_the_agent_change_and_nothing_else():

@@ -48,6 +48,7 @@ USAGES = {
     node_command.SETTINGS: Usage("nothing", activation=""),
 }
 """By the beginning of a path."""
+BAN = re.compile(r"location node=\S+ rsc=(\S+)-clone score=-INFINITY")
 QUERY_S, SETTLE_S, START_S = 8, 60, 1800
 
 IN_A_FOLDER = """\
@@ -166,6 +167,8 @@ class PacemakerConfiguration:
         """Ask crm_simulate."""
         node = await _contact(lab, cluster)
         patch = await _patch(lab, cluster, node, keys)
+        if patch.bans:  # the rest is asked when these hold
+            patch = await _patch(lab, cluster, node, patch.bans)
         if patch.exchanged:  # it knows nothing of the refresh, and announces a restart
             return
         said = await node.run(["sh", "-ec", SIMULATE, "crm_simulate"], stdin=patch.archive)
@@ -178,9 +181,15 @@ class PacemakerConfiguration:
         """Patch the CIB in one step, and wait until Pacemaker has followed.
 
         An instance that goes is stopped first: Pacemaker would stop it without a demotion, which its agent refuses.
+        So is a copy that goes: with a lower clone-max Pacemaker stops the last one that it counts, wherever that is.
         """
         node = await _contact(lab, cluster)
         patch = await _patch(lab, cluster, node, keys)
+        if patch.bans:
+            first = await _patch(lab, cluster, node, patch.bans)
+            await node.run(["sh", "-ec", PATCH, "cibadmin"], stdin=first.archive, timeout=2 * SETTLE_S)
+            await self.try_shared(lab, cluster, keys)
+            patch = await _patch(lab, cluster, node, keys)
         if clones := sorted(name for name in patch.gone if name.endswith("-clone")):
             await node.run(["sh", "-ec", DISABLE, "crm_resource", *clones], timeout=STOP_S + SETTLE_S)
             patch = await _patch(lab, cluster, node, keys)
@@ -225,6 +234,12 @@ class Patch:
         return [f"{name}-clone" for name in old if f"{name}-clone" in new and old[name] != new.get(name)]
 
     @property
+    def bans(self) -> list[str]:
+        """The new keys that keep an instance that is there already off a node."""
+        added, there = cib.meaning(self.new).keys() - cib.meaning(self.old).keys(), cib.resources(self.old)
+        return sorted(key for key in added if (ban := BAN.fullmatch(key)) and f"{ban[1]}-clone" in there)
+
+    @property
     def gone(self) -> set[str]:
         """The resources that go."""
         return cib.resources(self.old).keys() - cib.resources(self.new).keys()
@@ -251,7 +266,8 @@ def is_foreseen(action: str, resource: str, cluster: Cluster, keys: Collection[s
     """Say whether the plan allows for what Pacemaker would do when these keys change. Pure."""
     if f"resource {resource}" in keys:  # it comes or goes
         return True
-    if f"resource {resource}-clone meta clone-max" in keys:
+    banned = {ban[1] for ban in map(BAN.fullmatch, keys) if ban}
+    if resource in banned or f"resource {resource}-clone meta clone-max" in keys:
         return action in {"Start", "Stop"}
     standbys = (f"{vip.name}-vip" for instance in cluster.instances for vip in instance.standby_vips)
     return resource in {*standbys, *(device_resource(node.name) for node in cluster.nodes), "watchdog"}
