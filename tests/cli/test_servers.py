@@ -27,6 +27,12 @@ WORDS = {"maintenance": ["on", "prod"], "fault inject": ["power-off", "pg1"], "r
 needs_ssh = pytest.mark.skipif(not shutil.which("ssh"), reason="no ssh here")
 
 
+def command_line(name: str) -> list[str]:
+    needed = [parameter for parameter in COMMANDS[name].params if parameter.required]
+    words = [word for parameter in needed for word in (*(o for o in parameter.opts[:1] if o[0] == "-"), "18")]
+    return [*name.split(), *WORDS.get(name, words)]
+
+
 @pytest.fixture
 def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
@@ -37,9 +43,7 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.mark.parametrize("name", sorted(set(COMMANDS) - ADOPTED - WITHOUT_MACHINES))
 def test_what_needs_a_lab_says_so_and_makes_nothing(tuchanka: Tuchanka, file: Path, name: str) -> None:
-    needed = [parameter for parameter in COMMANDS[name].params if parameter.required]
-    words = [word for parameter in needed for word in (*(o for o in parameter.opts[:1] if o[0] == "-"), "18")]
-    tuchanka("--topology", file, *name.split(), *WORDS.get(name, words)).refused(3, "needs a lab")
+    tuchanka("--topology", file, *command_line(name)).refused(3, "needs a lab")
     assert {path.name for path in file.parent.iterdir()} == {"my.toml", "ssh_config"}
 
 
@@ -50,9 +54,7 @@ def test_no_command_gets_far_with_servers_to_deploy_that_nobody_reaches(
     if name in {"mon", "serve", "metrics", "measure", "ready"} or not shutil.which("ssh"):
         pytest.skip("it would go on trying")
     file.write_text(TO_DEPLOY)
-    needed = [parameter for parameter in COMMANDS[name].params if parameter.required]
-    words = [word for parameter in needed for word in (*(o for o in parameter.opts[:1] if o[0] == "-"), "18")]
-    done = tuchanka("--topology", file, *name.split(), *WORDS.get(name, words))
+    done = tuchanka("--topology", file, *command_line(name))
     assert "Traceback" not in done.err
     assert ("needs a lab" in done.err) == (name.split(maxsplit=1)[0] not in DEPLOYED), done.err
 

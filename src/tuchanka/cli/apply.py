@@ -58,9 +58,8 @@ def apply(
                 begun = unfinished_topologies(lab)
                 work = decide(plan, lab.topology, topology, begun, take_over=take_over, prune=prune)
                 show_plan(plan, work.steps, topology)
-            missing = [] if dry_run else [name for name in work.clusters if name not in agreed]
-            confirm(() if dry_run else work.clusters, agreed, "change")
-            shown, plan = plan, look(lab, topology) if missing else plan
+            asked = confirm(() if dry_run else work.clusters, agreed, "change")
+            shown, plan = plan, look(lab, topology) if asked else plan
             if plan == shown:
                 break
             sys.stderr.write("tuchanka: something has changed since the plan was shown; this is the new one\n")

@@ -39,9 +39,10 @@ def restore(
         if from_archive and not whole:
             raise InputError(f"{node} is a node; --from-archive is for clusters", hint=f"say {cluster.name}")
         wish = RestoreWish(cluster, None if whole else node, instance, force)
-        if from_archive and not isinstance(lab, Lab):
-            raise InputError("servers have no archive", where=lab.topology.source, hint="leave --from-archive out")
-        if from_archive and isinstance(lab, Lab):
+        if from_archive:
+            if not isinstance(lab, Lab):
+                hint = "leave --from-archive out"
+                raise InputError("servers have no archive", where=lab.topology.source, hint=hint)
             _from_archive(context, lab, wish, dry_run=dry_run, yes=yes)
         elif dry_run:
             with TerminalProgress() as progress:

@@ -173,8 +173,8 @@ Agreed = Annotated[
 ]
 
 
-def confirm(clusters: Sequence[str], agreed: Collection[str], verb: str) -> None:
-    """Go on only if the user has named each of the clusters: with ``--yes``, or at the terminal.
+def confirm(clusters: Sequence[str], agreed: Collection[str], verb: str) -> bool:
+    """Go on only if the user has named each of the clusters, with ``--yes`` or when asked; say whether one was.
 
     Raises:
         InputError: not so.
@@ -186,6 +186,7 @@ def confirm(clusters: Sequence[str], agreed: Collection[str], verb: str) -> None
     for name in missing:
         if typer.prompt(f"Type {name} to {verb} it", default="", show_default=False, err=True).strip() != name:
             raise InputError(f"that isn't {name!r}", hint="nothing was changed")
+    return bool(missing)
 
 
 def sure(what: str, *, yes: bool) -> None:

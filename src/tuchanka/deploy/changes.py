@@ -150,8 +150,8 @@ def drop_notes(folder: Path) -> None:
 def retired(lab: Deployment) -> dict[str, Topology]:
     """Return each machine that has gone, and may have something still → the last topology that had it."""
     files = sorted((lab.path / RETIRED).glob("*.toml"))
-    there = {machine.name for machine in lab.topology.machines}
-    return {file.stem: topology_in(lab, file.read_text(encoding="utf-8")) for file in files if file.stem not in there}
+    gone = (file for file in files if not lab.topology.has_machine(file.stem))
+    return {file.stem: topology_in(lab, file.read_text(encoding="utf-8")) for file in gone}
 
 
 def keep_retired(folder: Path, name: str, text: str) -> None:

@@ -36,7 +36,7 @@ class Course:
         return next(
             (text, other)
             for text, other in self.earlier.items()
-            if machine in [one.name for one in other.topology.machines]
+            if other.topology.has_machine(machine)
             and instance in {"", *(one.name for one in instances_on(other.topology, machine))}
         )
 

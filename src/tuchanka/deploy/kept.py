@@ -12,11 +12,11 @@ from tuchanka.lab.progress import Progress
 from tuchanka.lab.servers import Servers
 from tuchanka.postgres import data_files, pg_ctl
 from tuchanka.providers.base import Node
+from tuchanka.providers.paths import DATA
 from tuchanka.stages.pipeline import go_back
 from tuchanka.waiting import apart
 
-ROOT = "/var/lib/postgresql"
-KEPT = re.compile(rf"(\d+)\t{ROOT}/(\d+)/(\w+){re.escape(data_files.KEPT)}(\d+)(?:\.half)?")
+KEPT = re.compile(rf"(\d+)\t{DATA}/(\d+)/(\w+){re.escape(data_files.KEPT)}(\d+)(?:\.half)?")
 SIZE_S = 600.0
 
 
@@ -56,7 +56,7 @@ async def find(lab: Lab | Servers) -> Found:
     """Look everywhere."""
 
     async def look(machine: Node) -> list[Kept]:
-        shown = await machine.run(["sh", "-c", f"du -sB1 {ROOT}/*/*{data_files.KEPT}*"], timeout=SIZE_S, check=False)
+        shown = await machine.run(["sh", "-c", f"du -sB1 {DATA}/*/*{data_files.KEPT}*"], timeout=SIZE_S, check=False)
         found = filter(None, map(KEPT.fullmatch, shown.stdout.splitlines()))
         return [Kept(machine.name, InstancePaths(int(one[2]), one[3]), int(one[4]), int(one[1])) for one in found]
 

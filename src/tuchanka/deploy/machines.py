@@ -132,7 +132,7 @@ async def equip(lab: Deployment, earlier: Sequence[Deployment], name: str, paths
     topology, machine = lab.topology, lab.machine(name)
     if topology.on_servers:
         await add_packages(machine, await lacking_packages(machine, bare.needs_of(topology, name).packages))
-    before = [other for other in earlier if any(name == one.name for one in other.topology.machines)]
+    before = [other for other in earlier if other.topology.has_machine(name)]
     units, secrets = registry.units(topology, name), machines.all_secrets(lab, name)
     if old := sorted({unit for other in before for unit in registry.units(other.topology, name)} - {*units}):
         await machine.run(["systemctl", "disable", "--quiet", "--now", *old], check=False)

@@ -75,7 +75,7 @@ def is_emptied(topology: Topology, wanted: Wanted, observed: Observed) -> bool:
 
 def _wanted(lab: Lab | Servers, name: str, topology: Topology, earlier: Sequence[Topology]) -> Wanted:
     """Return what is wanted on a machine, with the secrets that it was given first."""
-    given = with_topology(lab, next(one for one in (*earlier, topology) if name in [m.name for m in one.machines]))
+    given = with_topology(lab, next(one for one in (*earlier, topology) if one.has_machine(name)))
     secrets, is_node = all_secrets(given, name), given.topology.is_node(name)
     if is_node:
         secrets |= configuration_of(given.topology.cluster_of(name)).secret_files(given)
@@ -114,11 +114,9 @@ async def _obstacles(
 ) -> tuple[Obstacle, ...]:
     """Return what is in the way on the bare machines."""
     if isinstance(lab, Lab):
-        what, hint = (
-            "has left the lab, and its disks are kept",
-            "'tuchanka forget' deletes them; or take another name",
-        )
-        return tuple(Obstacle(name, what, hint) for name in names if name in changes.retired(lab))
+        what, retired = "has left the lab, and its disks are kept", changes.retired(lab)
+        hint = "'tuchanka forget' deletes them; or take another name"
+        return tuple(Obstacle(name, what, hint) for name in names if name in retired)
 
     async def look(name: str) -> list[Obstacle]:
         first = (cluster for cluster in topology.clusters if cluster.name in new and cluster.nodes[0].name == name)

@@ -45,7 +45,7 @@ class Wanted:
 def wanted_on(machine: str, topology: Topology, earlier: Sequence[Topology], secrets: Mapping[str, File]) -> Wanted:
     """Render the machine's files."""
     files = _files(topology, machine)
-    having = [other for other in earlier if any(machine == one.name for one in other.machines)]
+    having = [other for other in earlier if other.has_machine(machine)]
     before = tuple(files if other == topology else _files(other, machine) for other in having or [topology])
     paths = sorted({*files, *secrets}.union(*before))
     return Wanted(machine, files, secrets, before, {path: usage_of(topology, machine, path) for path in paths})

@@ -7,11 +7,11 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from tuchanka.errors import MachineError
-from tuchanka.faults.fault import Fault, HealRank, Scope, Spot
+from tuchanka.faults.fault import Fault, HealRank, Scope, Spot, Target
 from tuchanka.faults.inside import run_inside
 from tuchanka.faults.inside.signals import NOT_FOUND, Processes
 from tuchanka.prediction import Reaction
-from tuchanka.providers.base import Node, Power, Runner
+from tuchanka.providers.base import Machine, Node, Power, Runner
 from tuchanka.stacks.traits import StackName
 from tuchanka.waiting import together
 
@@ -264,14 +264,14 @@ def send_signal(verb: Verb, program: Program) -> Callable[[Spot], Awaitable[floa
     return act
 
 
-async def wake(target: Spot) -> None:
+async def wake(target: Target) -> None:
     """Wake everything that one of these faults may have frozen. What was killed has a supervisor, or the restore."""
     everything = tuple(
         processes for program in PROGRAMS for processes in program.processes(replace(target, instance=None))
     )
 
-    async def on_machine(machine: Node) -> None:
-        if not isinstance(machine, Power) or await machine.power_state() == "on":
+    async def on_machine(machine: Machine) -> None:
+        if await machine.power_state() == "on":
             await machine.wait_ready()  # a fault may have reset it
             await signal(machine, "wake", everything)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Self
 
 from tuchanka.errors import LabError
-from tuchanka.lab.folder import USERS_ROOT, LabFolder, read_stages, write_stages
+from tuchanka.lab.folder import USERS_ROOT, LabFolder, Stages, read_stages, write_stages
 from tuchanka.lab.hold import GuardedServer, Hold, server_of
 from tuchanka.lab.lab import Deployment, Way, needed_by, secrets_of
 from tuchanka.lab.secrets import Secrets
@@ -43,7 +43,7 @@ class Servers:
     @property
     def is_deployed(self) -> bool:
         """Whether a cluster was made on them, as far as the copy of their state knows."""
-        return any("setup" in stages for stages in (read_stages(self.folder.record_file) or {}).values())
+        return any("setup" in stages for stages in self._record().values())
 
     def begin_with(self, text: str, relative_to: Path | None, profile: Mapping[str, int]) -> None:
         """Have the state be of this topology, whatever an earlier attempt was of; nothing is deployed yet."""
@@ -89,11 +89,14 @@ class Servers:
 
     def stages(self, name: str) -> tuple[str, ...]:
         """Return the stages that the server has behind it; ``create``: it was found bare, and is ours since."""
-        return (read_stages(self.folder.record_file) or {}).get(name, ())
+        return self._record().get(name, ())
 
     def keep_stages(self, name: str, stages: Sequence[str]) -> None:
         """Write them down."""
-        write_stages(self.folder.record_file, {**(read_stages(self.folder.record_file) or {}), name: stages})
+        write_stages(self.folder.record_file, {**self._record(), name: stages})
+
+    def _record(self) -> Stages:
+        return read_stages(self.folder.record_file) or {}
 
     def made(self, name: str) -> bool:
         """Say whether the server has any stage behind it."""

@@ -576,6 +576,10 @@ class Topology:
         """Node → the address of its virtual BMC, of those that have one."""
         return {node.name: node.bmc for cluster in self.clusters for node in cluster.nodes if node.bmc is not None}
 
+    def has_machine(self, name: str) -> bool:
+        """Say whether it has a machine of this name."""
+        return any(machine.name == name for machine in self.machines)
+
     def is_node(self, name: str) -> bool:
         """Say whether the machine belongs to a cluster."""
         return any(node.name == name for cluster in self.clusters for node in cluster.nodes)

@@ -18,9 +18,10 @@ from tuchanka.providers.unattended import run_to_its_end
 from tuchanka.sections import limited
 from tuchanka.stacks.pacemaker import cib
 from tuchanka.stacks.pacemaker.observe.crm import CIB, device_resource
+from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate import members as membership
 from tuchanka.stacks.pacemaker.operate.control import STOP_S
-from tuchanka.stacks.pacemaker.operate.members import COROSYNC_CONF, RELOAD
+from tuchanka.stacks.pacemaker.operate.members import RELOAD
 from tuchanka.stacks.pacemaker.operate.setup import SCRIPT_S, WORK
 from tuchanka.stacks.pacemaker.render import pcs_scripts
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
@@ -37,7 +38,7 @@ OF_HELPERS = (
 )
 USAGES = {
     # Nodes with different tokens lose each other. The device keeps its heartbeat until it is restarted.
-    COROSYNC_CONF: Usage("qdevice", together=RELOAD, activation="systemctl restart corosync-qdevice", fences=True),
+    COROSYNC: Usage("qdevice", together=RELOAD, activation="systemctl restart corosync-qdevice", fences=True),
     "/etc/default/corosync-q": Usage("qdevice", activation=""),
     "/etc/corosync/": Usage("stack"),
     # sbd can't be restarted without corosync.
@@ -122,7 +123,7 @@ class PacemakerConfiguration:
 
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
         """Look it up."""
-        if path == COROSYNC_CONF and not cluster.witness:
+        if path == COROSYNC and not cluster.witness:
             return Usage("service", together=RELOAD, activation="", fences=True)
         return next((usage for begin, usage in USAGES.items() if path.startswith(begin)), None)
 

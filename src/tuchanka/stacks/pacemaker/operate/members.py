@@ -11,6 +11,7 @@ from tuchanka.providers.base import Node, make_ready
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.observe.nodes import observe
+from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node
 from tuchanka.stacks.pacemaker.operate.setup import CLIENT, enroll_strangers
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
@@ -18,14 +19,14 @@ from tuchanka.topology.packages import fencing_packages
 from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import together, wait_until
 
-COROSYNC_CONF, RELOAD = "/etc/corosync/corosync.conf", "corosync-cfgtool -R"
+RELOAD = "corosync-cfgtool -R"
 COROSYNC_PORT, QNETD_PORT = 5405, 5403
 QDEVICE, QNETD, AGENTS = "corosync-qdevice", "corosync-qnetd", "fence-agents-common"
 TOOLS = ("nftables", "iputils-arping")
 """What the helpers call."""
 # Debian's package begins with a cluster of one node, which is none.
 NODE_TAKEN = f"""\
-[ "$(grep -s '^[^#]*ring0_addr' {COROSYNC_CONF} | wc -l)" -gt 1 ] && echo "it has the corosync.conf of a cluster"
+[ "$(grep -s '^[^#]*ring0_addr' {COROSYNC} | wc -l)" -gt 1 ] && echo "it has the corosync.conf of a cluster"
 grep -qs '<primitive' {CIB} && echo "it has a CIB with resources"
 systemctl is-active --quiet corosync && echo "Corosync runs there"
 """
@@ -75,15 +76,13 @@ async def admit(lab: Deployment, cluster: Cluster, machine: str) -> None:
 
 async def regroup(lab: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
     """Have all nodes reload Corosync together; a quorum device comes or goes after that. Safe to repeat."""
-    nodes = lab.nodes(cluster)
+    staying = [node for node in lab.nodes(cluster) if node.name not in coming]
     await together(*map(make_ready, lab.machines_of((cluster,))))
     await admit(lab, cluster, "")
-    by = next(node for node in nodes if node.name not in coming)
+    by = staying[0]
     await by.run(RELOAD.split())
-    for node in (node for node in nodes if node.name not in coming):
-        script = (
-            f"systemctl start {QDEVICE}" if cluster.witness else f"systemctl stop {QDEVICE}; rm -rf {CLIENT}/nssdb"
-        )
+    script = f"systemctl start {QDEVICE}" if cluster.witness else f"systemctl stop {QDEVICE}; rm -rf {CLIENT}/nssdb"
+    for node in staying:
         await node.run(["sh", "-ec", script, QDEVICE], timeout=START_S)
     for name in coming:
         # Of a node that was to go.
@@ -102,4 +101,4 @@ async def regroup(lab: Deployment, cluster: Cluster, coming: Sequence[str], goin
 async def dismiss(cluster: Cluster, node: Node) -> None:
     """Stop it, and remove its configuration and keys."""
     await stop_node(cluster, node)
-    await node.run(["sh", "-c", f"rm -rf {COROSYNC_CONF} {COROSYNC_KEY} {CLIENT}/nssdb {CIB.removesuffix('.xml')}*"])
+    await node.run(["sh", "-c", f"rm -rf {COROSYNC} {COROSYNC_KEY} {CLIENT}/nssdb {CIB.removesuffix('.xml')}*"])

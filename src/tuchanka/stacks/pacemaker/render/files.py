@@ -94,7 +94,7 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     witness = topology.witness if cluster.witness else None
     facts = {"cluster": cluster, "witness": witness, "timing": timing, "connect_ms": qdevice_connect_ms(timing)}
     corosync = fill("tuchanka.stacks.pacemaker.render", "corosync.j2", state=COROSYNC_STATE, **facts)
-    files = {"/etc/corosync/corosync.conf": File(corosync)}
+    files = {readiness.COROSYNC: File(corosync)}
     folder = f"[Service]\nRuntimeDirectory={COROSYNC_STATE.rpartition('/')[2]}\nRuntimeDirectoryPreserve=yes\n"
     files["/etc/systemd/system/corosync.service.d/state.conf"] = File(folder)
     # Its own unit throws away what it says before it has a log, such as the name of a library that is missing.
