@@ -148,3 +148,32 @@ def test_a_copy_is_made_where_it_comes_and_set_aside_where_it_goes(was: Topology
             copies = {copy for copy in copies if copy[1] != step.where or step.instance not in {"", copy[0]}}
         assert copies >= {(instance.name, node) for instance in lasting.instances for node in instance.nodes}
     assert copies == wanted
+
+
+def test_under_patroni_etcd_changes_with_the_nodes_and_at_no_other_time():
+    def patroni(nodes: str, **more: bool) -> Topology:
+        made = topology(nodes, **more)
+        return replace(made, clusters=(replace(made.clusters[0], stack="patroni"),))
+
+    assert actions(steps_between(patroni("12"), patroni("123"))) == ["make", "copy", "regroup", "share"]
+    assert actions(steps_between(patroni("123"), patroni("23"))) == ["leave", "share", "regroup", "retire"]
+    four = patroni("1234", witness=False)
+    moved = replace(
+        four.clusters[0], nodes=(*four.clusters[0].nodes[:3], replace(four.clusters[0].nodes[3], site="b"))
+    )
+    with pytest.raises(LabError, match="can't change /etc/default/etcd"):
+        steps_between(four, replace(four, clusters=(moved,)))
+
+
+def test_new_passwords_come_by_themselves_and_to_every_machine():
+    pair = topology("12")
+    work = decide(Plan(), pair, pair, renew=["passwords"])
+    assert (actions(work.steps), work.serving) == (["renew"], ("c",))
+    refused = [
+        (Plan(keys=("profile: fast",)), "passwords", "no other change"),
+        (Plan(silent={"n2": "is off"}), "passwords", "n2: has to get them"),
+        (Plan(), "certificates", "no machine has a certificate"),
+    ]
+    for plan, what, words in refused:
+        with pytest.raises(LabError, match=words):
+            decide(plan, pair, pair, renew=[what])

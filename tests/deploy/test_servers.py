@@ -7,14 +7,14 @@ import pytest
 
 from tests.conftest import ROOT
 from tuchanka.deploy.bare import judge, needs_of, ports_to_try
-from tuchanka.errors import InputError, LabError
+from tuchanka.errors import InputError, LabError, TopologyError
 from tuchanka.faults.catalogue import CATALOGUE
 from tuchanka.faults.drills import DRILLS, is_in_window, refuse_forbidden
 from tuchanka.lab.hold import Version, to_fetch, version_in
 from tuchanka.lab.stack import machine_files
 from tuchanka.stacks.pacemaker.render.pcs_scripts import for_older
 from tuchanka.topology.found import Drills
-from tuchanka.topology.load import load
+from tuchanka.topology.load import load, parse
 
 PROD = load(ROOT / "examples/servers.toml")
 FIT = {
@@ -110,3 +110,17 @@ def test_a_drill_is_what_undoes_itself_and_was_allowed():
     for fault, words in (("kill-postgres", "isn't allowed"), ("power-off", "is no fault for servers")):
         with pytest.raises(InputError, match=words):
             refuse_forbidden(PROD, [fault], datetime.now(UTC))
+
+
+ARCHIVE = '[archive]\nendpoint = "s3.example.com"\nbucket = "pg-wal"\nkey_file = "s3.key"\n'
+
+
+def test_an_archive_on_servers_has_a_passphrase_that_outlives_them_and_calls_nodes_by_address():
+    text = (ROOT / "examples/servers.toml").read_text() + ARCHIVE
+    with pytest.raises(TopologyError, match=r"archive\.passphrase_file: this key is missing"):
+        parse(text, "my.toml")
+    topology = parse(f'{text}passphrase_file = "passphrase"\n', "my.toml")
+    needs = needs_of(topology, "pg1")
+    assert "pgbackrest>=2.54" in needs.packages
+    assert 8432 in {port.number for port in needs.ports}
+    assert "pg2-host=10.77.0.12\n" in machine_files(topology, "pg1")["/etc/pgbackrest/pgbackrest.conf"].content

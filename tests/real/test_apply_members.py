@@ -72,8 +72,13 @@ people.alice = ["dba"]
 SYNCHRONOUS = 'synchronous = { method = "ANY", count = 1 }\n'
 FOURTH = 'nodes.pgd = { address = "192.168.96.14", site = "dc2" }\n[clusters.pair.i'
 FOUR = THREE.replace("witness = false", "witness = true").replace("[clusters.pair.i", FOURTH)
+PATRONI = 'stack = "patroni"\npatroni = { profile = "tight", watchdog = "off" }\nwitness = '
 KILLED_AT = tuple(range(40, 240, 20))
 """Each call gets further than the one before it."""
+
+
+def with_patroni(text: str) -> str:
+    return re.sub("standby_vips.*\n", "", text).replace("[clusters.pair]\nwitness = ", f"[clusters.pair]\n{PATRONI}")
 
 
 @dataclass(frozen=True)
@@ -87,7 +92,7 @@ class Changing:
         self.lab.run("--topology", str(self.file), "up", self.cluster, seconds=UP_S)
 
     def apply(self, text: str, *words: str, killed_at: tuple[int, ...] = ()) -> None:
-        """It ends with an empty plan, and loses no commit."""
+        """It ends with an empty plan, and loses no commit; a call that was to be killed may have done all."""
         self.file.write_text(text)
         command = ("--topology", str(self.file), "--json", "apply", "--yes", self.cluster, *words)
         for moments in killed_at:
@@ -99,6 +104,7 @@ class Changing:
         done = self.lab.run(*command, seconds=UP_S)
         gaps = json.loads(done.stdout)["instances"]
         sys.stdout.write(f"{done.stderr}{gaps}\n")
+        assert gaps or killed_at
         assert all(gap["acknowledged"] > 0 == gap["lost"] for gap in gaps.values())
 
     def state(self) -> Any:
@@ -107,11 +113,20 @@ class Changing:
     def roles(self) -> dict[str, str]:
         return {copy["node"]: copy["role"] for copy in self.state()["instances"][0]["copies"]}
 
+    def etcd(self, node: str) -> list[str]:
+        return sorted(
+            line.split(", ")[2] for line in self.lab.execute(node, "etcdctl", "member", "list").splitlines()
+        )
+
+    def secrets(self) -> dict[str, str]:
+        return dict(json.loads((self.lab.folder / "secrets/secrets.json").read_text()))
+
     def survives_the_primarys_loss(self) -> None:
         (primary,) = (node for node, role in self.roles().items() if role == "primary")
         self.lab.run("power-off", primary)
+        wait_for(lambda: "primary" in {**self.roles(), primary: ""}.values(), "the failover", every=2)
         self.lab.run("restore", primary, seconds=UP_S)
-        assert self.roles()[primary] == "standby"
+        wait_for(lambda: self.roles()[primary] == "standby", "the standby", every=2)
 
 
 def test_a_node_comes_the_first_one_goes_and_a_snapshot_has_the_old_ones(watched: Watched, tmp_path: Path) -> None:
@@ -186,3 +201,63 @@ def test_fencing_devices_come_and_go(watched: Watched, tmp_path: Path) -> None:
         lab.run("restore", "tuchanka2b", seconds=UP_S)
         pair.apply(without)
         assert not pair.state()["devices"]
+
+
+def test_nodes_and_an_instance_come_and_go_under_patroni(watched: Watched, tmp_path: Path) -> None:
+    assert watched
+    with new_lab() as lab:
+        pair = Changing(lab, tmp_path / "my.toml")
+        pair.up(with_patroni(TWO))
+        lab.sql("pga", "create table kept as select 42 as n")
+        pair.apply(with_patroni(THREE), killed_at=KILLED_AT)
+        assert pair.etcd("pgc") == ["pga", "pgb", "pgc"]
+        pair.apply(with_patroni(THREE + BOOKS))
+        pair.apply(with_patroni(THREE + BOOKS + 'nodes = ["pgb", "pgc"]\n'), "--prune")
+        pair.apply(with_patroni(THREE), "--prune")
+        pair.apply(with_patroni(WITHOUT_THE_FIRST), "--prune", killed_at=KILLED_AT)
+        assert pair.etcd("pgc") == ["pgb", "pgc", "witness"]
+        pair.survives_the_primarys_loss()
+        assert lab.sql("pgc", "select n from kept") == "42"
+
+
+@pytest.mark.parametrize("stack", ["pacemaker", "patroni"])
+def test_new_passwords_meet_a_kill_a_failover_and_earlier_times(watched: Watched, tmp_path: Path, stack: str) -> None:
+    assert watched
+    text = with_patroni(TWO + SERVICES) if stack == "patroni" else TWO + SERVICES
+    with new_lab() as lab:
+        pair = Changing(lab, tmp_path / "my.toml")
+        pair.up(text)
+        lab.run("archive", "backup", "shop", seconds=UP_S)
+        then, old = lab.sql("pga", "select now()"), pair.secrets()
+        certificate = lab.execute("pga", "cat", "/etc/tuchanka/tls.pem")
+        pair.apply(text, "--renew", "passwords", "--renew", "certificates", killed_at=KILLED_AT[::2])
+        assert {name for name, now in pair.secrets().items() if now != old[name]} >= {"replication", "heartbeat"}
+        assert pair.secrets()["archive"] == old["archive"]
+        assert lab.execute("pga", "cat", "/etc/tuchanka/tls.pem") != certificate
+        pair.survives_the_primarys_loss()
+        lab.run("archive", "backup", "shop", seconds=UP_S)
+        lab.run("archive", "restore", "shop", "--at", then, "--yes", seconds=UP_S)
+        lab.run("switchover", "shop", seconds=UP_S)
+        for stage in ("setup", "install"):
+            lab.run("rollback", stage, "--yes", seconds=UP_S)
+            lab.run("up", seconds=UP_S)
+            lab.run("switchover", "shop", seconds=UP_S)
+            lab.run("plan")
+
+
+def test_the_primary_is_lost_while_a_node_comes_beside_an_archive(watched: Watched, tmp_path: Path) -> None:
+    assert watched
+    with new_lab() as lab:
+        pair = Changing(lab, tmp_path / "my.toml")
+        pair.up(TWO + SERVICES)
+        lab.sql("pga", "create table kept as select 42 as n")
+        pair.file.write_text(THREE + SERVICES)
+        first = lab.start("--topology", str(pair.file), "apply", "--yes", "pair")
+        wait_for(lambda: first.says("✓", "copy", "pgc"), "the copy", seconds=UP_S)
+        lab.run("power-off", "pga")
+        assert first.end() != 0
+        wait_for(lambda: pair.roles()["pgb"] == "primary", "the failover", every=2)
+        lab.run("restore", "pga", seconds=UP_S)
+        pair.apply(THREE + SERVICES)
+        assert lab.sql("pgc", "select n from kept") == "42"
+        lab.run("archive", "backup", "shop", seconds=UP_S)

@@ -91,6 +91,12 @@ def test_a_drill_is_measured(bed: Bed, tmp_path: Path) -> None:
     assert (trial["fault"], trial["lost"]) == ("switchover", 0)
 
 
+def test_an_empty_machine_replaces_the_witness(bed: Bed) -> None:
+    bed.run(*BED, "wipe", "qw")
+    bed.tuchanka(*APPLY)
+    assert bed.json("status")[0]["healthy"]
+
+
 def test_an_empty_machine_replaces_the_primary(bed: Bed) -> None:
     bed.tuchanka("psql", "shop", "--", "-c", "create table kept as select 42 as n")
     until(lambda: not any(copy["lag_bytes"] for copy in bed.json("status")[0]["instances"][0]["copies"]), "the row")

@@ -7,7 +7,7 @@ from tuchanka.archive.backup import must_reach
 from tuchanka.archive.restore import LATEST, RESERVE_BYTES, Target, refill
 from tuchanka.errors import LabError, RestoreRefused
 from tuchanka.instance_paths import InstancePaths
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note
 from tuchanka.lab.stack import Refill
 from tuchanka.postgres import trial_start
@@ -31,14 +31,13 @@ du -sB1 "$1" 2>/dev/null || echo 0
 """
 
 
-async def plan_total_loss(lab: Lab, cluster: Cluster, *, force: bool, now: float) -> tuple[Refill, ...]:
+async def plan_total_loss(lab: Deployment, cluster: Cluster, *, force: bool, now: float) -> tuple[Refill, ...]:
     """Switch the machines on, and return a copy to fill for each instance that has none left.
 
     Raises:
         RestoreRefused: a copy is left, which may have more than the archive; ``force`` gives it up.
         LabError: an instance has nothing in the archive either, or the store doesn't answer.
     """
-    await lab.provider.prepare()
     await together(*map(make_ready, lab.machines_of((cluster,))))
     found = []
     for instance in cluster.instances:
@@ -54,7 +53,7 @@ async def plan_total_loss(lab: Lab, cluster: Cluster, *, force: bool, now: float
     return tuple(found)
 
 
-async def plan_point_in_time(lab: Lab, instance: Instance, target: Target, now: float) -> Refill:
+async def plan_point_in_time(lab: Deployment, instance: Instance, target: Target, now: float) -> Refill:
     """Return the copy to fill; nothing is changed.
 
     Raises:
@@ -82,7 +81,7 @@ async def stays_behind(machine: Runner, port: int) -> tuple[str, ...]:
     )
 
 
-async def _plan(lab: Lab, instance: Instance, target: Target, discards: str, now: float) -> Refill:
+async def _plan(lab: Deployment, instance: Instance, target: Target, discards: str, now: float) -> Refill:
     node, paths = instance.home, instance.paths
     start = await must_reach(lab, instance, node, target, now)
     machine = lab.machine(node)
@@ -107,7 +106,7 @@ async def _plan(lab: Lab, instance: Instance, target: Target, discards: str, now
     return Refill(instance.name, node, str(target), fill, alone=target == LATEST, discards=discards)
 
 
-async def _left(lab: Lab, instance: Instance) -> dict[str, str]:
+async def _left(lab: Deployment, instance: Instance) -> dict[str, str]:
     """Return node → the position that the copy there vouches for, of those that could be started."""
     paths = instance.paths
     command = ["sh", "-c", CONTROL, "control", paths.rewinding, paths.programs, paths.data]
@@ -119,7 +118,7 @@ async def _left(lab: Lab, instance: Instance) -> dict[str, str]:
     }
 
 
-async def put_others_aside(lab: Lab, instance: Instance, filled: str, paths: InstancePaths) -> None:
+async def put_others_aside(lab: Deployment, instance: Instance, filled: str, paths: InstancePaths) -> None:
     """Put what other nodes have aside: on the same timeline it could be further than what the archive had."""
 
     async def one(node: Node) -> None:

@@ -3,7 +3,8 @@
 import sys
 from contextlib import redirect_stdout
 from dataclasses import asdict
-from typing import Annotated
+from enum import Enum
+from typing import Annotated, cast
 
 import typer
 from rich.text import Text
@@ -22,7 +23,15 @@ from tuchanka.deploy.rehearsal import rehearse
 from tuchanka.deploy.steps import Work, decide, is_taken
 from tuchanka.lab.blueprint import profile_timeouts
 from tuchanka.lab.servers import Servers
+from tuchanka.stages.renewal import Renewable
 from tuchanka.topology.types import Topology
+
+
+class Renew(Enum):
+    """The values of ``--renew``."""
+
+    PASSWORDS = "passwords"
+    CERTIFICATES = "certificates"
 
 
 def add_to(app: typer.Typer) -> None:
@@ -37,6 +46,10 @@ def apply(
     prune: Annotated[
         bool, typer.Option("--prune", help="Remove nodes, instances and VIPs that are no longer wanted.")
     ] = False,
+    renew: Annotated[
+        list[Renew] | None,
+        typer.Option("--renew", help="Replace those that tuchanka has made with new ones.", show_default="none"),
+    ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan, and try the new files.")] = False,
 ) -> None:
     """Make a lab, or your servers, what the topology says: [bold]tuchanka --topology my.toml apply[/].
@@ -45,6 +58,7 @@ def apply(
     """
     topology, text = read_topology(context)
     agreed = [topology.cluster(name).name for name in yes or ()]
+    anew = [cast("Renewable", one.value) for one in renew or ()]
     turn_to_deployment(context, topology)
     with held_servers(context) if topology.on_servers else held_lab(context) as lab:
         topology = successor(lab, topology)
@@ -56,7 +70,7 @@ def apply(
                 if plan.obstacles[1:]:
                     show_plan(plan, (), topology)
                 begun = unfinished_topologies(lab)
-                work = decide(plan, lab.topology, topology, begun, take_over=take_over, prune=prune)
+                work = decide(plan, lab.topology, topology, begun, take_over=take_over, prune=prune, renew=anew)
                 show_plan(plan, work.steps, topology)
             asked = confirm(() if dry_run else work.clusters, agreed, "change")
             shown, plan = plan, look(lab, topology) if asked else plan

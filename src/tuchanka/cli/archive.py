@@ -13,12 +13,12 @@ from rich.text import Text
 from tuchanka.archive import pgbackrest
 from tuchanka.archive.contents import ArchiveStatus
 from tuchanka.archive.restore import Aside, Target, make_target
-from tuchanka.cli.context import held_lab, open_lab, run, tell
+from tuchanka.cli.context import held_deployment, open_made, run, tell
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json, sure
 from tuchanka.cli.progress import TerminalProgress
 from tuchanka.errors import InputError, TuchankaError
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.stack import primary_node
 from tuchanka.operations import archive
 from tuchanka.operations.archive import archived_instances
@@ -41,7 +41,7 @@ def add_to(app: typer.Typer) -> None:
 @archive_app.command("status")
 def archive_status(context: typer.Context, instance: AnyInstance = None) -> None:
     """Show what the archive has, what waits for it, and its gaps; exit status 1 if it isn't whole."""
-    lab = open_lab(context)
+    lab = open_made(context)
     seen, failed = run(apart(*(archive.read_status(lab, *pair) for pair in archived_instances(lab, instance))))
     _print(context, seen, failed)
 
@@ -101,7 +101,7 @@ def archive_backup(
 ) -> None:
     """Make a backup now: [bold]tuchanka archive backup krogan2 --full[/]."""
     # The lab isn't held: a backup may take hours, and a node may have to be repaired meanwhile.
-    lab = open_lab(context)
+    lab = open_made(context)
     cluster, kept = archived_instances(lab, instance)[0]
     node = run(primary_node(lab, cluster, kept))
     kind: pgbackrest.Kind = "full" if full else "diff"
@@ -120,7 +120,7 @@ def archive_backup(
 @archive_app.command("verify")
 def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None:
     """Read everything that the archive has, compare it with its hashes, and look for gaps; exit status 1 if any."""
-    lab = open_lab(context)
+    lab = open_made(context)
     with TerminalProgress() as progress:
         found = run(archive.verify(lab, instance, progress))
     seen, damaged, failed = found.seen, found.damaged, found.failed
@@ -159,7 +159,7 @@ def archive_restore(
     With --aside the service goes on, and a server beside it has that state. Without it, the whole instance goes back.
     """
     # Beside the cluster, the lab isn't held: the copy may take hours, and a node may have to be repaired meanwhile.
-    with held_lab(context) if aside is None else nullcontext(open_lab(context)) as lab:
+    with held_deployment(context) if aside is None else nullcontext(open_made(context)) as lab:
         zone = lab.topology.timezone
         target = make_target(at=at, position=lsn, latest=latest, timezone=zone, timeline=timeline)
         cluster, kept = archived_instances(lab, instance)[0]
@@ -182,7 +182,7 @@ def _aside(cluster: Cluster, instance: Instance, words: str) -> Aside:
 
 def _restore_aside(
     context: typer.Context,
-    lab: Lab,
+    lab: Deployment,
     instance: Instance,
     target: Target,
     aside: Aside,
@@ -208,7 +208,7 @@ def _restore_aside(
 
 def _restore_all(
     context: typer.Context,
-    lab: Lab,
+    lab: Deployment,
     cluster: Cluster,
     instance: Instance,
     target: Target,
@@ -240,7 +240,7 @@ def archive_discard(
     node: Annotated[str, typer.Argument(help="The node where it stands.")],
 ) -> None:
     """Delete a server that was restored with --aside: [bold]tuchanka archive discard krogan2 tuchanka2b[/]."""
-    with held_lab(context) as lab:
+    with held_deployment(context) as lab:
         cluster = lab.topology.cluster_with_instance(instance)
         cluster.node(node)
         kept = cluster.instance(instance)

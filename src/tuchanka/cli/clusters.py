@@ -11,7 +11,7 @@ from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json, sure
 from tuchanka.cli.progress import TerminalProgress
 from tuchanka.errors import InputError
-from tuchanka.lab.lab import Deployment, Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.stack import ColdStart, PlannedStep
 from tuchanka.operations import archive, up
 from tuchanka.operations import restore as restoring
@@ -40,9 +40,6 @@ def restore(
             raise InputError(f"{node} is a node; --from-archive is for clusters", hint=f"say {cluster.name}")
         wish = RestoreWish(cluster, None if whole else node, instance, force)
         if from_archive:
-            if not isinstance(lab, Lab):
-                hint = "leave --from-archive out"
-                raise InputError("servers have no archive", where=lab.topology.source, hint=hint)
             _from_archive(context, lab, wish, dry_run=dry_run, yes=yes)
         elif dry_run:
             with TerminalProgress() as progress:
@@ -93,7 +90,7 @@ def _print_steps(context: typer.Context, name: str, steps: Sequence[PlannedStep]
             show(f"{number}. {step.text}")
 
 
-def _from_archive(context: typer.Context, lab: Lab, wish: RestoreWish, *, dry_run: bool, yes: bool) -> None:
+def _from_archive(context: typer.Context, lab: Deployment, wish: RestoreWish, *, dry_run: bool, yes: bool) -> None:
     """Bring a cluster back of which nothing is left."""
     name = wish.cluster.name
     with TerminalProgress() as progress:

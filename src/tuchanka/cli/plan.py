@@ -133,7 +133,7 @@ def show_plan(found: Plan, steps: tuple[Step, ...], topology: Topology) -> None:
         show(Text(f"not compared: {line}", "yellow"))
     for cluster, outage in words.outages(found, steps, topology).items():
         show(f"{cluster}: {outage}")
-    if found.empty:
+    if found.empty and not steps:
         show("nothing differs" + (" in what was compared" if _not_compared(found) else ""))
 
 

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from tuchanka.accounts.sync import DRY_RUN, YES
-from tuchanka.cli.context import open_lab, run
+from tuchanka.cli.context import open_made, run
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json
 from tuchanka.errors import InputError, LabError
@@ -34,7 +34,7 @@ def sync(
     yes: Annotated[bool, typer.Option("--yes", help="Go on even if many people lose their login at once.")] = False,
 ) -> None:
     """Synchronise an instance's roles with the directory: [bold]tuchanka roles sync krogan2 --dry-run[/]."""
-    lab = open_lab(context)
+    lab = open_made(context)
     cluster = lab.topology.cluster_with_instance(instance)
     if not lab.topology.accounts.directory:
         raise LabError("there is no directory", where=lab.topology.source, hint="see docs/how-to/accounts.md")
@@ -67,7 +67,7 @@ def certificate(
     """Write the certificate and the key with which a service logs in: [bold]tuchanka roles certificate app[/]."""
     if not ROLE.fullmatch(role):
         raise InputError("isn't a role", where=repr(role), hint="write lower-case letters, digits and underscores")
-    lab = open_lab(context)
+    lab = open_made(context)
     made, key = secrets.role_certificate(lab.folder, lab.topology, role)
     try:
         write_atomically(into / f"{role}.key", key, mode=0o600)

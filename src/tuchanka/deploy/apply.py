@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import cast
 
 from tuchanka.cluster.health import against
 from tuchanka.deploy import changes, machines, reshaping
@@ -27,6 +28,7 @@ from tuchanka.operations.outage import Gap, watch_outage
 from tuchanka.operations.switchover import switch_over
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
+from tuchanka.stages import renewal
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import apart, together, wait_until
@@ -50,6 +52,8 @@ async def settle(lab: Lab | Servers, progress: Progress, *, only_wait: bool = Fa
     made = [one for one in lab.topology.clusters if changes.note(lab.path, "cluster", one.name) == changes.MADE]
     if only_wait and (node or made):
         return
+    for cluster in () if only_wait else lab.topology.clusters:
+        await renewal.catch_up(lab, cluster, progress)
     for cluster in made:
         await machines.start(lab, cluster, progress)
     if node:
@@ -103,7 +107,8 @@ async def apply_to_lab(
     others = (f"{difference.where}: {difference.subject}" for difference in work.taken if not difference.asked)
     made = (f"{name}: installed" for name in plan.bare)
     changes.keep_profile(lab, topology)
-    change = changes.begin(lab.path, (*plan.keys, *made, *others), text)
+    renewed = (f"new {step.subjects[0]}" for step in work.steps if step.action == "renew")
+    change = changes.begin(lab.path, (*plan.keys, *made, *renewed, *others), text)
     # Machines take long to make, and disturb nobody.
     first, rest = ([step for step in work.steps if (step.action == "make") == wanted] for wanted in (True, False))
     act = partial(take_steps, course, plan, work, rest, change.number, progress)
@@ -145,6 +150,11 @@ async def take_steps(
     for step in steps:
         if step.action in reshaping.STEPS:
             await reshaping.STEPS[step.action](course, step, change, progress)
+        elif step.action == "renew":
+            renewal.renew(lab, cast("renewal.Renewable", step.subjects[0]))
+            for cluster in map(lab.topology.cluster, work.serving):
+                for failure in await renewal.catch_up(lab, cluster, progress):
+                    raise failure
         elif step.action == "restart stack":
             await _restart_stack(lab, lasting, step, progress)
         else:

@@ -16,14 +16,26 @@ from tuchanka.lab.asking import ask
 from tuchanka.lab.configuration import Needs, Port, configuration_of
 from tuchanka.lab.lab import Deployment, needed_by
 from tuchanka.lab.stack import machine_files
+from tuchanka.providers.base import Node
 from tuchanka.sections import limited, read_sections, side_by_side
+from tuchanka.services import registry
+from tuchanka.services.archive.service import LEAST_VERSION, SERVER, SERVER_PORT
 from tuchanka.services.extensions import AUDIT, CRON
 from tuchanka.topology.types import Topology, Vip
 from tuchanka.waiting import paced, together
 
 LOOK_S, KNOCK_S = 60, 10
 OF_NODES = ("python3", "perl", "procps", "iproute2")
+AT_LEAST = {"pgbackrest": f"pgbackrest>={LEAST_VERSION}"}
 OF_EXTENSIONS = {CRON: "postgresql-{}-cron", AUDIT: "postgresql-{}-pgaudit"}
+# Arguments: paths. It prints those that are there, and aren't as a package has brought them.
+OWNERS = """\
+for it; do
+    [ -e "$it" ] || continue
+    as_packed=$(dpkg-query --show --showformat='${Conffiles}\\n' | awk -v it="$it" '$1 == it { print $2 "  " it }')
+    dpkg --search "$it" > /dev/null 2>&1 && [ "${as_packed:-$(md5sum "$it")}" = "$(md5sum "$it")" ] || echo "$it"
+done
+"""
 # Arguments: the machine's address, then PROTOCOL:PORT. A port that a daemon has already answers by itself.
 LISTEN = """\
 use IO::Socket::INET; use IO::Select;
@@ -68,6 +80,11 @@ def needs_of(topology: Topology, machine: str) -> Needs:
         names = ("postgresql-{}", *filter(None, map(OF_EXTENSIONS.get, instance.extensions)))
         packages += (*OF_NODES, *(name.format(instance.postgresql) for name in names))
         ports.append(Port("tcp", instance.port, instance.nodes))
+    if topology.is_node(machine):
+        of_services = [name for service in registry.used(topology) for name in service.packages()]
+        packages += (AT_LEAST.get(name, name) for name in (*of_services, "ca-certificates") if of_services)
+    if SERVER in registry.units(topology, machine):
+        ports.append(Port("tcp", SERVER_PORT, tuple(node.name for node in topology.cluster_of(machine).nodes)))
     taken = "".join(dict.fromkeys(needs.taken for needs in every))
     return Needs(tuple(dict.fromkeys(packages)), tuple(ports), taken, any(needs.watchdog for needs in every))
 
@@ -82,7 +99,7 @@ def sections(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[st
         "locales": "locale -a",
         "listening": "ss --no-header --listening --tcp --numeric | awk '{ print $4 }'",
         "taken": needs_of(topology, machine).taken or "true",
-        "files": f'for it in {paths}; do [ ! -e "$it" ] || dpkg --search "$it" > /dev/null || echo "$it"; done',
+        "files": f"set -- {paths}\n{OWNERS}",
     } | {f"vip {vip.name}": limited(3, f"ping -c 1 -W 1 {vip.address} > /dev/null && echo answers") for vip in vips}
 
 
@@ -110,8 +127,18 @@ def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: b
     for instance in instances_on(topology, machine):
         if str(instance.port) in listening:
             yield Obstacle(machine, f"the port {instance.port} of {instance.name} is in use", "write another one")
-    for path in shown["files"].splitlines()[:1]:
+    yield from _not_ours(machine, shown["files"])
+
+
+def _not_ours(machine: str, paths: str) -> Iterator[Obstacle]:
+    for path in paths.splitlines():
         yield Obstacle(machine, f"{path} is somebody else's, and would be replaced", "move it away")
+
+
+async def look_for(server: Node, paths: Collection[str]) -> list[Obstacle]:
+    """Return what is in the way of files that are new to a server which has its part."""
+    shown = await server.run(["sh", "-c", OWNERS, "files", *paths], timeout=LOOK_S) if paths else None
+    return [*_not_ours(server.name, shown.stdout if shown else "")]
 
 
 async def look(lab: Deployment, machine: str, vips: Collection[Vip], *, ours: bool, known: bool) -> list[Obstacle]:

@@ -13,6 +13,7 @@ from tuchanka.lab.hold import STATE
 from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.record import RECORD
+from tuchanka.lab.secrets import forget_certificates
 from tuchanka.lab.servers import Bare, Servers
 from tuchanka.lab.stack import machine_files, require, stack_of
 from tuchanka.lab.system import system_files
@@ -21,6 +22,7 @@ from tuchanka.operations.packages import add_packages, lacking_packages
 from tuchanka.providers.base import Node, Power, make_ready
 from tuchanka.services import registry
 from tuchanka.services.archive.service import SERVER
+from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY
 from tuchanka.stages import machines, pipeline
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
@@ -67,6 +69,8 @@ async def _install(servers: Deployment, name: str, progress: Progress) -> None:
             await machine.run(["sh", "-ec", NOT_ON_BOOT, "systemctl", *topology.cluster_of(name).traits.not_on_boot])
         await machine.run(["sh", "-ec", KEEP_REPLACED, "keep", *machine_files(topology, name)])
         await machines.put_in_place(servers, machine)
+        if units := registry.units(topology, name):
+            await machine.run(["systemctl", "start", "--no-block", *units])
         await sync(machine)
     servers.keep_stages(name, (*servers.stages(name), "install"))
 
@@ -133,11 +137,17 @@ async def equip(lab: Deployment, earlier: Sequence[Deployment], name: str, paths
     if topology.on_servers:
         await add_packages(machine, await lacking_packages(machine, bare.needs_of(topology, name).packages))
     before = [other for other in earlier if other.topology.has_machine(name)]
+    certifies = name in registry.certified(topology) and any(
+        one.topology.accounts != topology.accounts for one in before
+    )
+    if certifies:  # one that was made for backups may lack VIPs that have come since
+        forget_certificates(lab.folder, [name])
     units, secrets = registry.units(topology, name), machines.all_secrets(lab, name)
     if old := sorted({unit for other in before for unit in registry.units(other.topology, name)} - {*units}):
         await machine.run(["systemctl", "disable", "--quiet", "--now", *old], check=False)
     consumed = {path for service in registry.used(topology) for path in service.consumes} & secrets.keys()
     other = {path for one in before for path, _ in machines.all_secrets(one, name).items() ^ secrets.items()}
+    other |= {TLS_CERTIFICATE, TLS_KEY} if certifies else set()
     await write_files(machine, topology, {*paths, *consumed, *other}, secrets)
     await machines.prepare(topology, machine)
     await machine.run(["systemctl", "daemon-reload"])
@@ -154,8 +164,7 @@ async def retire(lab: Deployment, name: str, change: int) -> None:
     changes.keep_note(lab.path, "machine", name, changes.BEGUN)
     if units := registry.units(topology, name):
         await machine.run(["systemctl", "disable", "--quiet", "--now", *units], check=False)
-    if members := configuration_of(cluster).members:
-        await members.dismiss(cluster, machine)
+    await configuration_of(cluster).members.dismiss(cluster, machine)
     for instance in instances_on(topology, name):
         await copies.set_aside(machine, instance.paths, change)
     own = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()

@@ -83,7 +83,7 @@ async def write_files(
             lines += [f"touch {new}", f"sync {new}", f"mv -T {new} {place}", f'sync "$(dirname {place})"']
             lines += [] if path in secrets else [f"test ! -e {RECORD} || echo {entry} >> {RECORD}"]
         else:
-            lines.append(f"rm -f {place}")
+            lines.append(f"rm -f {shlex.quote(path)} {place}")
     if len(files) < len(paths):  # the folder of one that goes may never have been there
         lines.append("sync --file-system /etc")
     if files:

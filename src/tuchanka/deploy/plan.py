@@ -40,6 +40,10 @@ async def plan_lab(lab: Lab | Servers, topology: Topology) -> Plan:
     found = await _compare(with_topology(lab, topology), earlier, wanted, seen)
     bare = [machine.name for machine in topology.machines if machine.name in {*bare, *emptied}]
     in_the_way = await _obstacles(lab, topology, bare, new)
+    for machine in (one for one in wanted if one.machine in seen and topology.on_servers):
+        coming = machine.files.keys() - set[str]().union(*machine.earlier)
+        there = sorted(coming & seen[machine.machine].files.keys() - {*seen[machine.machine].record})
+        in_the_way += (*await bare_servers.look_for(with_topology(lab, topology).machine(machine.machine), there),)
     keys = differences(lab.topology, topology)
     return replace(found, keys=keys, silent=silent, bare=tuple(bare), new=new, idle=idle, obstacles=in_the_way)
 

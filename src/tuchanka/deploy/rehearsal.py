@@ -24,7 +24,7 @@ async def rehearse(course: Course, plan: Plan, work: Work, progress: Progress) -
         LabError: a cluster isn't healthy, would do more than the plan says, or a server is unfit.
         InputError: PostgreSQL wouldn't start with the new files.
     """
-    if plan.bare or any(step.action == "equip" for step in work.steps):
+    if plan.bare or any(step.action in {"equip", "renew"} for step in work.steps):
         must_have_own_files(course.lab.topology)
     for name in work.serving:
         if wrong := await course.problems(name):
@@ -90,7 +90,9 @@ async def _refuse_data(course: Course, plan: Plan, step: Step) -> None:
 async def _try_servers(course: Course, plan: Plan, work: Work, progress: Progress) -> None:
     """See that the machines reach each other where they didn't have to before, and that apt has all packages."""
     lab, topology = course.lab, course.lab.topology
-    growing = {step.where for step in work.steps if step.action in {"create", "copy", "regroup"}} | {*plan.bare}
+    growing = {step.where for step in work.steps if step.action in {"create", "copy", "regroup", "equip"}} | {
+        *plan.bare
+    }
     for cluster in topology.clusters:
         machines = [name for name in needed_by(topology, [cluster]) if name not in plan.silent]
         if growing & {cluster.name, *machines}:

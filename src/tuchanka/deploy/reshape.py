@@ -106,15 +106,11 @@ def _refusals(
     reshape, before = reshape_of(cluster, earlier), versions_of(cluster.name, earlier)
     if not reshape:
         return
-    if (members := configuration_of(cluster).members) is None:
-        what = f"apply can't change the nodes and instances of a cluster that {cluster.stack.capitalize()} keeps"
-        yield what, "deploy another cluster, and take the databases there with 'tuchanka move'"
-        return
     if reshape.grows and reshape.shrinks:
         yield "something comes, and something else goes", "add with one apply, and remove with the next"
     if any((was.profile, was.overrides, was.helpers) != (now.profile, now.overrides, now.helpers) for was in earlier):
         yield "timeouts or helpers change together with its members", "change them with an apply of their own"
-    yield from filter(None, (members.refusal(was, cluster) for was in before))
+    yield from filter(None, (configuration_of(cluster).members.refusal(was, cluster) for was in before))
     for instance in reshape.new_instances:
         if any(instance.name == kept.name for kept in before[0].instances):
             yield f"the removal of {instance.name} has begun", "run that apply to its end; the data is kept aside"

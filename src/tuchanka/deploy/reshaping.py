@@ -11,7 +11,7 @@ from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.lab.configuration import configuration_of
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
-from tuchanka.lab.stack import primary_node, require, stack_of
+from tuchanka.lab.stack import primary_node, stack_of
 from tuchanka.operations import up
 from tuchanka.operations.switchover import switch_over
 from tuchanka.postgres import pg_ctl
@@ -43,7 +43,7 @@ async def _create(course: Course, step: Step, change: int, progress: Progress) -
         return
     with progress.step("create", instance.name):
         await copies.make_room(lab, instance, change)
-        await require(configuration_of(cluster).members, cluster).make_instance(lab, instance)
+        await configuration_of(cluster).members.make_instance(lab, instance)
         await together(*(machines.sync(lab.machine(node)) for node in instance.nodes))
     changes.keep_note(lab.path, "instance", instance.name, changes.MADE)
 
@@ -62,7 +62,7 @@ async def _regroup(course: Course, step: Step, _change: int, progress: Progress)
     reshape = reshape_of(cluster, course.topologies)
     with progress.step("regroup", cluster.name):
         await together(*(write_files(node, lab.topology, step.subjects) for node in lab.nodes(cluster)))
-        await require(configuration_of(cluster).members, cluster).regroup(lab, cluster, reshape.coming, reshape.going)
+        await configuration_of(cluster).members.regroup(lab, cluster, reshape.coming, reshape.going)
 
 
 async def _answers(lab: Deployment, name: str) -> bool:
@@ -106,6 +106,7 @@ async def _set_aside(course: Course, step: Step, change: int, progress: Progress
     # Whatever is left of it is of no use to a change that would go on making it.
     changes.keep_note(lab.path, "instance", instance.name, changes.BEGUN if is_half_made else "")
     with progress.step("set aside", step.where):
+        await configuration_of(lab.topology.cluster_of(step.where)).members.release(lab, instance, step.where)
         if is_half_made:
             await pg_ctl.stop(lab.machine(step.where), instance.paths, check=False)
         await copies.set_aside(lab.machine(step.where), instance.paths, change)

@@ -18,7 +18,7 @@ OF_MEMBERS = re.compile(
     rf"witness|{CLUSTER}(\.witness|\.fencing\..+|\.nodes\.[^.]+(\.number)?)?|{INSTANCE}(\.nodes)?"
 )
 OF_SERVICES = re.compile(
-    r"services\.[^.]+|accounts\..+|archive(\.(keep|full|differential|archive_timeout|limit|when_stuck|key_file|ca_file))?"
+    r"services\.[^.]+|accounts\..+|archive(\.(keep|full|differential|archive_timeout|limit|when_stuck|\w+_file))?"
     rf"|{INSTANCE}\.(extensions|jobs.*)"
 )
 STANDBY_VIP = re.compile(rf"{INSTANCE}\.standby_vips.*")
@@ -28,8 +28,8 @@ INSTEAD = {
     rf"{CLUSTER}\.nodes\.[^.]+\.address": "add a node with that address, then remove this one",
     rf"{CLUSTER}\.(nodes|instances)|clusters": "keep their order",
 }
-KNOW_THE_NODES = frozenset({"accounts", "zabbix"})
-"""Services that were told the nodes and the VIPs when they were made."""
+KNOW_THE_NODES = frozenset({"kdc", "zabbix"})
+"""Services of a lab that were told the nodes and the VIPs when they were made."""
 
 
 def keys_of(was: Topology, now: Topology) -> list[str]:
@@ -64,7 +64,7 @@ def _instead(key: str, was: Topology, now: Topology) -> str:
 
 
 def _against_vips(was: Topology, now: Topology) -> str:
-    if _know_the_nodes(now):
+    if _used(now) & {*KNOW_THE_NODES, "accounts"}:
         return f"certificates and services name the VIPs, so {ANEW}"
     gone, new = standby_vips(was) - standby_vips(now), standby_vips(now) - standby_vips(was)
     if any(old.name == vip.name or old.address == vip.address for _, old in gone for _, vip in new):
@@ -72,14 +72,15 @@ def _against_vips(was: Topology, now: Topology) -> str:
     return ""
 
 
-def _know_the_nodes(topology: Topology) -> bool:
-    used = {service.name for service in registry.used(topology)}
-    return bool(used & KNOW_THE_NODES) or any(map(topology.is_node, registry.certified(topology)))
+def _used(topology: Topology) -> set[str]:
+    return {service.name for service in registry.used(topology)}
 
 
 def _against_members(key: str, was: Topology, now: Topology) -> Iterator[str]:
-    if _know_the_nodes(was) or _know_the_nodes(now):
-        yield "certificates and services name the nodes and the VIPs"
+    if (_used(was) | _used(now)) & KNOW_THE_NODES:
+        yield "the lab's KDC or Zabbix was told the nodes and the VIPs when it was made"
+    if "accounts" in _used(was) and not _instances(now).keys() <= _instances(was).keys():
+        yield "PostgreSQL's certificates name the VIPs"
     if was.bmcs != now.bmcs:
         yield "a lab's BMCs are made with it"
     clusters = {cluster.name: cluster for cluster in now.clusters}
@@ -91,12 +92,12 @@ def _against_members(key: str, was: Topology, now: Topology) -> Iterator[str]:
 
 
 def _against_services(key: str, was: Topology, now: Topology) -> Iterator[str]:
-    if not {service.name for service in registry.used(was)} <= {service.name for service in registry.used(now)}:
+    if not _used(was) <= _used(now):
         yield "apply adds services, and takes none away"
     if not {*was.services} <= {*now.services}:
         yield "apply takes no machine for services away"
-    if key.startswith("accounts.") and (was.accounts.realm or was.accounts.directory):
-        yield "accounts were made from the topology once"
+    if key.startswith("accounts.") and "accounts" in _used(was) and not was.on_servers:
+        yield "a lab's accounts were made from the topology once"
     kept = _instances(now)
     for name, instance in _instances(was).items():
         if not {*instance.extensions} <= {*kept.get(name, instance).extensions}:

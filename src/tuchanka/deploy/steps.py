@@ -21,6 +21,7 @@ from tuchanka.lab.configuration import PARTS, Part, Usage, configuration_of
 from tuchanka.lab.lab import needed_by
 from tuchanka.services import registry
 from tuchanka.services.base import LAB_CA, Sql
+from tuchanka.stages.renewal import Renewable
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 AT_LEAST = frozenset(
@@ -63,6 +64,7 @@ class Step:
         "hand over",
         "set aside",
         "retire",
+        "renew",
     ]
     where: str
     instance: str = ""
@@ -92,6 +94,7 @@ def decide(
     *,
     take_over: bool = False,
     prune: bool = False,
+    renew: Sequence[Renewable] = (),
 ) -> Work:
     """Return what ``apply`` does about a plan; changes to the ``begun`` topologies haven't ended.
 
@@ -105,6 +108,8 @@ def decide(
         refuse_unsafe(now, cluster, earlier, prune=prune)
     for obstacle in plan.obstacles:
         raise LabError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+    if renew:
+        return _renewal(plan, now, [cluster.name for cluster in running], renew)
     made = [Step("make", now.name, subjects=plan.bare)] if plan.bare else []
     if replaced := [*_replaced(plan, now, running, earlier)]:
         touched = {step.subjects[0] for step in replaced}
@@ -115,7 +120,8 @@ def decide(
     lasting = what_lasts(now, earlier)
     keys = {key for other in earlier for key in keys_of(other, now)}
     equips = any(OF_SERVICES.fullmatch(key) or OF_MEMBERS.fullmatch(key) for key in keys)
-    files = _asked_files(plan, now, lasting, taken, equips=equips)
+    regroups = any(reshape_of(cluster, earlier).regroups for cluster in running)
+    files = _asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
     if registry.certified(now) and not all(map(registry.certified, earlier)):  # the first certificates come
         files = {machine: {**usages, LAB_CA: Usage("service")} for machine, usages in files.items()}
     steps = [
@@ -137,6 +143,19 @@ def decide(
     witnesses = {other.witness.name for other in earlier if other.witness and not now.witness}
     steps += (Step("retire", name) for name in sorted(witnesses))
     return _work(plan, now, steps, taken, left)
+
+
+def _renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[Renewable]) -> Work:
+    """Return the work for new passwords or certificates: it is done by itself, and on all machines."""
+    if plan.keys or plan.bare or not clusters:
+        raise LabError("--renew comes with no other change", where=now.source, hint="apply without it first")
+    for machine, why in plan.silent.items():
+        raise LabError(f"has to get them, too: {why}", where=machine, hint="'tuchanka up' brings it back")
+    if "certificates" in what and not registry.certified(now):
+        hint = "they come with accounts and an archive; for your own ones see docs/how-to/settings.md"
+        raise LabError("no machine has a certificate of tuchanka's", where=now.source, hint=hint)
+    steps = tuple(Step("renew", now.name, subjects=(one,)) for one in dict.fromkeys(what))
+    return Work(steps, (), plan.differences, tuple(clusters), tuple(clusters))
 
 
 def _work(
@@ -272,7 +291,7 @@ def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -
 
 
 def _asked_files(
-    plan: Plan, topology: Topology, lasting: Topology, taken: Sequence[Difference], *, equips: bool
+    plan: Plan, topology: Topology, lasting: Topology, taken: Sequence[Difference], *, equips: bool, regroups: bool
 ) -> dict[str, dict[str, Usage]]:
     """Return machine → the files to write that no running server reads. One that is written may not be in force yet.
 
@@ -291,7 +310,8 @@ def _asked_files(
             if usage.instance not in serves
         }
         for path, usage in found[machine].items():
-            if usage.activation is None and not (equips and usage.consequence == "service" and not usage.own_lines):
+            comes_along = regroups if usage.of_voters else equips and usage.consequence == "service"
+            if usage.activation is None and not comes_along:
                 raise LabError(f"apply can't change {path}", where=machine, hint=ANEW)
         found[machine] |= {
             one.subject: Usage("service") for one in taken if (one.kind, one.where) == ("secret", machine)

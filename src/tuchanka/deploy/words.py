@@ -42,6 +42,7 @@ PLAIN = {
     "leave": "hand everything over, and leave the cluster",
     "hand over": "switch {step.instance} over, if its primary is here",
     "set aside": "keep the data of {step.instance} aside, until 'tuchanka forget'",
+    "renew": "make new {subjects}, and put them in force on all machines",
     "retire": "go; what data it has is kept aside, until 'tuchanka forget'",
 }
 """What the steps do that name no files."""

@@ -29,6 +29,7 @@ class Usage:
     it first starts; lines that begin with ``own_lines`` are added on the node. ``together`` is run before the
     activation, once all nodes have the file. ``while_away``: it is written while its node is out of the cluster.
     ``fences``: it has timeouts that, with the others of this kind, keep a lost primary from meeting its successor.
+    ``of_voters``: it says who votes, so it changes only while nodes or the witness come or go.
     """
 
     consequence: Consequence
@@ -39,6 +40,7 @@ class Usage:
     together: str = ""
     while_away: bool = False
     fences: bool = False
+    of_voters: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +72,10 @@ class Members(Protocol):
         """Return why the cluster couldn't serve on the way, and what to do instead."""
 
     async def make_instance(self, lab: Deployment, instance: Instance) -> None:
-        """Make all copies in empty folders; they start when the shared configuration has the instance."""
+        """Make all copies in empty folders; they start with the shared configuration, or with the cluster."""
+
+    async def release(self, lab: Deployment, instance: Instance, node: str) -> None:
+        """Stop a copy that goes, unless the shared configuration has done that."""
 
     async def regroup(self, lab: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
         """Put the nodes' files of who votes in force, start the nodes that come, and forget those that have left."""
@@ -87,8 +92,8 @@ class Configuration(Protocol):
         """What administrators call the shared configuration."""
 
     @property
-    def members(self) -> Members | None:
-        """What nodes, instances and fencing devices that come or go need, if it has that."""
+    def members(self) -> Members:
+        """What nodes, instances and fencing devices that come or go need."""
 
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
         """Return what a node or the witness needs for the cluster."""
@@ -96,8 +101,15 @@ class Configuration(Protocol):
     async def admit(self, lab: Deployment, cluster: Cluster, machine: str) -> None:
         """Have a node or the witness, which was installed anew, take its place again, but for its data."""
 
+    @property
+    def roles(self) -> Mapping[str, str]:
+        """Role of the stack's own → the name of its password."""
+
     def secret_files(self, lab: Deployment) -> Mapping[str, File]:
         """Return path → file with the stack's own secrets, on each of its nodes."""
+
+    async def take_secrets(self, lab: Deployment, cluster: Cluster) -> None:
+        """Have the stack go on with those files and passwords, which all nodes and primaries have got just now."""
 
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
         """Return what a file on a machine of the cluster is for, if the stack has something to say of it."""

@@ -1,4 +1,4 @@
-"""The lab's passwords, SSH keys and certificates: made once, kept in files that only root can read."""
+"""The lab's passwords, SSH keys and certificates: kept in files that only root can read."""
 
 import json
 import secrets
@@ -14,6 +14,9 @@ from tuchanka.logbook import hide
 from tuchanka.providers import programs
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.topology.types import AnyMachine, Topology
+
+OF_ALL = ("replication", "corosync_key")
+"""The names of the secrets that every lab has."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,11 +37,14 @@ def hide_secrets(folder: LabFolder) -> None:
         hide(json.loads((folder.secrets / "secrets.json").read_text()).values())
 
 
-def ensure_secrets(folder: LabFolder, services: Collection[str]) -> Secrets:
-    """Return the lab's secrets; what is missing, of its own and of these passwords of services, is made."""
+def ensure_secrets(folder: LabFolder, services: Collection[str], anew: Collection[str] = ()) -> Secrets:
+    """Return the lab's secrets; what is missing, of its own and of these passwords of services, is made.
+
+    So are those that are wanted ``anew``.
+    """
     file = folder.secrets / "secrets.json"
     kept: dict[str, str] = json.loads(file.read_text()) if file.exists() else {}
-    missing = {"replication", "corosync_key", *services} - kept.keys()
+    missing = ({*OF_ALL, *services} - kept.keys()) | {*anew}
     if missing:
         folder.secrets.mkdir(exist_ok=True, mode=0o700)
         # corosync-keygen(8): at least 128 bytes; text serves as well as any other bytes.
@@ -165,6 +171,12 @@ def certificate_files(folder: LabFolder, topology: Topology, machine: AnyMachine
     if topology.is_node(machine.name):
         ours = replace(ours, mode=0o640, group="postgres")
     return {TLS_CERTIFICATE: File(certificate.read_text() + ca.read_text()), TLS_KEY: ours}
+
+
+def forget_certificates(folder: LabFolder, machines: Collection[str]) -> None:
+    """Have the next call make new ones for these machines; the authority stays."""
+    for name in machines:
+        (folder.secrets / f"{name}.pem").unlink(missing_ok=True)
 
 
 def authority_files(folder: LabFolder, topology: Topology) -> dict[str, File]:

@@ -321,7 +321,9 @@ class Stack(Protocol):
     async def take_back(self, lab: "Deployment", cluster: Cluster, work: Unfinished, node: str) -> bool:
         """Take back what planned work has left, that of a standby on ``node``; false if the cluster runs nowhere."""
 
-    async def start_from(self, lab: "Lab", cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+    async def start_from(
+        self, lab: "Deployment", cluster: Cluster, refills: Sequence[Refill], progress: Progress
+    ) -> None:
         """Stop the instances, have their copies filled, and bring the cluster up with them, to healthy.
 
         A run that was killed is repeated.

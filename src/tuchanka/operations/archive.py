@@ -11,7 +11,7 @@ from tuchanka.archive.pgbackrest import Backup
 from tuchanka.archive.refill import stays_behind
 from tuchanka.archive.restore import Aside, Target
 from tuchanka.errors import LabError, TuchankaError
-from tuchanka.lab.lab import Deployment, Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import PlannedStep, Refill, primary_node
 from tuchanka.moves import record
@@ -21,7 +21,7 @@ from tuchanka.operations.up import prepare_boot
 from tuchanka.topology.types import Cluster, Instance
 
 
-def archived_instances(lab: Lab, name: str | None) -> tuple[tuple[Cluster, Instance], ...]:
+def archived_instances(lab: Deployment, name: str | None) -> tuple[tuple[Cluster, Instance], ...]:
     """Return the instances that are archived, or the one of this name.
 
     Raises:
@@ -69,7 +69,7 @@ class Verification:
     failed: list[TuchankaError]
 
 
-async def verify(lab: Lab, name: str | None, progress: Progress) -> Verification:
+async def verify(lab: Deployment, name: str | None, progress: Progress) -> Verification:
     """Read all that the archive has of the instance of this name, or of each."""
     found = Verification([], {}, [])
     for cluster, instance in archived_instances(lab, name):
@@ -83,14 +83,14 @@ async def verify(lab: Lab, name: str | None, progress: Progress) -> Verification
     return found
 
 
-async def check_aside(lab: Lab, instance: Instance, target: Target, aside: Aside) -> None:
+async def check_aside(lab: Deployment, instance: Instance, target: Target, aside: Aside) -> None:
     """Refuse a server beside the cluster that the archive or its node can't give; nothing is changed."""
     start = await must_reach(lab, instance, aside.node, target, time.time())
     await restore.check_aside(lab.machine(aside.node), aside, start.backup.size)
 
 
 async def restore_aside(
-    lab: Lab, instance: Instance, target: Target, aside: Aside, progress: Progress
+    lab: Deployment, instance: Instance, target: Target, aside: Aside, progress: Progress
 ) -> tuple[str, str]:
     """Start a server with an earlier state beside the cluster; return its position, and its last commit's time."""
     await check_aside(lab, instance, target, aside)
@@ -126,7 +126,9 @@ class RecoveryPlan:
         return "; ".join(copy.discards for copy in self.refills if copy.discards) or "what the archive does not have"
 
 
-async def plan_total_loss(lab: Lab, cluster: Cluster, progress: Progress, *, force: bool = False) -> RecoveryPlan:
+async def plan_total_loss(
+    lab: Deployment, cluster: Cluster, progress: Progress, *, force: bool = False
+) -> RecoveryPlan:
     """Switch the machines on, and plan for a cluster of which nothing is left.
 
     Raises:
@@ -137,7 +139,7 @@ async def plan_total_loss(lab: Lab, cluster: Cluster, progress: Progress, *, for
     return RecoveryPlan(cluster, refills, _steps(lab, cluster, refills))
 
 
-async def plan_point_in_time(lab: Lab, cluster: Cluster, instance: Instance, target: Target) -> RecoveryPlan:
+async def plan_point_in_time(lab: Deployment, cluster: Cluster, instance: Instance, target: Target) -> RecoveryPlan:
     """Plan to set a whole instance back; nothing is changed."""
     if target != restore.LATEST:
         must_not_undo_hand_over(record.read_all(lab.path), instance.name, target.at)
@@ -147,7 +149,7 @@ async def plan_point_in_time(lab: Lab, cluster: Cluster, instance: Instance, tar
     )
 
 
-async def recover(lab: Lab, plan: RecoveryPlan, progress: Progress) -> tuple[str, ...]:
+async def recover(lab: Deployment, plan: RecoveryPlan, progress: Progress) -> tuple[str, ...]:
     """Do what was planned, and wait until the cluster is healthy; return what there is to say of its databases."""
     if plan.target is not None:
         for copy in plan.refills:

@@ -60,18 +60,22 @@ case " $* " in *" postgresql-"*)
     mkdir -p /etc/postgresql-common/createcluster.d
     echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/tuchanka.conf ;;
 esac
-{HANDS_OFF.format(patterns=f"{OF_STACKS}|etcd*")}\
+{HANDS_OFF.format(patterns=f"{OF_STACKS}|etcd*|pgbackrest*")}\
 $apt --quiet=2 --no-install-recommends --no-upgrade install "$@"
 """
-# Arguments: packages, or choices like "a|b". It prints each that isn't installed, with what apt has for it.
+# Arguments: packages, or choices like "a|b", or "a>=2". It prints each that is lacking, with what apt has for it.
 LACKING = """\
 for choices; do
-    names=$(echo "$choices" | tr '|' ' ') there=
-    dpkg-query --show --showformat='${db:Status-Status}\\n' $names 2>/dev/null | grep -qx installed && continue
+    names=$(echo "${choices%>=*}" | tr '|' ' ') least=${choices#*>=} there=
+    [ "$least" != "$choices" ] || least=0
+    has=$(dpkg-query --show --showformat='${db:Status-Status} ${Version}\\n' $names 2>/dev/null |
+        awk '$1 == "installed" { print $2; exit }')
+    [ -z "$has" ] || { dpkg --compare-versions "$has" ge "$least" || echo "$choices "; continue; }
     [ -n "$listed" ] || apt-get --quiet=2 update >&2
     listed=yes
     for name in $names; do
-        [ -n "$there" ] || [ -z "$(apt-cache madison "$name")" ] || there=$name
+        newest=$(apt-cache madison "$name" | awk '{ print $3; exit }')
+        [ -n "$there" ] || ! dpkg --compare-versions "$newest" ge "$least" || there=$name
     done
     echo "$choices $there"
 done
@@ -180,7 +184,7 @@ async def lacking_packages(server: Node, wanted: Sequence[str]) -> tuple[str, ..
     shown = await server.run(["sh", "-c", LACKING, "apt-cache", *wanted], timeout=FETCH_S)
     found = dict(line.split(" ", 1) for line in shown.stdout.splitlines())
     if absent := [choices.replace("|", " or ") for choices, name in found.items() if not name]:
-        hint = "see 'apt-get update' there; other versions of PostgreSQL than the system's are at apt.postgresql.org"
+        hint = "see 'apt-get update' there; other versions of PostgreSQL and its tools are at apt.postgresql.org"
         raise LabError(f"its apt has no {absent[0]}", where=server.name, hint=hint)
     return tuple(found.values())
 

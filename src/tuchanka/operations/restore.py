@@ -7,6 +7,7 @@ from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import ColdStart, PlannedStep, Restore, require
 from tuchanka.operations.up import prepare_boot
+from tuchanka.stages import renewal
 from tuchanka.topology.types import Cluster, Instance
 
 
@@ -33,12 +34,18 @@ class RestorePlan:
 
 
 async def plan_restore(lab: Deployment, wish: RestoreWish, progress: Progress) -> RestorePlan:
-    """Look at the cluster; no data is changed, but machines are switched on.
+    """Look at the cluster; no data is changed, but machines are switched on, and get passwords that they owe.
 
     Raises:
         InputError: the node hasn't the instance, or the stack leaves no such choice.
         RestoreRefused, LabError: the restore could lose data, or would not help.
     """
+    woken = [node.name for node in wish.cluster.nodes if wish.node in {None, node.name}]
+    await renewal.catch_up(lab, wish.cluster, progress, woken)
+    return await _plan(lab, wish, progress)
+
+
+async def _plan(lab: Deployment, wish: RestoreWish, progress: Progress) -> RestorePlan:
     cluster, stack = wish.cluster, lab.stack_of(wish.cluster)
     if wish.force or wish.instance:
         _must_plan_restores(lab, wish)
@@ -55,7 +62,7 @@ async def plan_restore(lab: Deployment, wish: RestoreWish, progress: Progress) -
 async def preview(lab: Deployment, wish: RestoreWish, progress: Progress) -> tuple[PlannedStep, ...]:
     """Return the steps of a restore, as far as they can be known; refuses like ``plan_restore``."""
     _must_plan_restores(lab, wish)
-    plan = await plan_restore(lab, wish, progress)
+    plan = await _plan(lab, wish, progress)
     if first := plan.cold or plan.of_node:
         return first.steps
     return await lab.stack_of(wish.cluster).plan_restore_all(lab, wish.cluster, force=wish.force)
@@ -66,6 +73,7 @@ async def restore(lab: Deployment, plan: RestorePlan, progress: Progress) -> tup
     wish, stack = plan.wish, lab.stack_of(plan.wish.cluster)
     if plan.cold is not None:
         await plan.cold.carry_out(progress)
+        await renewal.catch_up(lab, wish.cluster, progress)
     if wish.node is None:
         away = plan.cold.away if plan.cold else ()
         return await stack.restore_all(lab, wish.cluster, progress, force=wish.force, away=away)

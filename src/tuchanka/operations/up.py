@@ -4,11 +4,11 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from tuchanka.cluster.state import ClusterState
 from tuchanka.lab import service_health
-from tuchanka.lab.lab import Deployment, Lab
+from tuchanka.lab.lab import Deployment, Lab, needed_by
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import ColdStart
 from tuchanka.providers.base import Node, Power
-from tuchanka.stages import pipeline
+from tuchanka.stages import pipeline, renewal
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
 
@@ -44,7 +44,10 @@ async def bring_up(lab: Deployment, cluster: Cluster, progress: Progress) -> Non
     Raises:
         RestoreRefused: that might lose data; ``restore`` asks.
     """
+    machines = needed_by(lab.topology, [cluster])
+    await renewal.catch_up(lab, cluster, progress, machines)
     await lab.stack_of(cluster).bring_up(lab, cluster, progress)
+    await renewal.catch_up(lab, cluster, progress, machines)
 
 
 async def wait_healthy(lab: Deployment, cluster: Cluster, progress: Progress) -> ClusterState:
@@ -75,6 +78,7 @@ async def start(lab: Deployment, cluster: Cluster, cold: ColdStart | None, progr
     else:
         await cold.carry_out(progress)
         await stack.restore_all(lab, cluster, progress, force=False, away=cold.away)
+    await renewal.catch_up(lab, cluster, progress)
 
 
 async def stop(lab: Deployment, cluster: Cluster, progress: Progress, nodes: Sequence[Node] | None = None) -> None:

@@ -97,6 +97,11 @@ class Service:
         del topology, machine
         return False
 
+    def recertify(self, topology: Topology, machine: str) -> str:
+        """Return a shell script that puts a new certificate in force on a machine for which it asks for one."""
+        del topology, machine
+        return ""
+
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return a shell script that a machine runs once its files are in place; it may be repeated."""
         del topology, machine

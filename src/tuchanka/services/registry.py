@@ -113,6 +113,11 @@ def certified(topology: Topology) -> tuple[str, ...]:
     )
 
 
+def recertify(topology: Topology, machine: str) -> str:
+    """Return the script that puts a machine's new certificate in force."""
+    return "\n".join(one.recertify(topology, machine) for one in used(topology) if one.certified(topology, machine))
+
+
 def prepare(topology: Topology, machine: str) -> tuple[str, ...]:
     """Return the scripts that a machine runs once its files are in place."""
     return tuple(script for service in used(topology) if (script := service.prepare(topology, machine)))

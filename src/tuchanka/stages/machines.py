@@ -52,7 +52,7 @@ def archive_secrets(lab: Deployment, archive: Archive) -> dict[str, File]:
         InputError: a file that the topology names can't be used.
     """
     secrets = lab.secrets().services
-    passphrase = secrets[PASSPHRASE]
+    passphrase = password_in(Path(archive.passphrase_file)) if archive.passphrase_file else secrets[PASSPHRASE]
     if archive.store is not None:
         return secrets_conf(key=store.ACCESS_KEY, key_secret=secrets[store.SECRET], passphrase=passphrase)
     assert archive.key_file is not None  # noqa: S101 - an endpoint has one
@@ -131,7 +131,7 @@ def service_files(lab: Deployment, name: str) -> dict[str, File]:
     topology = lab.topology
     files = registry.secret_files(topology, name, lab.secrets().services)
     certified = registry.certified(topology)
-    if certified:
+    if certified and (topology.is_node(name) or not topology.on_servers):
         files |= authority_files(lab.folder, topology)
     if name in certified:
         files |= certificate_files(lab.folder, topology, topology.machine(name))

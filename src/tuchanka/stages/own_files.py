@@ -136,6 +136,7 @@ def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path],
         files.append(("accounts.kerberos.keytab_file", accounts.realm.keytab_file, keytab_in))
     if archive:
         files.append(("archive.key_file", archive.key_file, keys_in))
+        files.append(("archive.passphrase_file", archive.passphrase_file, password_in))
         files.append(("archive.ca_file", archive.ca_file, certificates_in))
     yield from ((key, path, read) for key, path, read in files if path is not None)
 

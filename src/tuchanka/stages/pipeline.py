@@ -12,7 +12,7 @@ from tuchanka.lab.lab import Lab
 from tuchanka.lab.progress import Progress
 from tuchanka.providers.base import Machine, OwnClock, RunningSnapshots, come_to_rest, make_ready
 from tuchanka.providers.images import all_there
-from tuchanka.stages import machines
+from tuchanka.stages import machines, renewal
 from tuchanka.stages.own_files import must_have_own_files
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
@@ -99,6 +99,7 @@ async def _setup(lab: Lab, cluster: Cluster, fresh: Collection[str], progress: P
         for node in nodes:
             if node.name not in fresh:
                 await go_back(lab, node, "install")
+        await renewal.before_setup(lab, cluster)
         await lab.stack_of(cluster).setup(lab, cluster)
         await together(*map(come_to_rest, nodes))
         for node in nodes:
@@ -124,6 +125,8 @@ async def go_back(lab: Lab, machine: Machine, name: str | None) -> None:
     if name is None or name in snapshots:
         left = snapshots[: snapshots.index(name) + 1] if name else ()
         lab.keep_stages(machine.name, [stage for stage in lab.stages(machine.name) if stage in left])
+    if name not in {None, "create"}:
+        renewal.went_back(lab, machine.name)
     await machine.rollback(name)
 
 

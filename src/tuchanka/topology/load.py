@@ -189,10 +189,16 @@ def _contradictions(model: Table) -> Iterator[Problem]:
 
 def _of_servers(model: Table) -> Iterator[Problem]:
     """Yield what only a lab can have, and names of no node."""
-    for key in sorted(model.model_fields_set & {"services", "archive", "accounts"}):
-        yield Problem(key, "is for labs: servers get no services", "remove it")
+    if "services" in model.model_fields_set:
+        yield Problem("services", "is for labs", "name your own S3 service, directory or KDC instead")
     if model.network:
         yield from _of_keys(model, NOT_DEPLOYED, DEPLOYED)
+        if model.archive and not model.archive.passphrase_file:
+            hint = "it has to outlive all servers: 'openssl rand -hex 24 > FILE' makes one"
+            yield Problem("archive.passphrase_file", "this key is missing", hint)
+    else:
+        for key in sorted(model.model_fields_set & {"archive", "accounts"}):
+            yield Problem(key, "isn't for an adopted cluster, which is only read", "remove it")
     nodes = [node for cluster in model.clusters.values() for node in cluster.nodes]
     named = {f"ssh.hosts.{node}": node for node in model.ssh.hosts}
     named |= {
@@ -282,7 +288,7 @@ def _of_the_lab(model: Table, asked: Table, store: str) -> Iterator[Problem]:
         )
     elif STORE not in model.services[store].runs:
         yield Problem("archive.store", f"no store runs on {store}", f'write runs = ["{STORE}"] there')
-    for key in ("bucket", "key_file", "ca_file"):
+    for key in ("bucket", "key_file", "ca_file", "passphrase_file"):
         if getattr(asked, key) is not None:
             yield Problem(f"archive.{key}", "belongs to an endpoint, not to a store of the lab", "remove it")
 
@@ -441,6 +447,7 @@ def _archive(model: Table, folder: Path) -> Archive | None:
         bucket=asked.bucket or BUCKET,
         key_file=_file(folder, asked.key_file),
         ca_file=_file(folder, asked.ca_file),
+        passphrase_file=_file(folder, asked.passphrase_file),
     )
     return made
 

@@ -97,6 +97,12 @@ class Archive:
         Literal["standby", "primary"],
         Key("whose disk is read for a backup; the primary's, where there is no standby", default="standby"),
     ]
+    passphrase_file: Annotated[
+        str | None,
+        Key(
+            "a file with the passphrase that encrypts the archive; with `endpoint` only; servers need it", "FilePath"
+        ),
+    ] = None
 
 
 LDAPS = 636

@@ -58,6 +58,8 @@ class AccountsService(Service):
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of a machine: where KDC and directory are, and of a node what asks them."""
         files: dict[str, File] = {}
+        if topology.on_servers and not topology.is_node(machine):
+            return files
         realm, directory = topology.accounts.realm, topology.accounts.directory
         if realm:
             # A KDC asks itself: so it is known how this one is.
@@ -127,6 +129,14 @@ class AccountsService(Service):
     def certified(self, topology: Topology, machine: str) -> bool:
         """PostgreSQL speaks TLS."""
         return topology.is_node(machine)
+
+    def recertify(self, topology: Topology, machine: str) -> str:
+        """Have each server that runs reload; sessions go on."""
+        pg_ctls = (
+            f"runuser -u postgres -- {one.paths.programs}/pg_ctl -s -D {one.paths.data}"
+            for one in _here(topology, machine)
+        )
+        return "\n".join(f"! {pg_ctl} status || {pg_ctl} reload" for pg_ctl in pg_ctls)
 
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
         """Return the parameters for TLS and tickets."""

@@ -183,6 +183,11 @@ class DirectoryService(Service):
         """The directory speaks TLS."""
         return self._here(topology, machine)
 
+    def recertify(self, topology: Topology, machine: str) -> str:
+        """It has a copy of the key, and reads that when it starts."""
+        del topology, machine
+        return f"cat {TLS_KEY} > {DIRECTORY_KEY}; systemctl try-restart {DIRECTORY_UNIT}"
+
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes the directory anew."""
         return (

@@ -41,10 +41,11 @@ def archived_here(cluster: Cluster, node: str) -> tuple[Instance, ...]:
     return tuple(one for one in cluster.instances if one.archive and node in one.nodes)
 
 
-def pgbackrest_conf(archive: Archive, cluster: Cluster, node: str, *, lab: str, domain: str) -> str:
+def pgbackrest_conf(archive: Archive, cluster: Cluster, node: str, *, lab: str, domain: str | None) -> str:
     """Return the node's pgbackrest.conf: everything but the secrets.
 
     The stanza of an instance has its name. ``lab`` begins the paths in the bucket, so that labs can share one.
+    Without a ``domain`` the nodes call each other by their addresses.
     """
     lines = [
         "[global]",
@@ -109,13 +110,13 @@ def _server(cluster: Cluster, node: str) -> list[str]:
     ]
 
 
-def _standbys(cluster: Cluster, instance: Instance, node: str, domain: str) -> list[str]:
+def _standbys(cluster: Cluster, instance: Instance, node: str, domain: str | None) -> list[str]:
     """Return the section of a backup alone: no other command is to wait for another node."""
     lines = ["", f"[{instance.name}:backup]", "backup-standby=prefer"]
     data = instance.paths.data
     for number, name in enumerate((one for one in instance.nodes if one != node), 2):
         lines += [
-            f"pg{number}-host={name}.{domain}",
+            f"pg{number}-host={f'{name}.{domain}' if domain else cluster.node(name).address}",
             f"pg{number}-host-type=tls",
             f"pg{number}-host-cert-file={TLS_CERTIFICATE}",
             f"pg{number}-host-key-file={TLS_KEY}",
@@ -149,8 +150,10 @@ def secrets_conf(*, key: str, key_secret: str, passphrase: str) -> dict[str, Fil
 PACKAGE = "tuchanka.services.archive"
 PASSPHRASE = "archive"  # noqa: S105 - the name of a secret
 """The name of the secret with which everything in the store is encrypted."""
-SERVER = "pgbackrest.service"
+SERVER, SERVER_PORT = "pgbackrest.service", 8432
 """What lets other nodes read this one's disk for their backups."""
+LEAST_VERSION = "2.54"
+"""Of pgBackRest: the first that takes a backup from the primary when no standby is there."""
 KEEPER_MODULE = "tuchanka.archive.keeper"
 UNITS = "/etc/systemd/system"
 
@@ -201,7 +204,8 @@ class ArchiveService(Service):
             KeptInstance(one.name, one.postgresql, one.port, archive.full_s, archive.differential_s)
             for one in instances
         ]
-        files = {CONF: File(pgbackrest_conf(archive, cluster, machine, lab=topology.name, domain=topology.domain))}
+        domain = None if topology.on_servers else topology.domain
+        files = {CONF: File(pgbackrest_conf(archive, cluster, machine, lab=topology.name, domain=domain))}
         files |= {PUSH: File(_text("push.pl"), mode=0o755), FETCH: File(_text("fetch.pl"), mode=0o755)}
         files |= {BOUNDED: File(_text("bounded.pl"))}
         files |= {KEPT: File(keeper_json(kept))}
@@ -234,6 +238,11 @@ class ArchiveService(Service):
         if archive is None or not topology.is_node(machine):
             return False
         return serves(archive, topology.cluster_of(machine), machine)
+
+    def recertify(self, topology: Topology, machine: str) -> str:
+        """The server reads it when it starts; a backup that is under way begins anew."""
+        del topology, machine
+        return f"systemctl try-restart {SERVER}"
 
     def promises(self, topology: Topology, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Every trial promises that the archive gets over it; a limit is kept where the rest is dropped."""

@@ -134,6 +134,11 @@ class StoreService(Service):
         """The store speaks TLS."""
         return self._here(topology, machine)
 
+    def recertify(self, topology: Topology, machine: str) -> str:
+        """Uploads that are under way go on."""
+        del topology, machine
+        return "systemctl try-reload-or-restart nginx"
+
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that looks at every server, and asks the store as a node does."""
         return f"{PROGRAM} check" if self._here(topology, machine) else ""

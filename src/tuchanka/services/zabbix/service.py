@@ -271,6 +271,11 @@ class ZabbixService(Service):
         """The frontend speaks TLS."""
         return self._here(topology, machine)
 
+    def recertify(self, topology: Topology, machine: str) -> str:
+        """Start the frontend's web server again."""
+        del topology, machine
+        return "systemctl try-restart zabbix-web"
+
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that looks at every part, and asks the API."""
         return f"{OWN_PROGRAM} check" if self._here(topology, machine) else ""

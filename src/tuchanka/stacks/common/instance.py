@@ -1,18 +1,25 @@
 """The setup of one instance: data directory, users and databases, and a base backup for each standby."""
 
+import base64
+import hashlib
+import hmac
+import os
+
 from tuchanka.errors import LabError
 from tuchanka.files import File
 from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
+from tuchanka.lab.configuration import configuration_of
 from tuchanka.lab.lab import Deployment
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.psql import psql
 from tuchanka.providers.base import Runner
-from tuchanka.services import registry
+from tuchanka.services import heartbeat, registry
 from tuchanka.topology.types import Instance
 from tuchanka.waiting import together
 
 INITDB_S = 120.0
+ROUNDS = 4096
 IS_EMPTY = '[ ! -e "$1" ] || [ -z "$(ls -A "$1/" 2>&1)" ]'
 
 
@@ -40,6 +47,31 @@ async def setup(lab: Deployment, instance: Instance, roles: str = "") -> None:
 def replicator_sql(password: str) -> str:
     """Return the statement that makes the role by which standbys replicate."""
     return f"create role replicator with login replication password '{password}';\n"
+
+
+def verifier(password: str, salt: bytes) -> str:
+    """Return what PostgreSQL keeps of a password of plain ASCII, so that no log of statements gets that. Pure.
+
+    Source: RFC 5802, section 3; PostgreSQL, "pg_authid".
+    """
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, ROUNDS)
+    stored = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
+    parts = (base64.b64encode(part).decode() for part in (salt, stored, hmac.digest(salted, b"Server Key", "sha256")))
+    return "SCRAM-SHA-256${}:{}${}:{}".format(ROUNDS, *parts)
+
+
+async def set_passwords(lab: Deployment, instance: Instance, primary: str) -> None:
+    """Give the roles that are ours the deployment's passwords; that waits for no standby, which may need them."""
+    secrets, stack = lab.secrets(), configuration_of(lab.topology.cluster_of(primary))
+    roles = {
+        role: secrets.services[name] for role, name in {heartbeat.USER: heartbeat.PASSWORD, **stack.roles}.items()
+    }
+    statements = "".join(
+        f"alter role {role} password '{verifier(password, os.urandom(16))}';\n"
+        for role, password in {"replicator": secrets.replication, **roles}.items()
+    )
+    local = f"begin read write;\nset local synchronous_commit = local;\n{statements}commit;\n"
+    await psql(lab.machine(primary), instance.port, local, programs=instance.paths.programs)
 
 
 def replicator_files(password: str) -> dict[str, File]:

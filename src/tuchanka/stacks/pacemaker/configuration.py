@@ -5,6 +5,7 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from types import MappingProxyType
 
 from tuchanka.errors import LabError
 from tuchanka.files import File, write_atomically
@@ -18,6 +19,7 @@ from tuchanka.providers.unattended import run_to_its_end
 from tuchanka.sections import limited
 from tuchanka.stacks.pacemaker import cib
 from tuchanka.stacks.pacemaker.observe.crm import CIB, device_resource
+from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate import members as membership
 from tuchanka.stacks.pacemaker.operate.control import STOP_S
@@ -114,12 +116,19 @@ class PacemakerConfiguration:
 
     shared_name = "CIB"
     members: Members = membership
+    roles: Mapping[str, str] = MappingProxyType({})
     needs = staticmethod(membership.needs)
     admit = staticmethod(membership.admit)
 
     def secret_files(self, lab: Deployment) -> Mapping[str, File]:
         """Return corosync's key."""
         return {COROSYNC_KEY: File(lab.secrets().corosync_key, mode=0o400)}
+
+    async def take_secrets(self, lab: Deployment, cluster: Cluster) -> None:
+        """In a reload all nodes take the new key beside the old one, and then drop that. Source: corosync.conf(5)."""
+        running = [node.name for node in (await observe(lab, cluster)).nodes if node.online]
+        for name in running[:1]:
+            await lab.machine(name).run(RELOAD.split())
 
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
         """Look it up."""

@@ -34,8 +34,6 @@ from tuchanka.lab.stack import (
 from tuchanka.prediction import Prediction, Reaction
 from tuchanka.providers.base import Node
 from tuchanka.services.archive.service import archived_here
-from tuchanka.stacks.common import audit
-from tuchanka.stacks.pacemaker.observe import audit_facts
 from tuchanka.stacks.pacemaker.observe.journal import EVIDENCE, RULES
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
@@ -198,12 +196,17 @@ class Pacemaker:
         """Change Pacemaker's configuration, and wait for nothing."""
         return await planned_work.take_back(lab, cluster, work, node)
 
-    async def start_from(self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+    async def start_from(
+        self, lab: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+    ) -> None:
         """Start the cluster as one of which no copy serves."""
         await from_archive.start_from(lab, cluster, refills, progress)
 
     async def begin_audit(self, lab: Deployment, cluster: Cluster) -> FinishAudit:
         """Look at Pacemaker's configuration and counters, the daemons, and every copy."""
+        from tuchanka.stacks.common import audit  # noqa: PLC0415 - status comes sooner without it
+        from tuchanka.stacks.pacemaker.observe import audit_facts  # noqa: PLC0415
+
         before = await audit.baseline(lab, cluster, audit_facts)
 
         async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:

@@ -5,11 +5,14 @@ A key of the shared configuration is the instance, a space, and the path that ``
 
 import json
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
+from types import MappingProxyType
 from typing import Any
 
 from tuchanka.files import File
-from tuchanka.lab.configuration import PARTS, Configuration, Needs, Part, Port, Usage
+from tuchanka.lab.configuration import PARTS, Configuration, Members, Needs, Part, Port, Usage
 from tuchanka.lab.lab import Deployment
+from tuchanka.stacks.patroni import members as membership
 from tuchanka.stacks.patroni import planned_work, render
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
@@ -23,7 +26,7 @@ from tuchanka.stacks.patroni.names import (
     instances_on,
     members,
 )
-from tuchanka.stacks.patroni.operate import patronictl
+from tuchanka.stacks.patroni.operate import observe, patronictl
 from tuchanka.stacks.patroni.reports import ETCD_S, read_keys
 from tuchanka.topology.types import Cluster, Instance, Topology
 
@@ -44,13 +47,23 @@ TAKEN = f"""\
 ls {ETCD_DATA}/member/wal/*.wal > /dev/null 2>&1 && echo "it has the data of an etcd in {ETCD_DATA}"
 pgrep -x patroni > /dev/null && echo "a Patroni runs there"
 """
+OF_VIP = Usage("service", own_lines=("VIP_INTERFACE=",))
+NEW_VIP_CONFIG = """\
+[ -e {file} ] || exit 0
+. {file}
+card=$(ip -4 -oneline address show to "$VIP_IP/$VIP_NETMASK" | {{ read -r _ name _ && echo "$name"; }})
+[ -n "${{VIP_INTERFACE-}}" ] || {{ echo "VIP_INTERFACE=\\"$card\\"" >> {file}; sync {file}; }}
+systemctl try-restart {unit}
+"""
 
 
 class PatroniConfiguration:
     """The files of Patroni, etcd and vip-manager, and the dynamic configuration in etcd."""
 
     shared_name = "DCS"
-    members = None
+    members: Members = membership
+    roles: Mapping[str, str] = MappingProxyType({render.REWINDER: render.REWIND})
+    take_secrets = staticmethod(planned_work.start_anew)
 
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
         """Return etcd for its members, and for nodes the rest."""
@@ -75,17 +88,19 @@ class PatroniConfiguration:
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
         """Patroni writes a postgresql.conf of its own, which includes ours under another name."""
         for instance in cluster.instances:
-            names, folder = InstanceNames(instance), instance.paths.config
+            names = InstanceNames(instance)
             usages = {
-                f"{folder}/postgresql.conf": Usage(
-                    "reload", instance.name, new_path=f"{folder}/postgresql.base.conf"
+                f"{instance.paths.config}/postgresql.conf": Usage("reload", instance.name, new_path=_base(path)),
+                names.config: Usage("service", activation=f"systemctl try-reload-or-restart {names.patroni}"),
+                names.vip_config: replace(
+                    OF_VIP, activation=NEW_VIP_CONFIG.format(file=path, unit=names.vip_manager)
                 ),
-                names.config: Usage("service", activation=f"systemctl reload {names.patroni}"),
-                names.vip_config: Usage("service", own_lines=("VIP_INTERFACE=",)),
             }
             if path in usages:
                 return usages[path]
-        return Usage("stack") if path.startswith((ETCD_CONFIG, SECRETS, render.DROP_INS)) else None
+        if path.endswith((".vip", "/postgresql.conf")):  # of an instance that goes
+            return OF_VIP if path.endswith(".vip") else Usage("service", new_path=_base(path))
+        return {ETCD_CONFIG: Usage("service", of_voters=True), SECRETS: Usage("stack")}.get(path)
 
     def usage_of_key(self, cluster: Cluster, key: str) -> Usage:
         """Patroni takes all of it with its next loop; which parameters need a restart, the servers say."""
@@ -139,6 +154,9 @@ class PatroniConfiguration:
         """Use ``patronictl edit-config``, once for each instance."""
         wanted = await self.render_shared(lab, lab.topology, cluster, "")
         for instance in cluster.instances:
+            lacks = await self.read_shared(lab, replace(cluster, instances=(instance,)), instance.home) is None
+            if lacks and (await observe(lab, cluster)).quorum.quorate:
+                continue  # a new one: its first Patroni writes it
             own = [key for key in keys if key.startswith(f"{instance.name} ")]
             words = [f"--set={key.partition(' ')[2]}={_as_yaml(key, wanted.get(key))}" for key in own]
             if words:
@@ -147,6 +165,10 @@ class PatroniConfiguration:
     async def restart_in_place(self, lab: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
         """Use ``patronictl restart``: a primary keeps its lease meanwhile."""
         await planned_work.restart(lab, cluster, instance, node)
+
+
+def _base(path: str) -> str:
+    return path.removesuffix(".conf") + ".base.conf"
 
 
 def _as_yaml(key: str, value: str | None) -> str:

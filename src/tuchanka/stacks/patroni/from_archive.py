@@ -4,10 +4,11 @@ from collections.abc import Sequence
 
 from tuchanka.archive.refill import put_others_aside
 from tuchanka.errors import RestoreRefused
-from tuchanka.lab.lab import Lab
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note, Progress
 from tuchanka.lab.stack import Refill
 from tuchanka.providers.base import Node
+from tuchanka.stacks.common.instance import set_passwords
 from tuchanka.stacks.patroni.names import NAMESPACE, InstanceNames, endpoints
 from tuchanka.stacks.patroni.operate import HEALTHY_S, bring_up, enable, observe, start_etcd, stop_instances
 from tuchanka.topology.types import Cluster, Instance
@@ -22,7 +23,7 @@ done
 """
 
 
-async def start_from(lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+async def start_from(lab: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
     """Stop each instance, fill its copy, and have the others follow it; a run that was killed is repeated.
 
     Raises:
@@ -44,10 +45,11 @@ async def start_from(lab: Lab, cluster: Cluster, refills: Sequence[Refill], prog
             await put_others_aside(lab, instance, one.node, instance.paths)
         with progress.step("promote", one.node) as note:
             await _promote(lab, cluster, instance, lab.machine(one.node), note)
+            await set_passwords(lab, instance, one.node)  # the archive has those of its time
     await bring_up(lab, cluster, progress)
 
 
-async def _promote(lab: Lab, cluster: Cluster, instance: Instance, node: Node, note: Note) -> None:
+async def _promote(lab: Deployment, cluster: Cluster, instance: Instance, node: Node, note: Note) -> None:
     """Start Patroni where the copy is, and nowhere else until it is the primary."""
     names = InstanceNames(instance)
     told = [endpoints(lab.topology, cluster), f"{NAMESPACE}{names.scope}"]

@@ -102,8 +102,13 @@ async def setup(lab: Lab | Bare, cluster: Cluster) -> None:
     """Make every copy of every instance, as Patroni takes them over."""
     nodes = lab.nodes(cluster)
     await together(*map(make_ready, nodes))
+    await together(*(make_instance(lab, instance) for instance in cluster.instances))
+
+
+async def make_instance(lab: Deployment, instance: Instance) -> None:
+    """Make all its copies, with the role by which Patroni rewinds."""
     role = f"create role {REWINDER} with login password '{lab.secrets().services[REWIND]}';\n{MAY_REWIND}"
-    await together(*(instances.setup(lab, instance, role) for instance in cluster.instances))
+    await instances.setup(lab, instance, role)
 
 
 async def observe(lab: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
@@ -153,7 +158,7 @@ async def start_etcd(lab: Deployment, cluster: Cluster, note: Note = lambda _: N
         raise LabError(what, where=cluster.name, hint="'journalctl -u etcd' on the others says why")
     for node in voters:
         if node not in up:
-            await _replace(lab, cluster, up[0], node)
+            await replace_member(lab, cluster, up[0], node)
     await _take_writes(lab, cluster, up[0], note)
 
 
@@ -187,7 +192,7 @@ def _without_etcd(lab: Deployment, name: str) -> list[str]:
     return [unit for unit in units(lab.topology, name) if unit != ETCD]
 
 
-async def _replace(lab: Deployment, cluster: Cluster, by: Node, node: Node) -> None:
+async def replace_member(lab: Deployment, cluster: Cluster, by: Node, node: Node) -> None:
     """Make a node whose etcd has no data, or none that is of use, a new member in place of the one that it was.
 
     Source: etcd, "Runtime reconfiguration": replace a failed machine. It takes no new member until all others have
@@ -259,18 +264,21 @@ async def stop_instances(
     async def on_machine(node: Node, *, primaries: bool) -> None:
         here = [instance for instance in instances if node.name in instance.nodes]
         chosen = [instance for instance in here if (state.instance(instance.name).primary == node.name) == primaries]
-        if chosen:
-            names = map(InstanceNames, chosen)
-            await _disable(node, [unit for name in names for unit in (name.patroni, name.vip_manager)])
-            for instance in chosen:
-                await _end_server(node, instance)
-            # vip-manager leaves it where it is.
-            await node.run(
-                ["sh", "-ec", RELEASE, "release", *(str(instance.primary_vip.address) for instance in chosen)]
-            )
+        await stop_copies(node, chosen)
 
     for primaries in (False, True):
         await together(*(on_machine(node, primaries=primaries) for node in on))
+
+
+async def stop_copies(node: Node, chosen: Sequence[Instance]) -> None:
+    """Stop these instances on one node, and have that stay so over a boot."""
+    if not chosen:
+        return
+    await _disable(node, [unit for name in map(InstanceNames, chosen) for unit in (name.patroni, name.vip_manager)])
+    for instance in chosen:
+        await _end_server(node, instance)
+    # vip-manager leaves it where it is.
+    await node.run(["sh", "-ec", RELEASE, "release", *(str(instance.primary_vip.address) for instance in chosen)])
 
 
 async def _end_server(node: Node, instance: Instance) -> None:
@@ -330,7 +338,7 @@ async def _rejoin_etcd(lab: Deployment, cluster: Cluster, node: Node, note: Note
     if node.name in {member.name for member in voters}:
         useful = await _has_data(node) and await _starts(node)
         if not useful and state.quorum.quorate and 2 * len(others) > len(voters):
-            await _replace(lab, cluster, others[0], node)
+            await replace_member(lab, cluster, others[0], node)
     # The store of a new member may be larger than that of the others.
     if state.quorum.quorate and others:
         await _take_writes(lab, cluster, others[0], note)

@@ -178,7 +178,9 @@ class Patroni:
         """End the standby or the pause; a restart leaves nothing."""
         return await planned_work.take_back(lab, cluster, work, node)
 
-    async def start_from(self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+    async def start_from(
+        self, lab: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+    ) -> None:
         """Stop only the instances that go back."""
         await from_archive.start_from(lab, cluster, refills, progress)
 

@@ -66,6 +66,11 @@ async def make_instance(lab: Deployment, instance: Instance) -> None:
     await instances.setup(lab, instance)
 
 
+async def release(lab: Deployment, instance: Instance, node: str) -> None:
+    """There is nothing to do: the CIB has banned it."""
+    del lab, instance, node
+
+
 async def admit(lab: Deployment, cluster: Cluster, machine: str) -> None:
     """Give the nodes the certificate that they lack; a new witness has another authority than they have run with."""
     if cluster.witness and lab.topology.witness:

@@ -8,10 +8,13 @@ further than what was filled, and a node that isn't started at all would be fenc
 from collections.abc import Sequence
 
 from tuchanka.archive.refill import put_others_aside
-from tuchanka.lab.lab import Lab
+from tuchanka.errors import RestoreRefused
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import Refill
-from tuchanka.providers.base import make_ready
+from tuchanka.providers.base import Power, make_ready
+from tuchanka.stacks.common.instance import set_passwords
+from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.restore import bring_up, cold_start
 from tuchanka.topology.types import Cluster
@@ -25,7 +28,7 @@ install -d -o postgres -g postgres "${1%/*}"
 LET_GO = '[ "$(cat "$1" 2>/dev/null)" != held ] || rm "$1"'
 
 
-async def start_from(lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+async def start_from(lab: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
     """Stop the cluster, fill the copies, and bring the cluster up with them; a run that was killed is repeated.
 
     Raises:
@@ -42,6 +45,8 @@ async def start_from(lab: Lab, cluster: Cluster, refills: Sequence[Refill], prog
     held = _held(cluster, refills)
     await _mark(lab, cluster, held, HOLD)
     state = await bring_up.start_from_nothing(lab, cluster, await cold_start.plan(lab, cluster, held=held), progress)
+    for one in refills:  # the archive has those of its time
+        await set_passwords(lab, cluster.instance(one.instance), one.node)
     await _mark(lab, cluster, held, LET_GO)
     await bring_up.restore_all(lab, cluster, state, progress, force=True)
     with progress.step("healthy", cluster.name) as note:
@@ -55,7 +60,7 @@ def _held(cluster: Cluster, refills: Sequence[Refill]) -> tuple[tuple[str, str],
     )
 
 
-async def _mark(lab: Lab, cluster: Cluster, held: Sequence[tuple[str, str]], script: str) -> None:
+async def _mark(lab: Deployment, cluster: Cluster, held: Sequence[tuple[str, str]], script: str) -> None:
     """Run a script for each copy; its argument is the mark of data that is half changed."""
     await together(
         *(
@@ -65,16 +70,23 @@ async def _mark(lab: Lab, cluster: Cluster, held: Sequence[tuple[str, str]], scr
     )
 
 
-async def _stop(lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+async def _stop(lab: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
     """Stop the cluster; where nothing is left, by the machines' power.
 
     Pacemaker waits without end for the stop of a server whose data is gone, and there is nothing that could be lost.
+
+    Raises:
+        RestoreRefused: it runs on servers, whose power isn't ours.
     """
     if any(one.discards for one in refills):
         with progress.step("stop", cluster.name):
             await control.stop(lab, cluster)
         return
     nodes = lab.nodes(cluster)
-    with progress.step("power cycle", cluster.name):
-        await together(*(node.power_off() for node in nodes))
-        await together(*map(make_ready, nodes))
+    if switched := [node for node in nodes if isinstance(node, Power)]:
+        with progress.step("power cycle", cluster.name):
+            await together(*(node.power_off() for node in switched))
+            await together(*map(make_ready, nodes))
+    elif running := [node.name for node in (await observe(lab, cluster)).nodes if node.stack_running]:
+        what = "Pacemaker runs there, and can't stop a server whose data is gone"
+        raise RestoreRefused(what, where=", ".join(running), hint="reset the machine, and run this again")

@@ -1,0 +1,140 @@
+"""Who is in a running cluster: a ``lab.configuration.Members``.
+
+Source: etcd, "Runtime reconfiguration". Its members change one at a time, so that any two majorities overlap.
+"""
+
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+
+from tuchanka.errors import CommandFailed, DeadlineExceeded, MachineError
+from tuchanka.lab.lab import Deployment
+from tuchanka.providers.base import Node, make_ready
+from tuchanka.stacks.patroni import operate
+from tuchanka.stacks.patroni.names import (
+    CLIENT_PORT,
+    ETCD,
+    ETCD_DATA,
+    NAMESPACE,
+    PEER_PORT,
+    SECRETS,
+    InstanceNames,
+    instances_on,
+    members,
+    patroni_clusters,
+)
+from tuchanka.stacks.patroni.render import etcd_files
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import together, wait_until
+
+# Patroni writes the same when it takes a server over.
+INCLUDE = """
+echo "include 'postgresql.base.conf'" > "$1/postgresql.conf"
+chown postgres:postgres "$1/postgresql.conf"
+"""
+# Arguments: the endpoint of a member that goes, and the id of one that stays. Only the leader takes that order.
+GIVE_UP_THE_LEAD = """
+lead=$(etcdctl --endpoints="$1" endpoint status | awk -F ', ' '{ print $5 }')
+[ "$lead" != true ] || etcdctl --endpoints="$1" move-leader "$2"
+"""
+
+
+def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
+    """There is none: ``check`` has seen to three members of etcd before and after."""
+    del was, now
+    return None
+
+
+async def make_instance(lab: Deployment, instance: Instance) -> None:
+    """Make it as in a new cluster. What etcd has of an earlier one of its name goes."""
+    for node in map(lab.machine, instance.nodes):
+        await node.run(["sh", "-ec", INCLUDE, "include", instance.paths.config])
+    await operate.make_instance(lab, instance)
+    cluster = lab.topology.cluster_with_instance(instance.name)
+    by, _ = await _known(lab, cluster)
+    await by.run(["etcdctl", "del", "--prefix", f"{NAMESPACE}{InstanceNames(instance).scope}/"])
+
+
+async def release(lab: Deployment, instance: Instance, node: str) -> None:
+    """Stop its Patroni, its server and its address."""
+    await operate.stop_copies(lab.machine(node), [instance])
+
+
+async def regroup(lab: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
+    """Make etcd's members those of the topology. Safe to repeat; Patroni starts when the cluster is brought up.
+
+    etcd takes no new member while one is dead, so such a one goes first; all others go last.
+    """
+    del coming, going
+    await together(*map(make_ready, lab.machines_of((cluster,))))
+    wanted = {str(member.address): lab.machine(member.name) for member in members(lab.topology, cluster)}
+    by, known = await _known(lab, cluster)
+    for address in sorted(known.keys() - wanted.keys()):
+        if not await _is_healthy(by, address):
+            await _remove(by, known.pop(address))
+    lacking = [address for address in wanted if address not in known or not await _is_healthy(by, address)]
+    for address in sorted(lacking, key=lambda address: address not in known):
+        await wanted[address].put(etcd_files(lab.topology, wanted[address].name))
+        await operate.replace_member(lab, cluster, by, wanted[address])
+    by, known = await _known(lab, cluster)
+    successor = known[str(lab.topology.machine(by.name).address)]
+    for address in sorted(known.keys() - wanted.keys()):
+        await by.run(["sh", "-ec", GIVE_UP_THE_LEAD, "lead", f"{address}:{CLIENT_PORT}", successor])
+        await _remove(by, known[address])
+    topology = lab.topology
+    voting = {member.name for other in patroni_clusters(topology) for member in members(topology, other)}
+    names = [node.name for node in cluster.nodes] + ([topology.witness.name] if topology.witness else [])
+    for name in (name for name in names if name not in voting and lab.made(name)):
+        with suppress(MachineError, DeadlineExceeded):  # etcd has forgotten it, and it may be off for good
+            await _end_etcd(lab.machine(name))
+
+
+async def _known(lab: Deployment, cluster: Cluster) -> tuple[Node, dict[str, str]]:
+    """Return a member that stays and has a quorum, and address → id of all members that etcd has."""
+
+    async def ask() -> tuple[Node, dict[str, str]] | None:
+        for machine in (lab.machine(member.name) for member in members(lab.topology, cluster)):
+            done = await machine.run(["etcdctl", "--write-out=json", "member", "list"], check=False)
+            if not done.status and await _is_healthy(machine, "127.0.0.1"):
+                return machine, read_members(done.stdout)
+        return None
+
+    hint = f"'tuchanka up {cluster.name}' repairs it"
+    return await wait_until(ask, deadline_s=operate.START_S, interval_s=1, what="a quorum of etcd", hint=hint)
+
+
+def read_members(listed: str) -> dict[str, str]:
+    """Return address → id of what ``etcdctl member list`` says as JSON. Pure."""
+    return {
+        one["peerURLs"][0].removeprefix("http://").removesuffix(f":{PEER_PORT}"): f"{one['ID']:x}"
+        for one in json.loads(listed)["members"]
+    }
+
+
+async def _is_healthy(by: Node, address: str) -> bool:
+    asked = ["etcdctl", f"--endpoints={address}:{CLIENT_PORT}", "endpoint", "health"]
+    return not (await by.run(asked, check=False)).status
+
+
+async def _remove(by: Node, member: str) -> None:
+    """It refuses until the others have been connected for some seconds."""
+
+    async def is_gone() -> bool:
+        done = await by.run(["etcdctl", "member", "remove", member], check=False)
+        if done.status and "unhealthy cluster" not in done.stderr:
+            raise CommandFailed(by.name, "etcdctl member remove", done.status, done.stderr)
+        return not done.status
+
+    await wait_until(is_gone, deadline_s=operate.START_S, interval_s=1, what="etcd to let a member go")
+
+
+async def _end_etcd(machine: Node) -> None:
+    script = f"! systemctl cat {ETCD} > /dev/null 2>&1 || systemctl disable --quiet --now {ETCD}"
+    await machine.run(["sh", "-ec", f"{script}; rm -rf {ETCD_DATA}/member", "etcd"], timeout=operate.STOP_S)
+
+
+async def dismiss(cluster: Cluster, node: Node) -> None:
+    """Stop it, and remove etcd's data and the passwords."""
+    await operate.stop_copies(node, instances_on(cluster, node.name))
+    await _end_etcd(node)
+    await node.run(["sh", "-c", f"rm -f {SECRETS} /var/lib/postgresql/*.pgpass"])

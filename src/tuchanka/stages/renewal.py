@@ -1,0 +1,118 @@
+"""New passwords and certificates for clusters that serve.
+
+They are the deployment's at once, and each machine is marked as owing them until it has them in force. Whatever
+brings a cluster up ends that: after a kill, and after a rollback to a time when the machines had the old ones.
+"""
+
+import shlex
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Literal, get_args
+
+from tuchanka.errors import LabError, TuchankaError
+from tuchanka.files import File, write_atomically
+from tuchanka.lab.configuration import configuration_of
+from tuchanka.lab.lab import Deployment, needed_by
+from tuchanka.lab.progress import Progress
+from tuchanka.lab.secrets import OF_ALL, certificate_files, ensure_secrets, forget_certificates
+from tuchanka.lab.stack import stacks_of
+from tuchanka.providers.base import Node, make_ready
+from tuchanka.services import heartbeat, registry
+from tuchanka.stacks.common.instance import replicator_files, set_passwords
+from tuchanka.topology.types import Cluster
+from tuchanka.waiting import apart, together
+
+Renewable = Literal["passwords", "certificates"]
+NEW = ".tuchanka-new"
+RELOAD_S = 120.0
+
+
+def _owed(lab: Deployment, what: Renewable) -> Path:
+    """Return the folder with a file for each machine that owes it; it is there once that was renewed."""
+    return lab.folder.secrets / f"owed-{what}"
+
+
+def _owing(lab: Deployment, what: Renewable, names: Collection[str]) -> list[str]:
+    return [name for name in names if (_owed(lab, what) / name).exists()]
+
+
+def _mark(lab: Deployment, what: Renewable, names: Collection[str]) -> None:
+    _owed(lab, what).mkdir(exist_ok=True)
+    for name in names:
+        write_atomically(_owed(lab, what) / name, "")
+
+
+def went_back(lab: Deployment, machine: str) -> None:
+    """Note that a machine is as it was earlier, and may have old ones."""
+    for what in get_args(Renewable):
+        if _owed(lab, what).exists():
+            _mark(lab, what, [machine])
+
+
+def renew(lab: Deployment, what: Renewable) -> None:
+    """Make new ones, and have all machines owe them."""
+    machines = [machine.name for machine in lab.topology.machines]
+    _mark(lab, what, [name for name in machines if lab.made(name)])
+    if what == "certificates":
+        forget_certificates(lab.folder, [*machines, *(file.stem for file in lab.folder.secrets.glob("role-*.pem"))])
+    else:
+        of_stacks = (name for stack in stacks_of(lab.topology) for name in stack.secrets)
+        ensure_secrets(lab.folder, (), anew=(*OF_ALL, heartbeat.PASSWORD, *of_stacks))
+
+
+async def catch_up(
+    lab: Deployment, cluster: Cluster, progress: Progress, wake: Collection[str] = ()
+) -> list[TuchankaError]:
+    """Put in force what the cluster's machines owe, and return why some go on owing it: they may be lost for good.
+
+    Those to ``wake`` are switched on for it. A cluster that lacks a primary gets nothing yet.
+    """
+    nodes = _owing(lab, "passwords", [node.name for node in cluster.nodes])
+    certified = _owing(lab, "certificates", needed_by(lab.topology, [cluster]))
+    if not (nodes or certified):
+        return []
+    state = await lab.stack_of(cluster).observe(lab, cluster)
+    primaries = {instance.name: primary for instance in state.instances if (primary := instance.primary)}
+    if len(primaries) < len(cluster.instances):
+        return [LabError("lacks a primary", where=cluster.name)]
+    await together(*(make_ready(lab.machine(name)) for name in {*nodes, *certified} if name in wake))
+    _, failed = await apart(*(_certify(lab, name, progress) for name in certified))
+    given, silent = await apart(*(give_passwords(lab, name) for name in nodes))
+    if given:
+        with progress.step("passwords", cluster.name):
+            for instance in cluster.instances:
+                await set_passwords(lab, instance, primaries[instance.name])
+            await configuration_of(cluster).take_secrets(lab, cluster)
+        for name in given:
+            (_owed(lab, "passwords") / name).unlink()
+    return [*failed, *silent]
+
+
+async def _certify(lab: Deployment, name: str, progress: Progress) -> None:
+    topology = lab.topology
+    if name in registry.certified(topology):
+        with progress.step("certify", name):
+            await _replace(lab.machine(name), certificate_files(lab.folder, topology, topology.machine(name)))
+            await lab.machine(name).run(["sh", "-ec", registry.recertify(topology, name)], timeout=RELOAD_S)
+    (_owed(lab, "certificates") / name).unlink(missing_ok=True)
+
+
+async def give_passwords(lab: Deployment, node: str) -> str:
+    """Replace a node's files, and return its name."""
+    of_stack = configuration_of(lab.topology.cluster_of(node)).secret_files(lab)
+    await _replace(lab.machine(node), {**replicator_files(lab.secrets().replication), **of_stack})
+    return node
+
+
+async def before_setup(lab: Deployment, cluster: Cluster) -> None:
+    """Give nodes that were installed with older passwords those that their instances are about to be made with."""
+    for name in _owing(lab, "passwords", [node.name for node in cluster.nodes]):
+        await make_ready(lab.machine(name))
+        await give_passwords(lab, name)
+
+
+async def _replace(machine: Node, files: Mapping[str, File]) -> None:
+    """Replace files that belong together by one command, and so that it outlives a loss of power."""
+    await machine.put({path + NEW: file for path, file in files.items()})
+    script = f'set -- {shlex.join(files)}; for it; do sync "$it{NEW}"; done; for it; do mv -T "$it{NEW}" "$it"; done'
+    await machine.run(["sh", "-ec", f'{script}; for it; do sync "${{it%/*}}"; done', "replace"])

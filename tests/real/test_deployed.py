@@ -1,0 +1,205 @@
+"""A cluster on servers meets its owner's S3 store, directory and KDC, and every fault of Figures.
+
+With KEEP_BEDS=1 a bed that is there is used as it is, and stays.
+"""
+
+import asyncio
+import json
+import os
+import shlex
+import shutil
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.patience import until
+from tests.real.bed.__main__ import KEPT
+from tests.real.test_adopt import BED, Bed, roles
+from tests.real.test_deploy import APPLY
+from tuchanka.faults.resources import FORK_BOMB
+from tuchanka.lab.folder import LabFolder
+from tuchanka.lab.secrets import authority, authority_files, certificate_files, ensure_secrets
+from tuchanka.operations.packages import add_packages, lacking_packages
+from tuchanka.providers.servers import server
+from tuchanka.services import registry, store
+from tuchanka.services.accounts import names
+from tuchanka.services.accounts.servers import keytab_text
+from tuchanka.stages.machines import prepare
+from tuchanka.topology.load import parse
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
+
+SERVERS = (ROOT / "examples/servers.toml").read_text()
+DEPOT = "10.77.0.14"
+GROUPS = '[accounts.groups]\ndba = ["pg_monitor"]\n'
+OWNERS = f"""{GROUPS}[accounts.people]
+alice = ["dba"]
+[services.depot]
+address = "{DEPOT}"
+site = "dc3"
+runs = ["store", "kdc", "directory"]
+"""
+"""The owner's services are made as a lab's would be."""
+ARCHIVE = f"""\
+[archive]
+endpoint = "{DEPOT}"
+bucket = "{store.BUCKET}"
+key_file = "s3.key"
+ca_file = "ca.pem"
+passphrase_file = "passphrase"
+"""
+ACCOUNTS = f"""{GROUPS}[accounts.directory]
+host = "{DEPOT}"
+base = "dc=tuchanka"
+login = "uid={{}},ou=people,dc=tuchanka"
+reader = "cn=reader,dc=tuchanka"
+password_file = "reader.password"
+ca_file = "ca.pem"
+[accounts.kerberos]
+realm = "TUCHANKA"
+kdcs = ["{DEPOT}"]
+keytab_file = "postgres.keytab"
+"""
+SIGNAL = "pkill -%s -u postgres -x postgres"
+ISOLATE = "nft 'table inet cut { chain in { type filter hook input priority 0; ip saddr { %s } iif != lo drop; }; }'"
+FAULTS = {
+    "power-off": ("off",),
+    "reset": ("cycle",),
+    "unlink": ("unplug",),
+    "isolate-site": ISOLATE % "10.77.0.11-10.77.0.13, 10.77.0.254",
+    "freeze-sbd": "pkill -STOP -x sbd",
+    "freeze-corosync": "pkill -STOP -x corosync",
+    "freeze-pacemakerd": "pkill -STOP -x pacemakerd",
+    "kill-postgres": SIGNAL % "KILL",
+    "freeze-postgres": SIGNAL % "STOP",
+    "fork-bomb": f"systemd-run --expand-environment=no -p TasksMax=infinity -p Nice=19 perl -e '{FORK_BOMB}'",
+    "data-disk-full": "cd /var/lib/postgresql; cat /dev/zero > filler; true",
+    "shut-down": "systemctl poweroff --no-block",
+    "switchover": None,
+}
+"""What the bed does to the primary's server, or a command there."""
+
+
+async def make_depot(bed: Bed) -> None:
+    """Install the owner's services, and put the files that name them beside the topology."""
+    text = SERVERS.replace('provider = "servers"', "").replace("[network]", '[network]\nhost = "10.77.0.254"')
+    topology, beside = parse(text + OWNERS, "owners.toml"), bed.file.parent
+    folder, depot = LabFolder(beside), server("depot", "depot", str(bed.config))
+    secrets = ensure_secrets(folder, registry.secrets(topology)).services
+    await add_packages(depot, await lacking_packages(depot, registry.machine_packages(topology)))
+    await depot.run(
+        ["sh", "-c", f"systemctl stop slapd nginx 'swift*' 'krb5*'; echo {DEPOT} depot.tuchanka >> /etc/hosts"]
+    )
+    files = registry.files(topology, "depot") | registry.secret_files(topology, "depot", secrets)
+    await depot.put(
+        files | authority_files(folder, topology) | certificate_files(folder, topology, topology.services[0])
+    )
+    await prepare(topology, depot)
+    await depot.run(["systemctl", "daemon-reload"])
+    await depot.run(["systemctl", "restart", *registry.units(topology, "depot")], timeout=600)
+    keys = dict.fromkeys(names.server_principals(topology), secrets[names.SERVERS])
+    keys[names.REPLICATOR] = secrets[names.STANDBYS]
+    await depot.run(["ktutil"], stdin=keytab_text(keys, topology, "/root/keytab").encode())
+    (beside / "postgres.keytab").write_bytes(await depot.get("/root/keytab"))
+    (beside / "s3.key").write_text(f"{store.ACCESS_KEY}\n{secrets[store.SECRET]}\n")
+    (beside / "reader.password").write_text(secrets[names.READER])
+    (beside / "alice.password").write_text(secrets[names.person_secret("alice")])
+    (beside / "passphrase").write_text("only the owner knows it\n")
+    shutil.copy(authority(folder, topology), beside / "ca.pem")
+
+
+@pytest.fixture(scope="module")
+def bed() -> Iterator[Bed]:
+    if os.geteuid() != 0 or not shutil.which("socat"):
+        pytest.skip("the servers need root and socat")
+    made = Bed("deployed", KEPT.with_name("deployed") / "owner/my.toml")
+    try:
+        made.run(*BED, "up", "pg1", "pg2", "qw", "depot")
+        made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 20\n")
+        if not made.file.exists():
+            made.file.parent.mkdir(exist_ok=True)
+            asyncio.run(make_depot(made))
+            made.file.write_text(SERVERS.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
+            made.tuchanka(*APPLY)
+        yield made
+    finally:
+        if not os.environ.get("KEEP_BEDS"):
+            made.run(*BED, "down")
+
+
+def sql(bed: Bed, statement: str) -> str:
+    return bed.tuchanka("psql", "shop", "--", "-Atc", statement).stdout.strip()
+
+
+def add(bed: Bed, tables: str) -> None:
+    if tables not in bed.file.read_text():
+        bed.file.write_text(bed.file.read_text() + tables)
+    gap = bed.json(*APPLY)["instances"]["shop"]
+    sys.stdout.write(f"{gap}\n")
+    assert gap["acknowledged"] > 0 == gap["lost"]
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_it_recovers_as_a_lab_does(bed: Bed, tmp_path: Path, fault: str) -> None:
+    sql(bed, "drop user if exists beats; create user beats superuser password 'beats123'")
+    (primary,), do = (node for node, role in roles(bed).items() if role == "primary"), FAULTS[fault]
+    words = (*BED, *do, primary) if isinstance(do, tuple) else (*BED, "console", primary, "sh", "-c", do or "")
+    if do is None:
+        words = (str(Path(sys.executable).with_name("tuchanka")), "--topology", str(bed.file), "switchover", "shop")
+    options = ("--yes", "--run", shlex.join(words), "--fault", fault, "--out", str(tmp_path / "run"))
+    measured = bed.tuchanka("measure", "user=beats dbname=postgres", *options, inside=True, check=False)
+    sys.stdout.write(measured.stdout)
+    bed.run(*BED, "on", primary)
+    bed.run(*BED, "plug", primary)
+    if fault in {"fork-bomb", "freeze-pacemakerd"}:
+        bed.run(*BED, "cycle", primary)
+    until(
+        lambda: (
+            bed.run(*BED, "console", primary, "rm", "-f", "/var/lib/postgresql/filler", check=False).returncode == 0
+        )
+    )
+    bed.tuchanka("up")
+    (trial,) = json.loads((tmp_path / "run/summary.json").read_text())["trials"]
+    assert (trial["recovered"], trial["lost"]) == (True, 0)
+
+
+def test_an_archive_comes_and_takes_the_instance_back(bed: Bed) -> None:
+    add(bed, ARCHIVE)
+    sql(bed, "create table kept as select 42 as n")
+    bed.tuchanka("archive", "backup", "shop")
+    then = sql(bed, "select now()")
+    sql(bed, "delete from kept")
+    bed.tuchanka(*APPLY, "--renew", "passwords", "--renew", "certificates")
+    bed.tuchanka("archive", "restore", "shop", "--at", then, "--aside", "pg2:5499")
+    assert bed.on("pg2", "runuser -u postgres -- psql -p 5499 -Atc 'select n from kept'") == "42\n"
+    bed.tuchanka("archive", "discard", "shop", "pg2")
+    bed.tuchanka("archive", "restore", "shop", "--at", then, "--yes")
+    assert sql(bed, "select n from kept") == "42"
+    bed.tuchanka("archive", "backup", "shop")
+    bed.tuchanka("archive", "verify")
+
+
+def test_accounts_come_and_replace_no_file_of_the_owner(bed: Bed) -> None:
+    bed.file.write_text(bed.file.read_text() + ACCOUNTS)
+    with bed.meanwhile("pg2", "echo '[libdefaults]' > /etc/krb5.conf", "rm /etc/krb5.conf"):
+        assert "/etc/krb5.conf is somebody else's" in bed.tuchanka(*APPLY, check=False).stderr
+    add(bed, ACCOUNTS)
+    bed.tuchanka("roles", "sync", "shop")
+    password = (bed.file.parent / "alice.password").read_text()
+    login = "host=10.77.0.101 user=alice dbname=postgres sslmode=verify-full sslrootcert=/etc/tuchanka/ca.pem"
+    asked = "select pg_has_role('pg_monitor', 'member')"
+    assert bed.on("pg2", f"PGPASSWORD={password} psql '{login}' -Atc \"{asked}\"") == "t\n"
+    until(lambda: bed.json("status")[0]["healthy"], "services without a problem")
+
+
+def test_the_archive_outlives_all_servers(bed: Bed) -> None:
+    sql(bed, "insert into kept values (43)")
+    bed.tuchanka("archive", "backup", "shop")
+    bed.run(*BED, "wipe", "pg1", "pg2", "qw")
+    bed.tuchanka(*APPLY)
+    bed.tuchanka("restore", "prod", "--from-archive", "--force", "--yes")
+    assert sql(bed, "select sum(n) from kept") == "85"
+    assert bed.json("switchover", "shop")["lost"] == 0
