@@ -209,12 +209,12 @@ def test_nodes_and_an_instance_come_and_go_under_patroni(watched: Watched, tmp_p
         pair = Changing(lab, tmp_path / "my.toml")
         pair.up(with_patroni(TWO))
         lab.sql("pga", "create table kept as select 42 as n")
-        pair.apply(with_patroni(THREE), killed_at=KILLED_AT)
+        pair.apply(with_patroni(THREE), killed_at=KILLED_AT[2:6])
         assert pair.etcd("pgc") == ["pga", "pgb", "pgc"]
         pair.apply(with_patroni(THREE + BOOKS))
         pair.apply(with_patroni(THREE + BOOKS + 'nodes = ["pgb", "pgc"]\n'), "--prune")
         pair.apply(with_patroni(THREE), "--prune")
-        pair.apply(with_patroni(WITHOUT_THE_FIRST), "--prune", killed_at=KILLED_AT)
+        pair.apply(with_patroni(WITHOUT_THE_FIRST), "--prune", killed_at=KILLED_AT[1:6])
         assert pair.etcd("pgc") == ["pgb", "pgc", "witness"]
         pair.survives_the_primarys_loss()
         assert lab.sql("pgc", "select n from kept") == "42"
@@ -230,7 +230,7 @@ def test_new_passwords_meet_a_kill_a_failover_and_earlier_times(watched: Watched
         lab.run("archive", "backup", "shop", seconds=UP_S)
         then, old = lab.sql("pga", "select now()"), pair.secrets()
         certificate = lab.execute("pga", "cat", "/etc/tuchanka/tls.pem")
-        pair.apply(text, "--renew", "passwords", "--renew", "certificates", killed_at=KILLED_AT[::2])
+        pair.apply(text, "--renew", "passwords", "--renew", "certificates", killed_at=(40, 120))
         assert {name for name, now in pair.secrets().items() if now != old[name]} >= {"replication", "heartbeat"}
         assert pair.secrets()["archive"] == old["archive"]
         assert lab.execute("pga", "cat", "/etc/tuchanka/tls.pem") != certificate

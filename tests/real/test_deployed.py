@@ -149,7 +149,17 @@ def test_it_recovers_as_a_lab_does(bed: Bed, tmp_path: Path, fault: str) -> None
     words = (*BED, *do, primary) if isinstance(do, tuple) else (*BED, "console", primary, "sh", "-c", do or "")
     if do is None:
         words = (str(Path(sys.executable).with_name("tuchanka")), "--topology", str(bed.file), "switchover", "shop")
-    options = ("--yes", "--run", shlex.join(words), "--fault", fault, "--out", str(tmp_path / "run"))
+    options = (
+        "--yes",
+        "--duration",
+        "55s",
+        "--run",
+        shlex.join(words),
+        "--fault",
+        fault,
+        "--out",
+        str(tmp_path / "run"),
+    )
     measured = bed.tuchanka("measure", "user=beats dbname=postgres", *options, inside=True, check=False)
     sys.stdout.write(measured.stdout)
     bed.run(*BED, "on", primary)

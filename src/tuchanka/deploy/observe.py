@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from tuchanka.deploy.server import QUERY, SYSTEM, Server, read_server
 from tuchanka.deploy.wanted import PROGRAMS, Wanted
 from tuchanka.errors import MachineError
-from tuchanka.files import LARGEST_BYTES
+from tuchanka.files import LARGEST_BYTES, File
 from tuchanka.lab.asking import ask
 from tuchanka.lab.record import RECORD, digest, read_digests
 from tuchanka.postgres.psql import AS_POSTGRES, command
@@ -54,7 +54,8 @@ async def observe(machine: Node, wanted: Wanted, instances: Sequence[Instance]) 
     if shown.keys() != sections.keys():
         raise MachineError("can't be looked at", where=machine.name, hint="is there room in its /tmp?")
     files = _read_files(wanted, shown)
-    for path, file in wanted.files.items():
+    going = {path: File("") for path, usage in wanted.usages.items() if usage.own_lines}
+    for path, file in {**going, **wanted.files}.items():
         found = files.get(path)
         is_shown = not path.startswith(PROGRAMS) and path not in wanted.secrets
         if found and is_shown and found.digest not in {"", digest(file.content)} and found.size <= LARGEST_BYTES:

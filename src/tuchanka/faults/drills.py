@@ -42,10 +42,10 @@ DRILLS: Mapping[str, Callable[[Spot], Awaitable[float]]] = {"switchover": switch
 async def undo(spot: Spot) -> None:
     """Do now what a node's timer would do."""
     script = (
-        f"! systemctl is-active --quiet {UNDO}.timer || {{ systemctl start {UNDO}; systemctl stop {UNDO}.timer; }}"
+        f"! systemctl is-active --quiet {UNDO}.timer || {{ systemctl start {UNDO} && systemctl stop {UNDO}.timer; }}"
     )
     for machine in spot.machines:
-        await machine.run(["sh", "-c", f"{script}; true", "undo"])
+        await machine.run(["sh", "-c", script, "undo"])
 
 
 def refuse_forbidden(topology: Topology, faults: Iterable[str], now: datetime) -> None:

@@ -18,7 +18,7 @@ from tuchanka.lab.secrets import OF_ALL, certificate_files, ensure_secrets, forg
 from tuchanka.lab.stack import stacks_of
 from tuchanka.providers.base import Node, make_ready
 from tuchanka.services import heartbeat, registry
-from tuchanka.stacks.common.instance import replicator_files, set_passwords
+from tuchanka.stacks.common.instance import password_files, set_passwords
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import apart, together
 
@@ -77,7 +77,7 @@ async def catch_up(
         return [LabError("lacks a primary", where=cluster.name)]
     await together(*(make_ready(lab.machine(name)) for name in {*nodes, *certified} if name in wake))
     _, failed = await apart(*(_certify(lab, name, progress) for name in certified))
-    given, silent = await apart(*(give_passwords(lab, name) for name in nodes))
+    given, silent = await apart(*(_give_passwords(lab, name) for name in nodes))
     if given:
         with progress.step("passwords", cluster.name):
             for instance in cluster.instances:
@@ -97,10 +97,9 @@ async def _certify(lab: Deployment, name: str, progress: Progress) -> None:
     (_owed(lab, "certificates") / name).unlink(missing_ok=True)
 
 
-async def give_passwords(lab: Deployment, node: str) -> str:
+async def _give_passwords(lab: Deployment, node: str) -> str:
     """Replace a node's files, and return its name."""
-    of_stack = configuration_of(lab.topology.cluster_of(node)).secret_files(lab)
-    await _replace(lab.machine(node), {**replicator_files(lab.secrets().replication), **of_stack})
+    await _replace(lab.machine(node), password_files(lab, node))
     return node
 
 
@@ -108,7 +107,7 @@ async def before_setup(lab: Deployment, cluster: Cluster) -> None:
     """Give nodes that were installed with older passwords those that their instances are about to be made with."""
     for name in _owing(lab, "passwords", [node.name for node in cluster.nodes]):
         await make_ready(lab.machine(name))
-        await give_passwords(lab, name)
+        await _give_passwords(lab, name)
 
 
 async def _replace(machine: Node, files: Mapping[str, File]) -> None:

@@ -20,6 +20,7 @@ from tuchanka.waiting import together
 
 INITDB_S = 120.0
 ROUNDS = 4096
+ALTER = "select format('alter role %I password %L', rolname, '{1}') from pg_roles where rolname = '{0}' \\gexec\n"
 IS_EMPTY = '[ ! -e "$1" ] || [ -z "$(ls -A "$1/" 2>&1)" ]'
 
 
@@ -60,18 +61,29 @@ def verifier(password: str, salt: bytes) -> str:
     return "SCRAM-SHA-256${}:{}${}:{}".format(ROUNDS, *parts)
 
 
+def password_files(lab: Deployment, node: str) -> dict[str, File]:
+    """Return path → file of all by which a node is let in by the others."""
+    of_stack = configuration_of(lab.topology.cluster_of(node)).secret_files(lab)
+    return {**replicator_files(lab.secrets().replication), **of_stack}
+
+
 async def set_passwords(lab: Deployment, instance: Instance, primary: str) -> None:
-    """Give the roles that are ours the deployment's passwords; that waits for no standby, which may need them."""
-    secrets, stack = lab.secrets(), configuration_of(lab.topology.cluster_of(primary))
-    roles = {
-        role: secrets.services[name] for role, name in {heartbeat.USER: heartbeat.PASSWORD, **stack.roles}.items()
-    }
-    statements = "".join(
-        f"alter role {role} password '{verifier(password, os.urandom(16))}';\n"
-        for role, password in {"replicator": secrets.replication, **roles}.items()
+    """Give our roles the deployment's passwords; that waits for no standby, which may need them.
+
+    Those of the nodes stay where somebody has changed their files by hand.
+    """
+    secrets, machine = lab.secrets(), lab.machine(primary)
+    roles = {heartbeat.USER: secrets.services[heartbeat.PASSWORD]}
+    files = password_files(lab, primary).items()
+    compared = (
+        machine.run(["cmp", "-s", "-", path], stdin=file.content.encode(), check=False) for path, file in files
     )
+    if not any(done.status for done in await together(*compared)):
+        of_stack = configuration_of(lab.topology.cluster_of(primary)).roles
+        roles |= {"replicator": secrets.replication} | {role: secrets.services[of_stack[role]] for role in of_stack}
+    statements = "".join(ALTER.format(role, verifier(password, os.urandom(16))) for role, password in roles.items())
     local = f"begin read write;\nset local synchronous_commit = local;\n{statements}commit;\n"
-    await psql(lab.machine(primary), instance.port, local, programs=instance.paths.programs)
+    await psql(machine, instance.port, local, programs=instance.paths.programs)
 
 
 def replicator_files(password: str) -> dict[str, File]:

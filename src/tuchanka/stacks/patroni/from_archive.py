@@ -15,11 +15,13 @@ from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import wait_until
 
 # How far the instance was, and who may take over: a copy that goes back would never be promoted with that. What an
-# administrator has configured stays.
+# administrator has configured stays. The node is named: else it would have to log in at its own server to learn its
+# timeline, which has the passwords of the archive's time.
 FORGET = """
 for key in leader members/ status optime/ history sync failover failsafe; do
     etcdctl --endpoints="$1" del --prefix "$2/$key" > /dev/null
 done
+etcdctl --endpoints="$1" put "$2/failover" "{\\"member\\": \\"$3\\"}" > /dev/null
 """
 
 
@@ -52,7 +54,7 @@ async def start_from(lab: Deployment, cluster: Cluster, refills: Sequence[Refill
 async def _promote(lab: Deployment, cluster: Cluster, instance: Instance, node: Node, note: Note) -> None:
     """Start Patroni where the copy is, and nowhere else until it is the primary."""
     names = InstanceNames(instance)
-    told = [endpoints(lab.topology, cluster), f"{NAMESPACE}{names.scope}"]
+    told = [endpoints(lab.topology, cluster), f"{NAMESPACE}{names.scope}", node.name]
     await node.run(["sh", "-ec", FORGET, "forget", *told])
     await enable(node, [names.patroni, names.vip_manager])
     note("waiting for the primary")

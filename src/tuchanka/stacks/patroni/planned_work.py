@@ -184,7 +184,7 @@ async def start_anew(lab: Deployment, cluster: Cluster) -> None:
     state = await observe(lab, cluster)
     for instance in cluster.instances:
         on = (state.node(name) for name in instance.nodes)
-        nodes = [lab.machine(node.name) for node in on if node.online and not node.standby]
+        nodes = [lab.machine(node.name) for node in on if (node.online or node.stack_running) and not node.standby]
         await _start_anew(lab, cluster, instance, nodes, paused=instance.name in state.paused)
 
 

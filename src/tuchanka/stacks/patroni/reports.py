@@ -274,6 +274,8 @@ def join_reports(topology: Topology, cluster: Cluster, reports: Mapping[str, Nod
     keys, etcds = known or {}, voters(topology, cluster)
     unseen = cluster.found.dcs if cluster.found and known and not etcds else None
     leads = {at: leader for report in reports.values() for at, leader in report.etcds.items()}
+    if known is not None and etcds and leads.keys() >= {*etcds.values()}:
+        unseen = "another member of etcd"  # a read needs a leader, and members come and go
     races = {one.name: read_race(keys, InstanceNames(one)) for one in cluster.instances}
     paused = tuple(name for name, race in races.items() if race.paused)
     whole = len(paused) == len(cluster.instances)
