@@ -1,5 +1,6 @@
 """What is in the way on a server, whose state counts, and what a drill may do."""
 
+from base64 import b64decode
 from dataclasses import replace
 from datetime import UTC, datetime
 
@@ -12,6 +13,7 @@ from tuchanka.faults.catalogue import CATALOGUE
 from tuchanka.faults.drills import DRILLS, is_in_window, refuse_forbidden
 from tuchanka.lab.hold import Version, to_fetch, version_in
 from tuchanka.lab.stack import machine_files
+from tuchanka.stacks.common.instance import verifier
 from tuchanka.stacks.pacemaker.render.pcs_scripts import for_older
 from tuchanka.topology.found import Drills
 from tuchanka.topology.load import load, parse
@@ -124,3 +126,9 @@ def test_an_archive_on_servers_has_a_passphrase_that_outlives_them_and_calls_nod
     assert "pgbackrest>=2.54" in needs.packages
     assert 8432 in {port.number for port in needs.ports}
     assert "pg2-host=10.77.0.12\n" in machine_files(topology, "pg1")["/etc/pgbackrest/pgbackrest.conf"].content
+
+
+def test_a_new_password_reaches_the_server_as_the_keys_of_rfc_7677():
+    salt = "W22ZaJ0SNY7soEsUEjb6gQ=="
+    keys = "WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=:wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU="
+    assert verifier("pencil", b64decode(salt)) == f"SCRAM-SHA-256$4096:{salt}${keys}"
