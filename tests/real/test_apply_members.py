@@ -1,5 +1,6 @@
 """Nodes, instances, fencing devices and services come to a lab that serves, and go."""
 
+import asyncio
 import json
 import re
 import sys
@@ -12,7 +13,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.random.mortal import tuchanka
 from tests.real.conftest import Watched
-from tests.real.lab import UP_S, RealLab, new_lab, wait_for
+from tests.real.lab import UP_S, RealLab, machine, new_lab, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -254,7 +255,7 @@ def test_the_primary_is_lost_while_a_node_comes_beside_an_archive(watched: Watch
         pair.file.write_text(THREE + SERVICES)
         first = lab.start("--topology", str(pair.file), "apply", "--yes", "pair")
         wait_for(lambda: first.says("✓", "copy", "pgc"), "the copy", seconds=UP_S)
-        lab.run("power-off", "pga")
+        asyncio.run(machine(lab, "pga").power_off())
         assert first.end() != 0
         wait_for(lambda: pair.roles()["pgb"] == "primary", "the failover", every=2)
         lab.run("restore", "pga", seconds=UP_S)

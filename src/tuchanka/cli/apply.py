@@ -4,7 +4,7 @@ import sys
 from contextlib import redirect_stdout
 from dataclasses import asdict
 from enum import Enum
-from typing import Annotated, cast
+from typing import Annotated
 
 import typer
 from rich.text import Text
@@ -58,7 +58,7 @@ def apply(
     """
     topology, text = read_topology(context)
     agreed = [topology.cluster(name).name for name in yes or ()]
-    anew = [cast("Renewable", one.value) for one in renew or ()]
+    anew: list[Renewable] = [one.value for one in renew or ()]
     turn_to_deployment(context, topology)
     with held_servers(context) if topology.on_servers else held_lab(context) as lab:
         topology = successor(lab, topology)

@@ -63,6 +63,7 @@ cibadmin --empty > cib.xml
 CIB=$folder/cib.xml python3 pcs_scripts.py "$@" >&2
 cat cib.xml
 """
+HAS_CIB = "systemctl is-active --quiet pacemaker && cibadmin --query --scope resources | grep -q '<primitive'"
 SIMULATE = f"{IN_A_FOLDER}crm_simulate --simulate --xml-file new.xml"
 # A patch leaves alone what has changed meanwhile, such as promotion scores. crm_diff ends with 1 where there is one.
 PATCH_HERE = f"""\
@@ -217,10 +218,10 @@ class PacemakerConfiguration:
 
 
 async def _contact(lab: Deployment, cluster: Cluster) -> Node:
-    """Return the last node that runs Pacemaker: one that comes doesn't yet."""
+    """Return the last node that runs Pacemaker and has the cluster's CIB: one that comes begins with an empty one."""
     first, *others = lab.nodes(cluster)
     for node in reversed(others):
-        if not (await node.run(["systemctl", "is-active", "--quiet", "pacemaker"], check=False)).status:
+        if not (await node.run(["sh", "-c", HAS_CIB, "cibadmin"], check=False)).status:
             return node
     return first
 
