@@ -48,7 +48,9 @@ def apply(
     ] = False,
     renew: Annotated[
         list[Renew] | None,
-        typer.Option("--renew", help="Replace those that tuchanka has made with new ones.", show_default="none"),
+        typer.Option(
+            "--renew", metavar="WHAT", help="Make new ones: passwords, or certificates.", show_default="none"
+        ),
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan, and try the new files.")] = False,
 ) -> None:
