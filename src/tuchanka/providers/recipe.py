@@ -58,11 +58,6 @@ WITHOUT_TEXTS = (
     'for texts in doc man locale; do rm -rf "$1/usr/share/$texts"; echo "path-exclude=/usr/share/$texts/*"; done'
     ' > "$1/etc/dpkg/dpkg.cfg.d/without-texts"'
 )
-# The packages are fetched while the essential ones are installed. What that misses, mmdebstrap fetches after all.
-FETCH_AHEAD = (
-    'APT_CONFIG="$MMDEBSTRAP_APT_CONFIG" flock "$1/ahead" apt-get --yes --download-only install {} > /dev/null 2>&1 &'
-)
-HAS_FETCHED = 'flock "$1/ahead" rm "$1/ahead"'
 SUITE = "trixie"
 OTHER_SUITES = {15: "bookworm", 18: "forky"}
 """Versions that another suite has, whose packages install beside the suite's own.
@@ -187,8 +182,6 @@ def mmdebstrap_command(recipe: Recipe, target: str) -> list[str]:
         "--variant=important",
         f"--include={','.join(recipe.packages)}",
         '--aptopt=Acquire::Languages "none"',
-        f"--extract-hook={FETCH_AHEAD.format(' '.join(recipe.packages))}",
-        f"--essential-hook={HAS_FETCHED}",
         f"--essential-hook={WITHOUT_TEXTS}",
         *(f"--essential-hook={command}" for command in recipe.before),
         *(f"--customize-hook={command}" for command in recipe.after),
