@@ -127,7 +127,10 @@ class Changing:
         self.lab.run("power-off", primary)
         wait_for(lambda: "primary" in {**self.roles(), primary: ""}.values(), "the failover", every=2)
         self.lab.run("restore", primary, seconds=UP_S)
-        wait_for(lambda: self.roles()[primary] == "standby", "the standby", every=2)
+        if PATRONI in self.file.read_text():
+            wait_for(lambda: self.roles()[primary] == "standby", "the standby", every=2)
+        else:
+            assert self.roles()[primary] == "standby"
 
 
 def test_a_node_comes_the_first_one_goes_and_a_snapshot_has_the_old_ones(watched: Watched, tmp_path: Path) -> None:

@@ -14,9 +14,9 @@ from tuchanka.postgres.trial_start import read_glance
 from tuchanka.providers.base import Node
 from tuchanka.providers.machine import as_tar
 from tuchanka.quoting import identifier
+from tuchanka.stages.renewal import NEW
 from tuchanka.topology.types import Instance, Topology
 
-NEW = ".tuchanka-new"
 REPLACED = "/var/lib/tuchanka/replaced"
 """Keeps every file that was replaced, for root alone."""
 TRIAL_S, ACTIVATE_S = 120.0, 120.0

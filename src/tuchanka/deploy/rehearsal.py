@@ -90,9 +90,8 @@ async def _refuse_data(course: Course, plan: Plan, step: Step) -> None:
 async def _try_servers(course: Course, plan: Plan, work: Work, progress: Progress) -> None:
     """See that the machines reach each other where they didn't have to before, and that apt has all packages."""
     lab, topology = course.lab, course.lab.topology
-    growing = {step.where for step in work.steps if step.action in {"create", "copy", "regroup", "equip"}} | {
-        *plan.bare
-    }
+    growing = {step.where for step in work.steps if step.action in {"create", "copy", "regroup", "equip"}}
+    growing.update(plan.bare)
     for cluster in topology.clusters:
         machines = [name for name in needed_by(topology, [cluster]) if name not in plan.silent]
         if growing & {cluster.name, *machines}:

@@ -240,7 +240,7 @@ class ArchiveService(Service):
         return serves(archive, topology.cluster_of(machine), machine)
 
     def recertify(self, topology: Topology, machine: str) -> str:
-        """The server reads it when it starts; a backup that is under way begins anew."""
+        """The server reads it when it starts; a backup that is under way fails."""
         del topology, machine
         return f"systemctl try-restart {SERVER}"
 
