@@ -192,6 +192,19 @@ def test_an_archive_comes_and_takes_the_instance_back(bed: Bed) -> None:
     bed.tuchanka("archive", "verify")
 
 
+def test_another_passphrase_is_refused_and_a_broken_file_is_replaced(bed: Bed) -> None:
+    add(bed, ARCHIVE)
+    file = bed.file.parent / "passphrase"
+    right = file.read_text()
+    file.write_text("another one\n")
+    refused = bed.tuchanka(*APPLY, "--take-over", check=False).stderr
+    file.write_text(right)
+    assert "isn't the passphrase that the archive is encrypted with" in refused
+    bed.on("pg2", "sed -i s/owner/thief/ /etc/pgbackrest/conf.d/secrets.conf")
+    bed.tuchanka(*APPLY, "--take-over")
+    assert bed.on("pg2", "grep -c owner /etc/pgbackrest/conf.d/secrets.conf") == "1\n"
+
+
 def test_accounts_come_and_replace_no_file_of_the_owner(bed: Bed) -> None:
     bed.file.write_text(bed.file.read_text() + ACCOUNTS)
     with bed.meanwhile("pg2", "echo '[libdefaults]' > /etc/krb5.conf", "rm /etc/krb5.conf"):

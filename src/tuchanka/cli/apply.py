@@ -3,7 +3,6 @@
 import sys
 from contextlib import redirect_stdout
 from dataclasses import asdict
-from enum import Enum
 from typing import Annotated
 
 import typer
@@ -27,13 +26,6 @@ from tuchanka.stages.renewal import Renewable
 from tuchanka.topology.types import Topology
 
 
-class Renew(Enum):
-    """The values of ``--renew``."""
-
-    PASSWORDS = "passwords"
-    CERTIFICATES = "certificates"
-
-
 def add_to(app: typer.Typer) -> None:
     """Add the command of this module."""
     app.command()(apply)
@@ -47,7 +39,7 @@ def apply(
         bool, typer.Option("--prune", help="Remove nodes, instances and VIPs that are no longer wanted.")
     ] = False,
     renew: Annotated[
-        list[Renew] | None,
+        list[Renewable] | None,
         typer.Option(
             "--renew", metavar="WHAT", help="Make new ones: passwords, or certificates.", show_default="none"
         ),
@@ -60,7 +52,6 @@ def apply(
     """
     topology, text = read_topology(context)
     agreed = [topology.cluster(name).name for name in yes or ()]
-    anew: list[Renewable] = [one.value for one in renew or ()]
     turn_to_deployment(context, topology)
     with held_servers(context) if topology.on_servers else held_lab(context) as lab:
         topology = successor(lab, topology)
@@ -72,7 +63,9 @@ def apply(
                 if plan.obstacles[1:]:
                     show_plan(plan, (), topology)
                 begun = unfinished_topologies(lab)
-                work = decide(plan, lab.topology, topology, begun, take_over=take_over, prune=prune, renew=anew)
+                work = decide(
+                    plan, lab.topology, topology, begun, take_over=take_over, prune=prune, renew=renew or ()
+                )
                 show_plan(plan, work.steps, topology)
             asked = confirm(() if dry_run else work.clusters, agreed, "change")
             shown, plan = plan, look(lab, topology) if asked else plan

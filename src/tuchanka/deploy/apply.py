@@ -3,7 +3,6 @@
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import cast
 
 from tuchanka.cluster.health import against
 from tuchanka.deploy import changes, machines, reshaping
@@ -151,10 +150,9 @@ async def take_steps(
         if step.action in reshaping.STEPS:
             await reshaping.STEPS[step.action](course, step, change, progress)
         elif step.action == "renew":
-            renewal.renew(lab, cast("renewal.Renewable", step.subjects[0]))
+            renewal.renew(lab, renewal.Renewable(step.subjects[0]))
             for cluster in map(lab.topology.cluster, work.serving):
-                for failure in await renewal.catch_up(lab, cluster, progress):
-                    raise failure
+                await renewal.complete(lab, cluster, progress)
         elif step.action == "restart stack":
             await _restart_stack(lab, lasting, step, progress)
         else:

@@ -13,6 +13,9 @@ from tuchanka.lab.lab import needed_by
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import stack_of
 from tuchanka.operations.packages import lacking_packages
+from tuchanka.services.archive.paths import SECRETS
+from tuchanka.services.archive.service import PASSPHRASE_IS
+from tuchanka.stages.machines import archive_secrets
 from tuchanka.stages.own_files import must_have_own_files
 from tuchanka.waiting import apart, together
 
@@ -32,6 +35,7 @@ async def rehearse(course: Course, plan: Plan, work: Work, progress: Progress) -
             raise LabError(wrong[0], where=name, hint=hint)
     for step in work.steps:
         await _refuse_data(course, plan, step)
+    await _refuse_other_passphrase(course, work)
     if course.lab.topology.on_servers:
         await _try_servers(course, plan, work, progress)
 
@@ -85,6 +89,23 @@ async def _refuse_data(course: Course, plan: Plan, step: Step) -> None:
             others = tuple(node for node in instance.nodes if node != step.where and node not in plan.bare)
             if step.instance in {"", instance.name}:
                 await copies.refuse_foreign(lab, instance, step.where, others)
+
+
+async def _refuse_other_passphrase(course: Course, work: Work) -> None:
+    """What is in a bucket can be read with the first one only; one node's file that somebody broke is replaced."""
+    lab, lasting = course.lab, course.lasting
+    now, was = lab.topology.archive, course.topologies[0].archive
+    if not (now and was and (now.endpoint, now.port, now.bucket) == (was.endpoint, was.port, was.bucket)):
+        return
+    if not any(step.action in {"equip", "make"} or SECRETS in step.subjects for step in work.steps):
+        return
+    wanted = archive_secrets(lab, now)[SECRETS].content.encode()
+    nodes = [node for name in work.serving for node in lasting.nodes(lasting.topology.cluster(name))]
+    answers = await together(*(node.run(["sh", "-c", PASSPHRASE_IS], stdin=wanted) for node in nodes))
+    if {word for done in answers for word in done.stdout.split()} == {"other"}:
+        hint = "write the old one there again, or begin a new archive in another bucket"
+        what = "isn't the passphrase that the archive is encrypted with"
+        raise LabError(what, where=now.passphrase_file or str(lab.folder.secrets), hint=hint)
 
 
 async def _try_servers(course: Course, plan: Plan, work: Work, progress: Progress) -> None:

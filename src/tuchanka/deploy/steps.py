@@ -151,10 +151,10 @@ def _renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[
         raise LabError("--renew comes with no other change", where=now.source, hint="apply without it first")
     for machine, why in plan.silent.items():
         raise LabError(f"has to get them, too: {why}", where=machine, hint="'tuchanka up' brings it back")
-    if "certificates" in what and not registry.certified(now):
+    if Renewable.CERTIFICATES in what and not registry.certified(now):
         hint = "they come with accounts and an archive; for your own ones see docs/how-to/settings.md"
         raise LabError("no machine has a certificate of tuchanka's", where=now.source, hint=hint)
-    steps = tuple(Step("renew", now.name, subjects=(one,)) for one in dict.fromkeys(what))
+    steps = tuple(Step("renew", now.name, subjects=(str(one),)) for one in dict.fromkeys(what))
     return Work(steps, (), plan.differences, tuple(clusters), tuple(clusters))
 
 

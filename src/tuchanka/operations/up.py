@@ -47,7 +47,7 @@ async def bring_up(lab: Deployment, cluster: Cluster, progress: Progress) -> Non
     machines = needed_by(lab.topology, [cluster])
     await renewal.catch_up(lab, cluster, progress, machines)
     await lab.stack_of(cluster).bring_up(lab, cluster, progress)
-    await renewal.catch_up(lab, cluster, progress, machines)
+    await renewal.complete(lab, cluster, progress, machines)
 
 
 async def wait_healthy(lab: Deployment, cluster: Cluster, progress: Progress) -> ClusterState:

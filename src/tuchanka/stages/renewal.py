@@ -6,14 +6,14 @@ brings a cluster up ends that: after a kill, and after a rollback to a time when
 
 import shlex
 from collections.abc import Collection, Mapping
+from enum import StrEnum
 from pathlib import Path
-from typing import Literal, get_args
 
 from tuchanka.errors import LabError, TuchankaError
 from tuchanka.files import File, write_atomically
 from tuchanka.lab.configuration import configuration_of
 from tuchanka.lab.lab import Deployment, needed_by
-from tuchanka.lab.progress import Progress
+from tuchanka.lab.progress import Progress, Silent
 from tuchanka.lab.secrets import OF_ALL, certificate_files, ensure_secrets, forget_certificates
 from tuchanka.lab.stack import stacks_of
 from tuchanka.providers.base import Node, make_ready
@@ -22,9 +22,15 @@ from tuchanka.stacks.common.instance import password_files, set_passwords
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import apart, together
 
-Renewable = Literal["passwords", "certificates"]
 NEW = ".tuchanka-new"
 RELOAD_S = 120.0
+
+
+class Renewable(StrEnum):
+    """What can be made anew."""
+
+    PASSWORDS = "passwords"
+    CERTIFICATES = "certificates"
 
 
 def _owed(lab: Deployment, what: Renewable) -> Path:
@@ -44,7 +50,7 @@ def _mark(lab: Deployment, what: Renewable, names: Collection[str]) -> None:
 
 def went_back(lab: Deployment, machine: str) -> None:
     """Note that a machine is as it was earlier, and may have old ones."""
-    for what in get_args(Renewable):
+    for what in Renewable:
         if _owed(lab, what).exists():
             _mark(lab, what, [machine])
 
@@ -53,7 +59,7 @@ def renew(lab: Deployment, what: Renewable) -> None:
     """Make new ones, and have all machines owe them."""
     machines = [machine.name for machine in lab.topology.machines]
     _mark(lab, what, [name for name in machines if lab.made(name)])
-    if what == "certificates":
+    if what is Renewable.CERTIFICATES:
         forget_certificates(lab.folder, [*machines, *(file.stem for file in lab.folder.secrets.glob("role-*.pem"))])
     else:
         of_stacks = (name for stack in stacks_of(lab.topology) for name in stack.secrets)
@@ -65,10 +71,11 @@ async def catch_up(
 ) -> list[TuchankaError]:
     """Put in force what the cluster's machines owe, and return why some go on owing it: they may be lost for good.
 
-    Those to ``wake`` are switched on for it. A cluster that lacks a primary gets nothing yet.
+    Each is shown as a failed step. Those to ``wake`` are switched on for it. A cluster that lacks a primary gets
+    nothing yet.
     """
-    nodes = _owing(lab, "passwords", [node.name for node in cluster.nodes])
-    certified = _owing(lab, "certificates", needed_by(lab.topology, [cluster]))
+    nodes = _owing(lab, Renewable.PASSWORDS, [node.name for node in cluster.nodes])
+    certified = _owing(lab, Renewable.CERTIFICATES, needed_by(lab.topology, [cluster]))
     if not (nodes or certified):
         return []
     state = await lab.stack_of(cluster).observe(lab, cluster)
@@ -77,15 +84,25 @@ async def catch_up(
         return [LabError("lacks a primary", where=cluster.name)]
     await together(*(make_ready(lab.machine(name)) for name in {*nodes, *certified} if name in wake))
     _, failed = await apart(*(_certify(lab, name, progress) for name in certified))
-    given, silent = await apart(*(_give_passwords(lab, name) for name in nodes))
+    given, silent = await apart(*(_give_passwords(lab, name, progress) for name in nodes))
     if given:
         with progress.step("passwords", cluster.name):
             for instance in cluster.instances:
                 await set_passwords(lab, instance, primaries[instance.name])
             await configuration_of(cluster).take_secrets(lab, cluster)
         for name in given:
-            (_owed(lab, "passwords") / name).unlink()
+            (_owed(lab, Renewable.PASSWORDS) / name).unlink()
     return [*failed, *silent]
+
+
+async def complete(lab: Deployment, cluster: Cluster, progress: Progress, wake: Collection[str] = ()) -> None:
+    """Catch up where all machines are there.
+
+    Raises:
+        TuchankaError: one goes on owing something.
+    """
+    for failure in await catch_up(lab, cluster, progress, wake):
+        raise failure
 
 
 async def _certify(lab: Deployment, name: str, progress: Progress) -> None:
@@ -94,20 +111,21 @@ async def _certify(lab: Deployment, name: str, progress: Progress) -> None:
         with progress.step("certify", name):
             await _replace(lab.machine(name), certificate_files(lab.folder, topology, topology.machine(name)))
             await lab.machine(name).run(["sh", "-ec", registry.recertify(topology, name)], timeout=RELOAD_S)
-    (_owed(lab, "certificates") / name).unlink(missing_ok=True)
+    (_owed(lab, Renewable.CERTIFICATES) / name).unlink(missing_ok=True)
 
 
-async def _give_passwords(lab: Deployment, node: str) -> str:
+async def _give_passwords(lab: Deployment, node: str, progress: Progress) -> str:
     """Replace a node's files, and return its name."""
-    await _replace(lab.machine(node), password_files(lab, node))
+    with progress.step("passwords", node):
+        await _replace(lab.machine(node), password_files(lab, node))
     return node
 
 
 async def before_setup(lab: Deployment, cluster: Cluster) -> None:
     """Give nodes that were installed with older passwords those that their instances are about to be made with."""
-    for name in _owing(lab, "passwords", [node.name for node in cluster.nodes]):
+    for name in _owing(lab, Renewable.PASSWORDS, [node.name for node in cluster.nodes]):
         await make_ready(lab.machine(name))
-        await _give_passwords(lab, name)
+        await _give_passwords(lab, name, Silent())
 
 
 async def _replace(machine: Node, files: Mapping[str, File]) -> None:

@@ -107,7 +107,7 @@ ONLY_IN_THE_FILE: Mapping[type, Mapping[str, tuple[type, Key]]] = {
 class Table(BaseModel):
     """A table as the file has it: frozen, nothing unknown, nothing converted. Its keys go by the fields' names."""
 
-    model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
+    model_config = ConfigDict(frozen=True, extra="forbid", strict=True, defer_build=True)
     stands_for: ClassVar[type[Any]]
 
     if TYPE_CHECKING:

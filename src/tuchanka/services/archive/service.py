@@ -147,6 +147,11 @@ def secrets_conf(*, key: str, key_secret: str, passphrase: str) -> dict[str, Fil
     return {SECRETS: File(text, mode=0o600, owner="postgres", group="postgres")}
 
 
+PASSPHRASE_IS = f"""
+its=$(grep -s ^repo1-cipher-pass= {SECRETS}) || exit 0
+[ "$its" = "$(grep ^repo1-cipher-pass=)" ] && echo same || echo other
+"""
+"""Compares a node's with the one in such a file on its input; silent where it has none."""
 PACKAGE = "tuchanka.services.archive"
 PASSPHRASE = "archive"  # noqa: S105 - the name of a secret
 """The name of the secret with which everything in the store is encrypted."""

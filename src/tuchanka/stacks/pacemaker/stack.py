@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from tuchanka.cluster.alarms import figures, judged
 from tuchanka.cluster.health import problems
@@ -10,6 +10,7 @@ from tuchanka.events import Event
 from tuchanka.events.journal import JournalRule
 from tuchanka.files import File
 from tuchanka.helpers.files import AGENT
+from tuchanka.importing import lazily
 from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.progress import Note, Progress
 from tuchanka.lab.servers import Bare
@@ -37,14 +38,23 @@ from tuchanka.services.archive.service import archived_here
 from tuchanka.stacks.pacemaker.observe.journal import EVIDENCE, RULES
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
-from tuchanka.stacks.pacemaker.operate import control, fence, planned_work, reconfigure, switchover
-from tuchanka.stacks.pacemaker.operate.setup import allow_fetches, install_qnetd, set_up_cluster
-from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY, files_of
-from tuchanka.stacks.pacemaker.render.pcs import scripts
-from tuchanka.stacks.pacemaker.restore import bring_up, from_archive, offers
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.predict import predict
 from tuchanka.topology.types import Cluster, Instance, Topology
+
+if TYPE_CHECKING:
+    from tuchanka.stacks.common import audit
+    from tuchanka.stacks.pacemaker.observe import audit_facts
+    from tuchanka.stacks.pacemaker.operate import control, fence, planned_work, reconfigure, setup, switchover
+    from tuchanka.stacks.pacemaker.render import files, pcs
+    from tuchanka.stacks.pacemaker.restore import bring_up, from_archive, offers
+else:  # to look at a cluster takes none of them
+    (audit,) = lazily("tuchanka.stacks.common", "audit")
+    (audit_facts,) = lazily(f"{__package__}.observe", "audit_facts")
+    control, fence, planned_work = lazily(f"{__package__}.operate", "control", "fence", "planned_work")
+    reconfigure, setup, switchover = lazily(f"{__package__}.operate", "reconfigure", "setup", "switchover")
+    files, pcs = lazily(f"{__package__}.render", "files", "pcs")
+    bring_up, from_archive, offers = lazily(f"{__package__}.restore", "bring_up", "from_archive", "offers")
 
 
 class Pacemaker:
@@ -70,27 +80,27 @@ class Pacemaker:
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return those of the quorum device, or of a node."""
-        return files_of(topology, machine)
+        return files.files_of(topology, machine)
 
     def scripts(self, topology: Topology, cluster: Cluster) -> Mapping[str, str]:
         """Return the pcs scripts."""
-        return scripts(topology, cluster)
+        return pcs.scripts(topology, cluster)
 
     async def install(self, lab: Deployment, machine: Node) -> None:
         """Give the nodes corosync's key, and the witness its certificate authority."""
         witness = lab.topology.witness
         if witness is not None and machine.name == witness.name:
-            await install_qnetd(machine, anew=not lab.topology.on_servers)
+            await setup.install_qnetd(machine, anew=not lab.topology.on_servers)
         elif lab.topology.is_node(machine.name) and lab.topology.cluster_of(machine.name).stack == "pacemaker":
-            await machine.put({COROSYNC_KEY: File(lab.secrets().corosync_key, mode=0o400)})
+            await machine.put({files.COROSYNC_KEY: File(lab.secrets().corosync_key, mode=0o400)})
             if lab.topology.helpers.paf_order:
                 await machine.run([AGENT, "check"])
             if lab.topology.archive and archived_here(lab.topology.cluster_of(machine.name), machine.name):
-                await allow_fetches(machine)
+                await setup.allow_fetches(machine)
 
     async def setup(self, lab: Lab | Bare, cluster: Cluster) -> None:
         """Make instances, certificates and Pacemaker's configuration."""
-        await set_up_cluster(lab, cluster)
+        await setup.set_up_cluster(lab, cluster)
 
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
         """Predict from the cluster's timeouts."""
@@ -204,9 +214,6 @@ class Pacemaker:
 
     async def begin_audit(self, lab: Deployment, cluster: Cluster) -> FinishAudit:
         """Look at Pacemaker's configuration and counters, the daemons, and every copy."""
-        from tuchanka.stacks.common import audit  # noqa: PLC0415 - status comes sooner without it
-        from tuchanka.stacks.pacemaker.observe import audit_facts  # noqa: PLC0415
-
         before = await audit.baseline(lab, cluster, audit_facts)
 
         async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:

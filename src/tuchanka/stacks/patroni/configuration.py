@@ -13,7 +13,7 @@ from tuchanka.files import File
 from tuchanka.lab.configuration import PARTS, Configuration, Members, Needs, Part, Port, Usage
 from tuchanka.lab.lab import Deployment
 from tuchanka.stacks.patroni import members as membership
-from tuchanka.stacks.patroni import planned_work, render
+from tuchanka.stacks.patroni import operate, planned_work, render
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
     ETCD_CONFIG,
@@ -51,8 +51,7 @@ OF_VIP = Usage("service", own_lines=("VIP_INTERFACE=",))
 NEW_VIP_CONFIG = """\
 [ -e {file} ] || exit 0
 . {file}
-card=$(ip -4 -oneline address show to "$VIP_IP/$VIP_NETMASK" | {{ read -r _ name _ && echo "$name"; }})
-[ -n "${{VIP_INTERFACE-}}" ] || {{ echo "VIP_INTERFACE=\\"$card\\"" >> {file}; sync {file}; }}
+[ -n "${{VIP_INTERFACE-}}" ] || (set -- "$VIP_IP/$VIP_NETMASK" {file}{card})
 systemctl try-restart {unit}
 """
 
@@ -93,7 +92,7 @@ class PatroniConfiguration:
                 f"{instance.paths.config}/postgresql.conf": Usage("reload", instance.name, new_path=_base(path)),
                 names.config: Usage("service", activation=f"systemctl try-reload-or-restart {names.patroni}"),
                 names.vip_config: replace(
-                    OF_VIP, activation=NEW_VIP_CONFIG.format(file=path, unit=names.vip_manager)
+                    OF_VIP, activation=NEW_VIP_CONFIG.format(file=path, card=operate.CARD, unit=names.vip_manager)
                 ),
             }
             if path in usages:
@@ -154,13 +153,14 @@ class PatroniConfiguration:
         """Use ``patronictl edit-config``, once for each instance."""
         wanted = await self.render_shared(lab, lab.topology, cluster, "")
         for instance in cluster.instances:
+            own = [key for key in keys if key.startswith(f"{instance.name} ")]
+            if not own:
+                continue
             lacks = await self.read_shared(lab, replace(cluster, instances=(instance,)), instance.home) is None
             if lacks and (await observe(lab, cluster)).quorum.quorate:
                 continue  # a new one: its first Patroni writes it
-            own = [key for key in keys if key.startswith(f"{instance.name} ")]
             words = [f"--set={key.partition(' ')[2]}={_as_yaml(key, wanted.get(key))}" for key in own]
-            if words:
-                await patronictl(lab.machine(instance.home), instance, "edit-config", *words, "--force", "--quiet")
+            await patronictl(lab.machine(instance.home), instance, "edit-config", *words, "--force", "--quiet")
 
     async def restart_in_place(self, lab: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
         """Use ``patronictl restart``: a primary keeps its lease meanwhile."""

@@ -6,8 +6,9 @@ Source: etcd, "Runtime reconfiguration". Its members change one at a time, so th
 import json
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
-from tuchanka.errors import CommandFailed, DeadlineExceeded, MachineError
+from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.lab.lab import Deployment
 from tuchanka.providers.base import Node, make_ready
 from tuchanka.stacks.patroni import operate
@@ -27,6 +28,7 @@ from tuchanka.stacks.patroni.render import etcd_files
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together, wait_until
 
+DEAD_S = 15.0
 # Patroni writes the same when it takes a server over.
 INCLUDE = """
 echo "include 'postgresql.base.conf'" > "$1/postgresql.conf"
@@ -70,9 +72,9 @@ async def regroup(lab: Deployment, cluster: Cluster, coming: Sequence[str], goin
     wanted = {str(member.address): lab.machine(member.name) for member in members(lab.topology, cluster)}
     by, known = await _known(lab, cluster)
     for address in sorted(known.keys() - wanted.keys()):
-        if not await _is_healthy(by, address):
+        if await _is_dead(by, address):
             await _remove(by, known.pop(address))
-    lacking = [address for address in wanted if address not in known or not await _is_healthy(by, address)]
+    lacking = [address for address in wanted if address not in known or await _is_dead(by, address)]
     for address in sorted(lacking, key=lambda address: address not in known):
         await wanted[address].put(etcd_files(lab.topology, wanted[address].name))
         await operate.replace_member(lab, cluster, by, wanted[address])
@@ -116,16 +118,17 @@ async def _is_healthy(by: Node, address: str) -> bool:
     return not (await by.run(asked, check=False)).status
 
 
+async def _is_dead(by: Node, address: str) -> bool:
+    """One that is busy, or was asked during an election, answers a moment later."""
+    try:
+        await wait_until(partial(_is_healthy, by, address), deadline_s=DEAD_S, interval_s=1, what="etcd's answer")
+    except DeadlineExceeded:
+        return True
+    return False
+
+
 async def _remove(by: Node, member: str) -> None:
-    """It refuses until the others have been connected for some seconds."""
-
-    async def is_gone() -> bool:
-        done = await by.run(["etcdctl", "member", "remove", member], check=False)
-        if done.status and "unhealthy cluster" not in done.stderr:
-            raise CommandFailed(by.name, "etcdctl member remove", done.status, done.stderr)
-        return not done.status
-
-    await wait_until(is_gone, deadline_s=operate.START_S, interval_s=1, what="etcd to let a member go")
+    await operate.change_members(by, ["etcdctl", "member", "remove", member], "etcdctl member remove")
 
 
 async def _end_etcd(machine: Node) -> None:

@@ -18,7 +18,7 @@ from tuchanka.lab.progress import Note, Progress
 from tuchanka.lab.servers import Bare
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.trial_start import NOT_THE_DATA
-from tuchanka.providers.base import Node, Power, make_ready
+from tuchanka.providers.base import Completed, Node, Power, make_ready
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.patroni.etcd import go_on_alone, make_room
 from tuchanka.stacks.patroni.names import (
@@ -68,10 +68,11 @@ BEGINS = """
 sed -i -e "s|^ETCD_INITIAL_CLUSTER=.*|ETCD_INITIAL_CLUSTER=\\"$2\\"|" \
     -e "s|^ETCD_INITIAL_CLUSTER_STATE=.*|ETCD_INITIAL_CLUSTER_STATE=\\"$3\\"|" "$1"
 """
+# Arguments: an address or a network of the node, and files of vip-manager.
 CARD = """
 card=$(ip -4 -oneline address show to "$1" | { read -r _ name _ && echo "$name"; })
 shift
-for file; do echo "VIP_INTERFACE=\\"$card\\"" >> "$file"; done
+for file; do echo "VIP_INTERFACE=\\"$card\\"" >> "$file"; sync "$file"; done
 """
 RELEASE = """
 for address; do
@@ -195,25 +196,29 @@ def _without_etcd(lab: Deployment, name: str) -> list[str]:
 async def replace_member(lab: Deployment, cluster: Cluster, by: Node, node: Node) -> None:
     """Make a node whose etcd has no data, or none that is of use, a new member in place of the one that it was.
 
-    Source: etcd, "Runtime reconfiguration": replace a failed machine. It takes no new member until all others have
-    been connected for some seconds.
+    Source: etcd, "Runtime reconfiguration": replace a failed machine.
     """
     url = f"http://{lab.topology.machine(node.name).address}:{PEER_PORT}"
     await node.run(["systemctl", "stop", ETCD], timeout=STOP_S)
     await node.run(["rm", "-rf", f"{ETCD_DATA}/member"])
     # A new disk belongs to root.
     await node.run(["install", "-d", "-m", "700", "-o", "etcd", "-g", "etcd", str(Path(ETCD_DATA).parent), ETCD_DATA])
-
-    async def known() -> str:
-        done = await by.run(["sh", "-ec", NEW_MEMBER, "member", node.name, url], timeout=START_S, check=False)
-        if done.status and "unhealthy cluster" not in done.stderr:
-            raise CommandFailed(by.name, "etcdctl member add", done.status, done.stderr)
-        return "" if done.status else done.stdout.splitlines()[-1]
-
-    others = await wait_until(known, deadline_s=START_S, interval_s=1, what=f"etcd's new member on {node.name}")
-    await node.run(["sh", "-ec", BEGINS, "begins", ETCD_CONFIG, others, "existing"])
+    added = await change_members(by, ["sh", "-ec", NEW_MEMBER, "member", node.name, url], "etcdctl member add")
+    await node.run(["sh", "-ec", BEGINS, "begins", ETCD_CONFIG, added.stdout.splitlines()[-1], "existing"])
     await enable(node, [ETCD])
     await _begin_together(lab, cluster, node)
+
+
+async def change_members(by: Node, argv: Sequence[str], what: str) -> Completed:
+    """Run what adds or removes a member: etcd refuses until the others have been connected for some seconds."""
+
+    async def accepted() -> Completed | None:
+        done = await by.run(argv, timeout=START_S, check=False)
+        if done.status and "unhealthy cluster" not in done.stderr:
+            raise CommandFailed(by.name, what, done.status, done.stderr)
+        return None if done.status else done
+
+    return await wait_until(accepted, deadline_s=START_S, interval_s=1, what=what)
 
 
 async def _begin_together(lab: Deployment, cluster: Cluster, node: Node) -> None:
