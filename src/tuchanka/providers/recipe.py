@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import shlex
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, replace
 
@@ -58,6 +59,13 @@ WITHOUT_TEXTS = (
     'for texts in doc man locale; do rm -rf "$1/usr/share/$texts"; echo "path-exclude=/usr/share/$texts/*"; done'
     ' > "$1/etc/dpkg/dpkg.cfg.d/without-texts"'
 )
+# The packages are fetched while the essential ones are installed, so without a look at dpkg's status, which is half
+# written then. What that misses, such as those of another suite, mmdebstrap fetches after all.
+FETCH_AHEAD = (
+    'APT_CONFIG="$MMDEBSTRAP_APT_CONFIG" flock "$1/ahead" apt-get -qq --download-only'
+    " -o Debug::NoLocking=1 -o Dir::State::status=/dev/null install {} &"
+)
+HAS_FETCHED = 'flock "$1/ahead" rm "$1/ahead"'
 SUITE = "trixie"
 OTHER_SUITES = {15: "bookworm", 18: "forky"}
 """Versions that another suite has, whose packages install beside the suite's own.
@@ -177,11 +185,14 @@ def with_kernel(recipe: Recipe) -> Recipe:
 
 def mmdebstrap_command(recipe: Recipe, target: str) -> list[str]:
     """Return the command that builds the image in the folder ``target``."""
+    patterns = shlex.join(f"?exact-name({name})" for name in recipe.packages)
     return [
         "mmdebstrap",
         "--variant=important",
         f"--include={','.join(recipe.packages)}",
         '--aptopt=Acquire::Languages "none"',
+        f"--extract-hook={FETCH_AHEAD.format(patterns)}",
+        f"--essential-hook={HAS_FETCHED}",
         f"--essential-hook={WITHOUT_TEXTS}",
         *(f"--essential-hook={command}" for command in recipe.before),
         *(f"--customize-hook={command}" for command in recipe.after),
