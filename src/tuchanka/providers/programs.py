@@ -1,6 +1,7 @@
 """The one way to run a program on this host to its end: with a deadline, killed with its caller, and logged."""
 
 import asyncio
+import logging
 import os
 import subprocess
 import time
@@ -14,6 +15,8 @@ from tuchanka.providers.base import Completed
 
 HERE = "this host"
 DOCTOR = "see 'tuchanka doctor'"
+# A program that ends just as it is killed is reaped twice by asyncio, which warns of a status that nobody asks for.
+logging.getLogger("asyncio").addFilter(lambda record: "will report returncode 255" not in str(record.msg))
 
 
 def _environment(changes: Mapping[str, str] | None) -> dict[str, str]:
