@@ -21,7 +21,7 @@ def changes(size: int) -> list[tuple[str, str]]:
     table = f"[clusters.tuchanka{size}.instances.krogan{size}.settings]\n"
     vip = f'{{ name = "krogan{size}s1"'
     node = f'[clusters.tuchanka{size}.nodes.more]\naddress = "192.168.89.30"\nsite = "dc3"\n'
-    witness = default_text().partition(cluster)[2].partition("witness = true\n")[0]
+    nodes = cluster + default_text().partition(cluster)[2].partition(f"[clusters.tuchanka{size}.instances")[0]
     return [
         (table, f'{table}shared_buffers = "48MB"\n'),
         (table, f"{table}max_connections = 150\n"),
@@ -32,7 +32,7 @@ def changes(size: int) -> list[tuple[str, str]]:
         ('\nprofile = "steady"', '\nprofile = "fast"'),
         ("\nstock = false", "\nstock = false\nfirst_aid = false"),
         ("\nstock = false\nfirst_aid = false", "\nstock = false"),
-        (f"{cluster}{witness}witness = true\n", f"{cluster}witness = false\n{node}"),
+        (nodes, nodes.replace("witness = true", "witness = false") + node),
         (vip, f'{{ name = "reports", address = "192.168.89.120" }}, {vip}'),
     ]
 

@@ -144,7 +144,8 @@ def add(bed: Bed, tables: str) -> None:
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_it_recovers_as_a_lab_does(bed: Bed, tmp_path: Path, fault: str) -> None:
-    sql(bed, "drop user if exists beats; create user beats superuser password 'beats123'")
+    sql(bed, "drop schema if exists tuchanka_measure cascade; drop user if exists beats")
+    sql(bed, "create user beats superuser password 'beats123'")
     (primary,), do = (node for node, role in roles(bed).items() if role == "primary"), FAULTS[fault]
     words = (*BED, *do, primary) if isinstance(do, tuple) else (*BED, "console", primary, "sh", "-c", do or "")
     if do is None:
@@ -152,9 +153,9 @@ def test_it_recovers_as_a_lab_does(bed: Bed, tmp_path: Path, fault: str) -> None
     options = (
         "--yes",
         "--duration",
-        "55s",
+        "60s",
         "--run",
-        shlex.join(words),
+        f"{shlex.join(words)} && sleep 25",  # what is frozen serves until its watchdog bites
         "--fault",
         fault,
         "--out",
