@@ -194,7 +194,6 @@ def test_an_archive_comes_and_takes_the_instance_back(bed: Bed) -> None:
 
 
 def test_another_passphrase_is_refused_and_a_broken_file_is_replaced(bed: Bed) -> None:
-    add(bed, ARCHIVE)
     file = bed.file.parent / "passphrase"
     right = file.read_text()
     file.write_text("another one\n")
