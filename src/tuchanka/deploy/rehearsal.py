@@ -35,7 +35,7 @@ async def rehearse(course: Course, plan: Plan, work: Work, progress: Progress) -
             raise LabError(wrong[0], where=name, hint=hint)
     for step in work.steps:
         await _refuse_data(course, plan, step)
-    await _refuse_other_passphrase(course, work)
+    await _refuse_other_passphrase(course, plan, work)
     if course.lab.topology.on_servers:
         await _try_servers(course, plan, work, progress)
 
@@ -91,16 +91,16 @@ async def _refuse_data(course: Course, plan: Plan, step: Step) -> None:
                 await copies.refuse_foreign(lab, instance, step.where, others)
 
 
-async def _refuse_other_passphrase(course: Course, work: Work) -> None:
-    """What is in a bucket can be read with the first one only; one node's file that somebody broke is replaced."""
-    lab, lasting = course.lab, course.lasting
+async def _refuse_other_passphrase(course: Course, plan: Plan, work: Work) -> None:
+    """What is in a bucket can be read with the first one only."""
+    lab = course.lab
     now, was = lab.topology.archive, course.topologies[0].archive
     if not (now and was and (now.endpoint, now.port, now.bucket) == (was.endpoint, was.port, was.bucket)):
         return
     if not any(step.action in {"equip", "make"} or SECRETS in step.subjects for step in work.steps):
         return
     wanted = archive_secrets(lab, now)[SECRETS].content.encode()
-    nodes = [node for name in work.serving for node in lasting.nodes(lasting.topology.cluster(name))]
+    nodes = [lab.machine(name) for name in plan.asked if name not in {*plan.silent, *plan.bare}]
     answers = await together(*(node.run(["sh", "-c", PASSPHRASE_IS], stdin=wanted) for node in nodes))
     if {word for done in answers for word in done.stdout.split()} == {"other"}:
         hint = "write the old one there again, or begin a new archive in another bucket"

@@ -149,9 +149,10 @@ def secrets_conf(*, key: str, key_secret: str, passphrase: str) -> dict[str, Fil
 
 PASSPHRASE_IS = f"""
 its=$(grep -s ^repo1-cipher-pass= {SECRETS}) || exit 0
-[ "$its" = "$(grep ^repo1-cipher-pass=)" ] && echo same || echo other
+[ "$its" != "$(grep ^repo1-cipher-pass=)" ] || exec echo same
+timeout 30 runuser -u postgres -- pgbackrest info 2>&1 | grep -qaE 'FormatError|CryptoError' || echo other
 """
-"""Compares a node's with the one in such a file on its input; silent where it has none."""
+"""Compares a node's with the one in such a file on its input; silent where it has none, or a wrong one."""
 PACKAGE = "tuchanka.services.archive"
 PASSPHRASE = "archive"  # noqa: S105 - the name of a secret
 """The name of the secret with which everything in the store is encrypted."""
