@@ -174,6 +174,11 @@ def test_accounts_and_monitoring_come(watched: Watched, tmp_path: Path) -> None:
         pair.apply(TWO + PEOPLE)
         wait_for(lambda: lab.sql("pga", "select 1 from pg_roles where rolname = 'alice'"), "her role", every=2)
         wait_for(lambda: pair.state()["healthy"], "services without a problem", every=2)
+        old = lab.execute("depot", "cat", "/etc/tuchanka/tls.pem")
+        pair.apply(TWO + PEOPLE, "--renew", "certificates")
+        assert lab.execute("depot", "cat", "/etc/tuchanka/tls.pem") != old
+        lab.run("roles", "sync", "shop")
+        wait_for(lambda: pair.state()["healthy"], "services with new certificates", every=2)
 
 
 def test_a_dead_node_of_four_goes_and_a_copy_goes_and_comes(watched: Watched, tmp_path: Path) -> None:
