@@ -16,7 +16,7 @@ from typing import Any
 import psycopg
 from psycopg.types.string import TextLoader
 
-from tests.patience import HANGS_S
+from tests.patience import HANGS_S, until
 from tuchanka.heartbeat.config import ranges_query
 from tuchanka.services.heartbeat import CREATE_TABLE, DATABASE, grants
 
@@ -136,8 +136,11 @@ class Server:
     def _signal(self, number: signal.Signals) -> None:
         assert self.process is not None
         pid = self.process.pid
+        # Stopped first: a backend that it made after its children were listed would go on answering.
+        os.kill(pid, signal.SIGSTOP)
+        until(lambda: Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] in "TZ", "the server's stop")
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-        for each in [pid, *map(int, children)]:
+        for each in [*map(int, children), pid]:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(each, number)
 

@@ -180,15 +180,16 @@ def test_a_frozen_server_costs_answers_but_no_beat(server: Server, start: Start)
 
     def unanswered(events: list[Event]) -> bool:
         outcomes = [write.outcome for write in writes(events) if write.t > frozen]
-        return {"indeterminate", "refused"} <= {*outcomes} and len(outcomes) >= 10
+        roles = {event.role for event in events if isinstance(event, RoleProbe) and event.due > frozen}
+        return {"indeterminate", "refused"} <= {*outcomes} and len(outcomes) >= 10 and "unreachable" in roles
 
     # An idle connection takes the first beat, which was sent and never answered, if none was under way; the others
     # can't even connect.
     try:
         recorder.until(unanswered)
+        thawed = time.monotonic()
     finally:
         server.thaw()
-    thawed = time.monotonic()
     recorder.until(lambda events: any(write.due > thawed for write in acknowledged(events)))
     recorder.until(lambda events: [one.role for one in events if isinstance(one, RoleProbe)][-1] == "primary")
     recorder.end()
@@ -201,7 +202,8 @@ def test_a_frozen_server_costs_answers_but_no_beat(server: Server, start: Start)
     refused = {write.seq for write in writes(events) if write.outcome == "refused"}
     assert {write.seq for write in acknowledged(events)} <= server.found("frozen")
     assert not refused & server.found("frozen")
-    assert "unreachable" in {event.role for event in events if isinstance(event, RoleProbe)}
+    probes = [event for event in events if isinstance(event, RoleProbe)]
+    assert {probe.role for probe in probes if probe.due > frozen and probe.t < thawed} == {"unreachable"}
 
 
 def test_a_killed_server_is_written_to_again(server: Server, start: Start) -> None:
