@@ -37,7 +37,7 @@ DURING_UP: dict[str, Moment] = {
     "pacemaker starts": on(PACEMAKER),
     "the primary is promoted": on(f"{DATA}/pg_wal/00000002.history"),
 }
-BRIEF = ("one machine is created", "files are installed", "the standby is copied", "pacemaker starts")
+BRIEF = ("one machine is created", "files are installed", "pacemaker starts")
 """The moments that are tried without ``--long``, too."""
 
 
@@ -123,6 +123,7 @@ def test_destroy_leaves_nothing_after_a_test_was_killed_in_its_outage(healthy: R
     assert leftovers(healthy.folder) == []
 
 
+@pytest.mark.long
 def test_destroy_leaves_nothing_after_up_was_killed_while_the_standby_is_copied() -> None:
     with new_lab() as lab:
         kill_at(lab, DURING_UP["the standby is copied"], "up", CLUSTER)

@@ -21,7 +21,8 @@ from tuchanka.moves.statements import OURS, drop_slots
 from tuchanka.postgres.psql import psql
 from tuchanka.upgrade.by_hand import ByHand, set_by_hand, with_changes
 
-pytestmark = [pytest.mark.lab, pytest.mark.apart]
+# Not `apart`, though it has servers of its own: so the two runs of scripts/test end at about the same time.
+pytestmark = pytest.mark.lab
 
 EMPTY = """
 select format('drop database %I with (force)', datname)
@@ -199,6 +200,7 @@ select setrole::regrole, setconfig from pg_db_role_setting where setrole <> 'rep
     asyncio.run(go())
 
 
+@pytest.mark.long
 def test_a_role_of_both_sides_gets_what_it_lacks_and_keeps_its_password(lab: Lab) -> None:
     roles = ["create role app login password 'x'", "create role staff"]
 
@@ -232,6 +234,7 @@ insert into "Straßen" values (1);
     asyncio.run(go())
 
 
+@pytest.mark.long
 def test_the_columns_of_a_child_keep_their_order(lab: Lab) -> None:
     inside = """
 create table parent (a int, b text default 'x' check (b <> 'q'), c int generated always as (a * 2) stored);
@@ -261,8 +264,8 @@ select conrelid::regclass, conname, conislocal, coninhcount from pg_constraint w
 @pytest.mark.parametrize(
     "statement",
     [
-        "create unique index concurrently made on t (a)",
-        "drop index concurrently old",
+        pytest.param("create unique index concurrently made on t (a)", marks=pytest.mark.long),
+        pytest.param("drop index concurrently old", marks=pytest.mark.long),
         "alter table p detach partition p1 concurrently",
     ],
 )
@@ -285,6 +288,7 @@ create table p (a int) partition by list (a); create table p1 partition of p for
     asyncio.run(go())
 
 
+@pytest.mark.long
 def test_an_audit_of_changes_notes_nothing_of_a_move(lab: Lab) -> None:
     inside = """
 create table noted (id serial primary key, tag text); create table t (id int primary key, p int references t);
@@ -305,6 +309,7 @@ create table t2 (id int primary key);
     asyncio.run(go())
 
 
+@pytest.mark.long
 def test_a_read_only_database_moves_and_stays_so(lab: Lab) -> None:
     async def go() -> None:
         async with world(lab, inside="create table t (id int primary key); insert into t values (1);"):
@@ -317,6 +322,7 @@ def test_a_read_only_database_moves_and_stays_so(lab: Lab) -> None:
     asyncio.run(go())
 
 
+@pytest.mark.long
 def test_a_time_limit_for_clients_does_not_end_the_copy_of_a_table(lab: Lab) -> None:
     async def go() -> None:
         async with world(
@@ -330,6 +336,7 @@ def test_a_time_limit_for_clients_does_not_end_the_copy_of_a_table(lab: Lab) -> 
     asyncio.run(go())
 
 
+@pytest.mark.long
 def test_a_materialized_view_is_filled_before_clients_come(lab: Lab) -> None:
     """It can't be filled while its database is open; on the old server it can."""
     view = """
@@ -363,6 +370,7 @@ set session_replication_role = replica; insert into c values (2, 99);
     asyncio.run(go())
 
 
+@pytest.mark.long
 def test_two_databases_with_the_same_roles_go_to_one_server_at_the_same_time(lab: Lab) -> None:
     async def go() -> None:
         async with world(lab, "create role app", "create role staff"):

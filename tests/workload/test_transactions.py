@@ -18,7 +18,7 @@ GRANT = f"GRANT CREATE ON DATABASE postgres TO {USER}"
 LEFT = "SELECT 1 FROM pg_namespace WHERE nspname LIKE 'tuchanka%'"
 
 
-@pytest.mark.parametrize("kind", ["append", "bank"])
+@pytest.mark.parametrize("kind", ["append", pytest.param("bank", marks=pytest.mark.long)])
 def test_what_a_failover_takes_back_is_told_and_is_as_promised(tmp_path: Path, kind: str):
     assert PROGRAMS
     with pair(PROGRAMS) as (primary, standby):
