@@ -24,6 +24,7 @@ from tuchanka.moves.record import Move
 from tuchanka.moves.side import PATIENCE_S
 from tuchanka.operations import move as moving
 from tuchanka.sizes import size
+from tuchanka.topology.remarks import counted
 from tuchanka.waiting import truth, wait_until
 
 move_app = typer.Typer(no_args_is_help=True, help="Databases that go to another instance while they serve.")
@@ -179,7 +180,8 @@ def show_comparison(rows: int, differences: Sequence[Difference]) -> None:
     """Print what a comparison of both sides has found."""
     for difference in differences:
         show(Text(str(difference), "red"))
-    show(f"  {rows} rows compared, {len(differences) or 'no'} tables differ")
+    differ = "1 table differs" if len(differences) == 1 else f"{len(differences) or 'no'} tables differ"
+    show(f"  {counted(rows, 'row')} compared, {differ}")
 
 
 @move_app.command("finish")

@@ -248,7 +248,7 @@ class Stack(Protocol):
         """Choose who takes over from the primary: ``to``, or the best standby; nothing is changed.
 
         Raises:
-            UnknownName, SwitchoverRefused: ``to`` has no copy, or nobody could take over without losing commits.
+            UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.
         """
 
     async def catch_up(self, lab: "Deployment", cluster: Cluster, switch: Switch, note: Note) -> None:

@@ -17,6 +17,7 @@ from tuchanka.moves.side import Side, databases_of, side_of
 from tuchanka.moves.statements import NAME, OURS, TABLES_OF_USERS
 from tuchanka.postgres.psql import psql
 from tuchanka.sizes import size
+from tuchanka.topology.remarks import counted
 from tuchanka.waiting import together
 
 # --- What a plan has to know of both servers
@@ -330,7 +331,7 @@ def _tables(name: str, facts: Mapping[str, Any], newest: int) -> Iterator[Point]
 
 def _to_mind(name: str, facts: Mapping[str, Any]) -> Iterator[Point]:
     if facts["keyless"]:
-        what = f"has {len(facts['keyless'])} tables without a key: {_some(facts['keyless'])}"
+        what = f"has {counted(len(facts['keyless']), 'table')} without a key: {_some(facts['keyless'])}"
         todo = "until the move is finished they log whole rows, and each change reads the whole table there: add keys"
         yield Point("mind", name, what, todo)
     if facts["superusers"]:
@@ -347,7 +348,7 @@ def _to_mind(name: str, facts: Mapping[str, Any]) -> Iterator[Point]:
         yield Point("mind", name, what, "the copy begins when it ends")
     if facts["views"]:
         yield Point("note", name, f"has materialized views, refreshed before the cut: {_some(facts['views'])}")
-    parts = f"{facts['tables']} tables, {facts['sequences']} sequences, {facts['settings']} settings of its own"
+    parts = ", ".join(counted(facts[f"{noun}s"], noun) for noun in ("table", "sequence", "setting")) + " of its own"
     yield Point("note", name, f"{size(facts['bytes'])}: {parts}, {facts['encoding']}, {facts['locale']}")
 
 

@@ -23,7 +23,7 @@ async def switch_over(
     The old primary need not be a standby yet at the end: ``up.wait_healthy`` waits for that.
 
     Raises:
-        UnknownName, SwitchoverRefused: ``to`` has no copy, or nobody could take over without losing commits.
+        UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.
     """
     stack = lab.stack_of(cluster)
     switch = await stack.plan_switchover(lab, cluster, instance, to)

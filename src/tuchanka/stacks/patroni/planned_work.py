@@ -39,7 +39,7 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
 
     Raises:
         UnknownName: ``to`` doesn't keep the instance.
-        SwitchoverRefused: nobody could take over without losing commits.
+        SwitchoverRefused: no standby is fit to take over.
     """
     if to is not None and to not in instance.nodes:
         raise UnknownName("node with this instance", to, list(instance.nodes))
@@ -56,7 +56,7 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
     fit = [copy for copy in others if why[copy.node] is None]
     if not fit:
         reasons = ", ".join(f"{node} {reason.says}" for node, reason in why.items() if reason) or "it has none"
-        what = f"no standby can take over without losing commits: {reasons}"
+        what = f"no standby is fit to take over: {reasons}"
         raise SwitchoverRefused(what, where=instance.name, hint="correct that first")
     best = min(
         fit,

@@ -53,10 +53,10 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
         )
     unfit = {copy.node: unfitness(state, instance.name, copy) for copy in seen.copies if copy is not source}
     if to is not None and unfit[to]:
-        raise _lossy(instance, f"{to} {unfit[to]}")
+        raise _unfit(instance, f"{to} {unfit[to]}")
     fit = [copy for copy in seen.copies if not unfit.get(copy.node, "it is the primary")]
     if not fit:
-        raise _lossy(instance, ", ".join(f"{node} {reason}" for node, reason in unfit.items()) or "it has no standby")
+        raise _unfit(instance, ", ".join(f"{node} {reason}" for node, reason in unfit.items()) or "it has no standby")
     best = to or min(fit, key=lambda one: _rank(one, instance)).node
     if to is None and instance.failback == "automatic" and best != instance.home:
         raise SwitchoverRefused(
@@ -67,10 +67,8 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
     return Switch(instance.name, source.node, best, source.lsn)
 
 
-def _lossy(instance: Instance, why: str) -> SwitchoverRefused:
-    return SwitchoverRefused(
-        f"no standby can take over without losing commits: {why}", where=instance.name, hint="correct that first"
-    )
+def _unfit(instance: Instance, why: str) -> SwitchoverRefused:
+    return SwitchoverRefused(f"no standby is fit to take over: {why}", where=instance.name, hint="correct that first")
 
 
 def _against_any(state: PacemakerState, seen: InstanceState) -> Iterator[str]:
