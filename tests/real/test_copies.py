@@ -54,9 +54,12 @@ ARCHIVED = (
     "-c restore_command='pgbackrest --stanza=v17 archive-get %f %p' "
     "-c shared_preload_libraries=pg_cron -c cron.use_background_workers=on"
 )
-WORLD = """
+ORDERS = """
+create tablespace quick location '/var/lib/postgresql/quick';
 create table orders (item int, state text) tablespace quick;
 insert into orders select g, 'old' from generate_series(1, 1000) g;
+"""
+SUBSCRIPTION = """
 create publication news;
 select from pg_create_logical_replication_slot('live', 'pgoutput');
 create subscription news connection 'host=/run/postgresql port=5417 dbname=shop user=postgres' publication news
@@ -132,12 +135,12 @@ def archived(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iter
         made.sql("create database shop", database="postgres")
         made.sql("create table steps (what text)")
         made.backup()
+        made.sql(ORDERS)
         yield made
 
 
 def test_a_copy_keeps_to_itself(archived: Archived) -> None:
-    archived.sql("create tablespace quick location '/var/lib/postgresql/quick'")
-    archived.sql(WORLD)
+    archived.sql(SUBSCRIPTION)
     before = archived.now()
     archived.sql("update orders set state = 'new'; vacuum orders; checkpoint")
 

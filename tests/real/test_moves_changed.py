@@ -226,10 +226,12 @@ def test_definitions_in_another_encoding_arrive_as_they_are(lab: Lab) -> None:
 create type größe as enum ('groß'); create table "Straßen" (id int primary key, s größe default 'groß');
 insert into "Straßen" values (1);
 """
-            await ask(lab, "v15", made, "alt")
+            # Said here: with a psql that doesn't say it, the bytes of UTF-8 would go there and back unharmed.
+            in_utf8 = "set client_encoding = 'UTF8';"
+            await ask(lab, "v15", in_utf8 + made, "alt")
             _, handed = await engine.hand(lab, await begin(lab, "v15.alt"), 20.0, Silent())
             assert (handed.rows, handed.differences) == (1, ())
-            assert await ask(lab, "v17", 'table "Straßen";', "alt") == ["1|groß"]
+            assert await ask(lab, "v17", f'{in_utf8} table "Straßen";', "alt") == ["1|groß"]
 
     asyncio.run(go())
 
