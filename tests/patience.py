@@ -5,6 +5,7 @@ What is not to happen may be waited for a fixed time. What is to happen may not:
 
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -19,3 +20,11 @@ def until(question: Callable[[], T], what: str = "it") -> T:
         assert time.monotonic() < end, f"{what} never happened"
         time.sleep(0.01)
     return answer
+
+
+def state_of(pid: int) -> str:
+    """Return the letter by which ps shows the state of a process; nothing where it is gone."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][:1]
+    except OSError:
+        return ""

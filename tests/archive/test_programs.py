@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.helpers.clock import own_clock
-from tests.patience import HANGS_S, until
+from tests.patience import HANGS_S, state_of, until
 from tuchanka.services.archive.service import _text
 
 NAME = "000000010000000000000007"
@@ -97,14 +97,7 @@ def test_a_push_that_hangs_ends_with_its_children_when_too_much_waits(bench: Ben
     bench.answers(f"sleep 1000 & echo $! > {bench.folder}/child; {bench.passes(1)}; wait")
     assert bench.push() == 1
     child = int((bench.folder / "child").read_text())
-    until(lambda: _state(child) in {"", "Z"})
-
-
-def _state(pid: int) -> str:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][:1]
-    except OSError:
-        return ""
+    until(lambda: state_of(child) in {"", "Z"})
 
 
 def test_a_server_that_stops_waits_for_no_push(bench: Bench):

@@ -16,7 +16,7 @@ from typing import Any
 import psycopg
 from psycopg.types.string import TextLoader
 
-from tests.patience import HANGS_S, until
+from tests.patience import HANGS_S, state_of, until
 from tuchanka.heartbeat.config import ranges_query
 from tuchanka.services.heartbeat import CREATE_TABLE, DATABASE, grants
 
@@ -138,7 +138,7 @@ class Server:
         pid = self.process.pid
         # Stopped first: a backend that it made after its children were listed would go on answering.
         os.kill(pid, signal.SIGSTOP)
-        until(lambda: Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] in "TZ", "the server's stop")
+        until(lambda: state_of(pid) in {"T", "Z"}, "the server's stop")
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
         for each in [*map(int, children), pid]:
             with contextlib.suppress(ProcessLookupError):

@@ -9,7 +9,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import LabError
+from tuchanka.errors import LabError, SwitchoverRefused
 from tuchanka.events import Event
 from tuchanka.events.facts import NodeFacts
 from tuchanka.events.journal import Fencing, JournalRule
@@ -106,6 +106,11 @@ class Switch:
     def done(self) -> bool:
         """Whether there is nothing to do."""
         return self.source == self.target
+
+
+def unfit_to_take_over(instance: Instance, why: str) -> SwitchoverRefused:
+    """Return the refusal of a switchover for which no standby is fit; ``why`` names each with its reason."""
+    return SwitchoverRefused(f"no standby is fit to take over: {why}", where=instance.name, hint="correct that first")
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
 from tuchanka.errors import LabError, SwitchoverRefused, UnknownName
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note
-from tuchanka.lab.stack import Switch, Unfinished
+from tuchanka.lab.stack import Switch, Unfinished, unfit_to_take_over
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
 from tuchanka.providers.base import Node
@@ -56,8 +56,7 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
     fit = [copy for copy in others if why[copy.node] is None]
     if not fit:
         reasons = ", ".join(f"{node} {reason.says}" for node, reason in why.items() if reason) or "it has none"
-        what = f"no standby is fit to take over: {reasons}"
-        raise SwitchoverRefused(what, where=instance.name, hint="correct that first")
+        raise unfit_to_take_over(instance, reasons)
     best = min(
         fit,
         key=lambda one: (

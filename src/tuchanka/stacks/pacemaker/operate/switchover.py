@@ -16,7 +16,7 @@ from tuchanka.errors import DeadlineExceeded, LabError, MachineError, Switchover
 from tuchanka.files import write_atomically
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note
-from tuchanka.lab.stack import Switch
+from tuchanka.lab.stack import Switch, unfit_to_take_over
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
 from tuchanka.stacks.pacemaker.observe.nodes import observe
@@ -53,10 +53,12 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
         )
     unfit = {copy.node: unfitness(state, instance.name, copy) for copy in seen.copies if copy is not source}
     if to is not None and unfit[to]:
-        raise _unfit(instance, f"{to} {unfit[to]}")
+        raise unfit_to_take_over(instance, f"{to} {unfit[to]}")
     fit = [copy for copy in seen.copies if not unfit.get(copy.node, "it is the primary")]
     if not fit:
-        raise _unfit(instance, ", ".join(f"{node} {reason}" for node, reason in unfit.items()) or "it has no standby")
+        raise unfit_to_take_over(
+            instance, ", ".join(f"{node} {reason}" for node, reason in unfit.items()) or "it has no standby"
+        )
     best = to or min(fit, key=lambda one: _rank(one, instance)).node
     if to is None and instance.failback == "automatic" and best != instance.home:
         raise SwitchoverRefused(
@@ -65,10 +67,6 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
             hint=f"'tuchanka standby {source.node}' keeps it away from there",
         )
     return Switch(instance.name, source.node, best, source.lsn)
-
-
-def _unfit(instance: Instance, why: str) -> SwitchoverRefused:
-    return SwitchoverRefused(f"no standby is fit to take over: {why}", where=instance.name, hint="correct that first")
 
 
 def _against_any(state: PacemakerState, seen: InstanceState) -> Iterator[str]:
