@@ -14,7 +14,8 @@ from tuchanka.lab.folder import LabFolder
 from tuchanka.lab.secrets import Secrets, authority, authority_files, certificate_files
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.topology.load import load
-from tuchanka.topology.types import AnyMachine, Ssh, Topology
+from tuchanka.topology.machines import Ssh
+from tuchanka.topology.types import AnyMachine, Topology
 
 SERVICES = ("heartbeat", "backup")
 

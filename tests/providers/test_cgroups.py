@@ -9,7 +9,7 @@ import pytest
 
 from tuchanka.errors import HostError
 from tuchanka.providers import cgroups
-from tuchanka.topology.types import Limits
+from tuchanka.topology.machines import Limits
 
 LIMITS = Limits(memory_bytes=1 << 30, processes=2048, root_disk_bytes=1 << 30, data_disk_bytes=1 << 30)
 GROUP = "tuchanka/lab-1/a"

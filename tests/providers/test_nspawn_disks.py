@@ -11,7 +11,7 @@ from tuchanka.errors import DeadlineExceeded, HostError
 from tuchanka.files import File
 from tuchanka.providers.nspawn import disks
 from tuchanka.providers.nspawn.disks import Disk
-from tuchanka.topology.types import Limits
+from tuchanka.topology.machines import Limits
 
 SIZE = 256 << 20
 

@@ -10,9 +10,10 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.servers import NODE, ask, instances, servers, stop
 from tuchanka.deploy.adopted import adopted_differences
-from tuchanka.deploy.node import REPLACED, reset_and_reload, try_configuration, write_files
+from tuchanka.deploy.node import REPLACED, reset_and_reload, write_files
 from tuchanka.deploy.observe import observe
 from tuchanka.deploy.plan import machine_differences
+from tuchanka.deploy.trial import try_configuration
 from tuchanka.deploy.wanted import settings_file, wanted_on
 from tuchanka.errors import InputError
 from tuchanka.lab.lab import Lab

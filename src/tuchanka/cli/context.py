@@ -21,6 +21,7 @@ from tuchanka.lab.causes import log_causes
 from tuchanka.lab.folder import LabFolder, labs_root
 from tuchanka.lab.hold import Hold, fetch_state, server_of
 from tuchanka.lab.lab import Lab
+from tuchanka.lab.recorded import as_applied
 from tuchanka.lab.secrets import hide_secrets
 from tuchanka.lab.servers import Servers, folder_of
 from tuchanka.lint.instances import outdated
@@ -121,8 +122,7 @@ def built_from(folder: LabFolder) -> Topology:
 
 
 def _of(folder: LabFolder) -> Topology:
-    read = _load(folder.topology_file, folder.topology_folder, existing=True)
-    return replace(read, profile_was=folder.profiles(read.profile).get(read.profile, {}))
+    return as_applied(folder, _load(folder.topology_file, folder.topology_folder, existing=True))
 
 
 def _named(ours: Globals, *, existing: bool = False) -> Topology:
@@ -274,7 +274,7 @@ def open_lab(context: typer.Context, *, make: bool = False) -> Lab:
     logbook.prefer(folder.logs)
     hide_secrets(folder)
     context.with_resource(at_pace(registry.kind(topology.provider).pace(topology)))
-    topology = replace(topology, profile_was=kept.profile_was)
+    topology = as_applied(folder, topology)
     provider = registry.make(folder.path, topology, watchdog_s=watchdog_s(topology))
     return Lab(folder, topology, provider)
 

@@ -4,8 +4,8 @@ from tuchanka.deploy import bare, copies
 from tuchanka.deploy.changes import is_set_up
 from tuchanka.deploy.course import Course
 from tuchanka.deploy.model import Plan
-from tuchanka.deploy.node import try_configuration
 from tuchanka.deploy.steps import Step, Work
+from tuchanka.deploy.trial import try_configuration
 from tuchanka.deploy.wanted import instances_on, wanted_on
 from tuchanka.errors import LabError
 from tuchanka.lab.configuration import configuration_of

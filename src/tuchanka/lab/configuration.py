@@ -3,13 +3,14 @@
 It is the ``CONFIGURATION`` in ``configuration.py`` of a room below ``stacks/``.
 """
 
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 from importlib import import_module
 from typing import Literal, Protocol, get_args
 
 from tuchanka.files import File
 from tuchanka.lab.lab import Deployment
+from tuchanka.lab.progress import Progress
 from tuchanka.providers.base import Node
 from tuchanka.topology.types import Cluster, Instance, Topology
 
@@ -65,6 +66,24 @@ class Needs:
     watchdog: bool = False
 
 
+WriteFiles = Callable[[str, Collection[str]], Awaitable[None]]
+"""Gives the named machine these paths as the topology renders them, and records them as applied."""
+
+
+@dataclass(frozen=True, slots=True)
+class Migration:
+    """A new default that a running cluster can only reach in an order of its own, such as TLS for etcd.
+
+    The plan shows ``title`` and ``consequence``. ``run`` is safe to repeat, and moves no primary. It puts ``paths``
+    in force itself, so the update of the nodes, which follows it, leaves them out.
+    """
+
+    title: str
+    consequence: str
+    paths: frozenset[str]
+    run: Callable[[Deployment, WriteFiles, Progress], Awaitable[None]] = field(compare=False)
+
+
 class Members(Protocol):
     """The part of a stack that changes who is in a running cluster."""
 
@@ -110,6 +129,9 @@ class Configuration(Protocol):
 
     async def take_secrets(self, lab: Deployment, cluster: Cluster) -> None:
         """Have the stack go on with those files and passwords, which all nodes and primaries have got just now."""
+
+    async def find_migrations(self, lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
+        """Return the migrations that the cluster has not completed, in their order; nothing is changed."""
 
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
         """Return what a file on a machine of the cluster is for, if the stack has something to say of it."""

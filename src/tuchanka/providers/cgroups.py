@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tuchanka.errors import HostError
-from tuchanka.topology.types import Limits
+from tuchanka.topology.machines import Limits
 from tuchanka.waiting import wait_until
 
 ROOT = Path("/sys/fs/cgroup")

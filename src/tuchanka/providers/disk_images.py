@@ -10,7 +10,7 @@ from pathlib import Path
 from tuchanka.errors import ImageError
 from tuchanka.files import write_atomically
 from tuchanka.providers import programs
-from tuchanka.topology.types import Limits
+from tuchanka.topology.machines import Limits
 
 MODULES = ("virtio_blk",)
 SEEDED = "/etc/tuchanka-seeded"

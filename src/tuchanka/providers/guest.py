@@ -16,7 +16,7 @@ from tuchanka.providers.bridge import BridgeTraffic
 from tuchanka.providers.machine import SHUTDOWN_S, LabMachine
 from tuchanka.providers.paths import LabPaths
 from tuchanka.providers.ssh import Destination, SshNode
-from tuchanka.topology.types import Limits
+from tuchanka.topology.machines import Limits
 from tuchanka.waiting import wait_until
 
 # --- The device below a machine's data disk through which it can fail: made anew at each boot, sound

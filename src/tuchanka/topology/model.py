@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, get_args, get_origin
 
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
-from tuchanka.topology import found, services, types, values
+from tuchanka.topology import found, machines, services, types, values
 from tuchanka.topology.key import Key, default_of, key_of
 
 TABLES: Mapping[type, str] = {
@@ -27,9 +27,9 @@ TABLES: Mapping[type, str] = {
     found.FoundCluster: "``[clusters.CLUSTER.found]``.",
     found.FoundInstance: "``[clusters.CLUSTER.instances.INSTANCE.found]``.",
     types.Network: "``[network]``.",
-    types.Limits: "``[machine]``.",
-    types.Ssh: "``[ssh]``.",
-    types.Libvirt: "``[libvirt]``.",
+    machines.Limits: "``[machine]``.",
+    machines.Ssh: "``[ssh]``.",
+    machines.Libvirt: "``[libvirt]``.",
     types.Heartbeat: "``[heartbeat]``.",
     found.Drills: "``[drills]``.",
     types.Helpers: "``[helpers]``.",
@@ -40,7 +40,7 @@ TABLES: Mapping[type, str] = {
     types.Topology: "The whole file.",
 }
 """What editors show of each table."""
-IN_THE_SCHEMA: Mapping[type, str] = {types.Limits: "Machine", services.Realm: "Kerberos"}
+IN_THE_SCHEMA: Mapping[type, str] = {machines.Limits: "Machine", services.Realm: "Kerberos"}
 """Where the schema has another name for a table than its class."""
 
 ONLY_IN_THE_FILE: Mapping[type, Mapping[str, tuple[type, Key]]] = {

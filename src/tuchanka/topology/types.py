@@ -13,6 +13,7 @@ from tuchanka.instance_paths import InstancePaths
 from tuchanka.stacks.traits import DEFAULT, StackName, Traits, traits_of
 from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.key import Key
+from tuchanka.topology.machines import Libvirt, Limits, Ssh
 from tuchanka.topology.services import Accounts, Archive
 
 OWN_VERSION = 17
@@ -39,7 +40,6 @@ class _HasName(Protocol):
 
 
 N = TypeVar("N", bound=_HasName)
-Accelerator: TypeAlias = Literal["auto", "kvm", "tcg"]
 FencingLevel: TypeAlias = Literal["device", "watchdog"]
 
 
@@ -190,6 +190,25 @@ class Instance:
         tuple[str, ...],
         Key("lines of `pg_hba.conf` for clients, before the one that lets the subnet in", "HbaRule", default=[]),
     ] = ()
+    ssl: Annotated[
+        Literal["on", "required"],
+        Key("`on`: clients may use TLS; `required`: connections over TCP without encryption are refused"),
+    ] = "on"
+    listen_addresses: Annotated[
+        tuple[str, ...],
+        Key("the addresses that PostgreSQL listens on, besides those that the cluster needs", "ListenAddress"),
+    ] = ("*",)
+    client_networks: Annotated[
+        tuple[str, ...],
+        Key("the networks whose clients may log in by password; `subnet` is that of the nodes", "ClientNetwork"),
+    ] = ("subnet",)
+    data_directory: Annotated[
+        str | None,
+        Key("the data directory on each node; absent: `/var/lib/postgresql/VERSION/INSTANCE`", "ServerPath"),
+    ] = None
+    wal_directory: Annotated[
+        str | None, Key("the directory for WAL on each node; absent: `pg_wal` in the data directory", "ServerPath")
+    ] = None
     found: Annotated[FoundInstance | None, Key("adopted: its own names and paths")] = None
 
     @property
@@ -361,70 +380,6 @@ class Network:
 
 ANYWHERE = Network(IPv4Network("0.0.0.0/0"), IPv4Address(0))
 """The network of an adopted cluster, whose topology names none."""
-
-
-@dataclass(frozen=True, slots=True)
-class Limits:
-    """What one machine may use: bytes of memory, number of processes and threads, bytes of each disk."""
-
-    memory_bytes: Annotated[
-        int,
-        Key("what one machine may use, with `MiB` or `GiB`; at least 256MiB", "Size", called="memory", default=2**30),
-    ]
-    processes: Annotated[int, Key("processes and threads of one machine", default=2048, least=256, most=65536)]
-    root_disk_bytes: Annotated[
-        int,
-        Key(
-            "how much one machine may write to its root since the last snapshot; the host's disk has to give only "
-            "what is written",
-            "Size",
-            called="root_disk",
-            default=2**31,
-        ),
-    ]
-    data_disk_bytes: Annotated[
-        int,
-        Key(
-            "the same for the data of all its instances, `/var/lib/postgresql`; plan at least 512 MiB for each "
-            "instance",
-            "Size",
-            called="data_disk",
-            default=2**31,
-        ),
-    ]
-
-
-@dataclass(frozen=True, slots=True)
-class Ssh:
-    """Access for people: the line of a ``.pub`` file, whose key is let in beside the lab's own."""
-
-    public_key: Annotated[
-        str | None,
-        Key("a public key that is let in beside the lab's own: the line of a `.pub` file", "SshKey", default=None),
-    ]
-    config: Annotated[str | None, Key("on servers: a file in place of `~/.ssh/config`", "FilePath")] = None
-    hosts: Annotated[
-        Mapping[str, str],
-        Key(
-            'on servers: what ssh calls a node, if that differs: `pg1 = "me@db1"`',
-            "SshHost",
-            names="HostName",
-            default={},
-        ),
-    ] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True)
-class Libvirt:
-    """What only virtual machines have: the host's processor runs them (KVM), or an emulated one (TCG)."""
-
-    accelerator: Annotated[
-        Accelerator,
-        Key(
-            "what runs virtual machines: KVM, emulation (`tcg`), or with `auto` KVM where it can run any kernel",
-            default="auto",
-        ),
-    ]
 
 
 @dataclass(frozen=True, slots=True)

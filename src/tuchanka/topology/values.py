@@ -426,6 +426,17 @@ HostName = Annotated[
 Domain = Annotated[str, BeforeValidator(_domain), _like(_DOMAIN, maxLength=180)]
 Address = Annotated[IPv4Address, BeforeValidator(_address), _like(_IPV4)]
 Subnet = Annotated[IPv4Network, BeforeValidator(_subnet), _like(_SUBNET)]
+ClientNetwork = Annotated[
+    str,
+    Matching(
+        re.compile(rf"subnet|{_IPV4.pattern}/([0-9]|[12][0-9]|3[0-2])"),
+        "isn't a network",
+        'use "subnet", or an IPv4 network like "10.1.0.0/16"',
+    ),
+]
+ListenAddress = Annotated[
+    str, Matching(re.compile(rf"\*|{_IPV4.pattern}"), "isn't an address to listen on", 'use "*" or an IPv4 address')
+]
 Size = Annotated[int, BeforeValidator(_size), _like(_SIZE)]
 Locale = Annotated[str, Matching(_LOCALE, "isn't a locale", 'write one like "C.UTF-8" or "en_US.UTF-8"')]
 TimeZone = Annotated[str, Matching(_TIMEZONE, "isn't a time zone", 'write one like "Etc/UTC" or "Europe/Berlin"')]

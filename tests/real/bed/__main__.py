@@ -36,7 +36,8 @@ from tuchanka.providers.bmc import control, daemon
 from tuchanka.providers.nspawn import disks
 from tuchanka.providers.nspawn.machine import NspawnMachine, end_processes
 from tuchanka.providers.paths import LabPaths
-from tuchanka.topology.types import BMC_USER, Limits
+from tuchanka.topology.machines import Limits
+from tuchanka.topology.types import BMC_USER
 
 KEPT = Path("/var/tmp/tuchanka-servers/kept")
 BED = KEPT.with_name(os.environ.get("BED", "bed"))

@@ -23,7 +23,7 @@ from tuchanka.providers.libvirt.hypervisor import LibvirtPaths, virsh
 from tuchanka.providers.machine import as_tar, plain
 from tuchanka.providers.paths import DATA, LabPaths
 from tuchanka.providers.ssh import Destination
-from tuchanka.topology.types import Limits
+from tuchanka.topology.machines import Limits
 from tuchanka.waiting import wait_until
 
 CUT_S = 10.0

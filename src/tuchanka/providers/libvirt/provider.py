@@ -19,7 +19,8 @@ from tuchanka.providers.paths import DATA, LabPaths
 from tuchanka.providers.provider import LabProvider, remove, traces
 from tuchanka.providers.recipe import with_kernel
 from tuchanka.providers.registry import Kind
-from tuchanka.topology.types import Accelerator, Topology
+from tuchanka.topology.machines import Accelerator
+from tuchanka.topology.types import Topology
 
 DEVICE = Path("/dev/kvm")
 MODULES = Path("/sys/module")

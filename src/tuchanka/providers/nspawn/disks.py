@@ -18,7 +18,7 @@ from tuchanka.errors import DeadlineExceeded, HostError
 from tuchanka.files import File, write_atomically
 from tuchanka.providers import linux, programs
 from tuchanka.providers.paths import DATA
-from tuchanka.topology.types import Limits
+from tuchanka.topology.machines import Limits
 from tuchanka.waiting import wait_until
 
 JOURNAL_MIB = 16  # by default it would be 64, all of which a busy machine comes to use

@@ -21,7 +21,7 @@ from tuchanka.providers.machine import SHUTDOWN_S, Executor, LabMachine, not_end
 from tuchanka.providers.nspawn import disks, supervisor
 from tuchanka.providers.nspawn.supervisor import SupervisorSpec
 from tuchanka.providers.paths import LabPaths, MachinePaths
-from tuchanka.topology.types import Limits
+from tuchanka.topology.machines import Limits
 from tuchanka.waiting import wait_until
 
 ANSWER_S = 10.0

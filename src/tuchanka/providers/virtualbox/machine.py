@@ -15,7 +15,7 @@ from tuchanka.providers.machine import as_tar, plain
 from tuchanka.providers.paths import DATA, LabPaths
 from tuchanka.providers.ssh import Destination
 from tuchanka.providers.virtualbox.manage import info, manage, taken
-from tuchanka.topology.types import Limits
+from tuchanka.topology.machines import Limits
 
 DOOR = "ssh"
 """The name of the port forwarding by which SSH comes in, whatever becomes of the lab's network."""

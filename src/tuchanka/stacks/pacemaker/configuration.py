@@ -10,7 +10,7 @@ from types import MappingProxyType
 from tuchanka.errors import LabError
 from tuchanka.files import File, write_atomically
 from tuchanka.helpers import files as helpers
-from tuchanka.lab.configuration import Configuration, Members, Part, Usage
+from tuchanka.lab.configuration import Configuration, Members, Migration, Part, Usage
 from tuchanka.lab.lab import Deployment
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.providers.base import Node
@@ -130,6 +130,11 @@ class PacemakerConfiguration:
         running = [node.name for node in (await observe(lab, cluster)).nodes if node.online]
         for name in running[:1]:
             await lab.machine(name).run(RELOAD.split())
+
+    async def find_migrations(self, lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
+        """Return the migrations that the cluster has not completed."""
+        del lab, cluster
+        return ()
 
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
         """Look it up."""

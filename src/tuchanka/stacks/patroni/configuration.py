@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Any
 
 from tuchanka.files import File
-from tuchanka.lab.configuration import PARTS, Configuration, Members, Needs, Part, Port, Usage
+from tuchanka.lab.configuration import PARTS, Configuration, Members, Migration, Needs, Part, Port, Usage
 from tuchanka.lab.lab import Deployment
 from tuchanka.stacks.patroni import members as membership
 from tuchanka.stacks.patroni import operate, planned_work, render
@@ -83,6 +83,11 @@ class PatroniConfiguration:
         """Return the environment of Patroni's units."""
         secrets = lab.secrets()
         return render.secret_files(secrets.replication, secrets.services)
+
+    async def find_migrations(self, lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
+        """Return the migrations that the cluster has not completed."""
+        del lab, cluster
+        return ()
 
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
         """Patroni writes a postgresql.conf of its own, which includes ours under another name."""
