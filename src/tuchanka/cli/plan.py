@@ -117,6 +117,12 @@ def plan_data(found: Plan, steps: tuple[Step, ...], topology: Topology) -> dict[
         "differences": [{key: getattr(difference, key) for key in shown} for difference in found.differences],
         "bare": found.bare,
         "obstacles": [asdict(obstacle) for obstacle in found.obstacles],
+        "warnings": [asdict(warning) for warning in found.warnings],
+        "versions": {machine: asdict(stamp) for machine, stamp in found.stamps.items()},
+        "migrations": [
+            {"cluster": cluster, "title": migration.title, "consequence": migration.consequence}
+            for cluster, migration in found.migrations
+        ],
         "not_compared": _not_compared(found),
         "steps": [words.step_line(step, topology) for step in steps],
         "writes": words.outages(found, steps, topology),

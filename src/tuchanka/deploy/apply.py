@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from tuchanka.cluster.health import against
-from tuchanka.deploy import changes, machines, reshaping
+from tuchanka.deploy import changes, machines, pending, reshaping, updating
 from tuchanka.deploy.course import Course, course_of
 from tuchanka.deploy.model import Difference, Plan
 from tuchanka.deploy.node import activate, reset_and_reload, write_files
@@ -14,12 +14,15 @@ from tuchanka.deploy.plan import machine_differences, plan_lab
 from tuchanka.deploy.rehearsal import is_tried_late, try_step
 from tuchanka.deploy.reshape import reshape_of
 from tuchanka.deploy.steps import Step, Work, is_below_primary, new_sql
+from tuchanka.deploy.updates import RELOAD_UNITS, outdated_paths
 from tuchanka.deploy.wanted import wanted_on
 from tuchanka.errors import LabError, TuchankaError
 from tuchanka.lab.configuration import configuration_of
 from tuchanka.lab.folder import STAGES, keep_image, keep_topology
 from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.progress import Note, Progress, Silent
+from tuchanka.lab.recording import record_shared
+from tuchanka.lab.revision import stamp_folder
 from tuchanka.lab.servers import Servers
 from tuchanka.lab.stack import primary_node, stack_of
 from tuchanka.operations import standby, up, update
@@ -103,13 +106,10 @@ async def apply_to_lab(
         if gap := (await watch_outage(lasting, cluster, instance, act, progress)).gap:
             gaps[instance.name] = gap
 
-    others = (f"{difference.where}: {difference.subject}" for difference in work.taken if not difference.asked)
-    made = (f"{name}: installed" for name in plan.bare)
-    changes.keep_profile(lab, topology)
-    renewed = (f"new {step.subjects[0]}" for step in work.steps if step.action == "renew")
-    change = changes.begin(lab.path, (*plan.keys, *made, *renewed, *others), text)
-    # Machines take long to make, and disturb nobody.
-    first, rest = ([step for step in work.steps if (step.action == "make") == wanted] for wanted in (True, False))
+    change = _begin_change(lab, topology, text, plan, work)
+    # Machines take long to make, and that disturbs no client.
+    first = [step for step in work.steps if step.action == "make"]
+    rest = [step for step in work.steps if step.action != "make"]
     act = partial(take_steps, course, plan, work, rest, change.number, progress)
     for cluster in map(lasting.topology.cluster, work.serving):
         for instance in cluster.instances:
@@ -125,9 +125,27 @@ async def apply_to_lab(
         raise
     if plan.keys or lab.topology.on_servers:
         keep_topology(lab.folder, text, lab.snapshots())
+    for name in {step.where for step in work.steps if step.action in {"found", "share"}}:
+        await record_shared(course.lab, topology.cluster(name))
     changes.keep(lab.path, change, changes.DONE)
     changes.drop_notes(lab.path)
-    return Outcome(await plan_lab(course.lab, topology), gaps)
+    if not any(step.action in {"renew", "replace"} for step in work.steps):
+        pending.record_pending(lab.path, {})
+    return Outcome(await updating.stamp_current(course.lab, await plan_lab(course.lab, topology)), gaps)
+
+
+def _begin_change(lab: Deployment, topology: Topology, text: str, plan: Plan, work: Work) -> changes.Change:
+    """Record what is about to change, before any machine is touched."""
+    others = (f"{difference.where}: {difference.subject}" for difference in work.taken if not difference.asked)
+    made = (f"{name}: installed" for name in plan.bare)
+    renewed = (f"new {step.subjects[0]}" for step in work.steps if step.action == "renew")
+    migrated = (f"{step.where}: {step.subjects[0]}" for step in work.steps if step.action == "migrate")
+    changes.keep_profile(lab, topology)
+    change = changes.begin(lab.path, (*plan.keys, *made, *renewed, *migrated, *others), text)
+    stamp_folder(lab.path)
+    if work.taken:
+        pending.record_pending(lab.path, outdated_paths(plan, work.taken))
+    return change
 
 
 async def _make(course: Course, names: Sequence[str], work: Work, progress: Progress) -> None:
@@ -149,6 +167,8 @@ async def take_steps(
     for step in steps:
         if step.action in reshaping.STEPS:
             await reshaping.STEPS[step.action](course, step, change, progress)
+        elif step.action in updating.STEPS:
+            await updating.STEPS[step.action](course, step, progress)
         elif step.action == "renew":
             renewal.renew(lab, renewal.Renewable(step.subjects[0]))
             for cluster in map(lab.topology.cluster, work.serving):
@@ -205,17 +225,22 @@ async def _reload_stack(lab: Deployment, lasting: Deployment, step: Step, note: 
         raise failures[0]
     for node in nodes:
         await activate(node, lab.topology, step.subjects)
+        pending.mark_done(lab.path, node.name, step.subjects)
         await stack.wait_healthy(lasting, cluster, note)
 
 
 async def _restart_stack(lab: Deployment, lasting: Deployment, step: Step, progress: Progress) -> None:
     cluster = lasting.topology.cluster(step.where)
     for node in update.order(await up.wait_healthy(lasting, cluster, progress)):
+        if node not in step.nodes:
+            continue
         absence = await stack_of(cluster).plan_absence(lasting, cluster, node)
         changes.keep_away(lab.path, node)
         await absence.leave(progress)
         with progress.step("rejoin", node) as note:
             await write_files(lab.machine(node), lab.topology, step.subjects)
+            await lab.machine(node).run(RELOAD_UNITS.split())
+            pending.mark_done(lab.path, node, step.subjects)
             await absence.rejoin(note)
         changes.keep_away(lab.path, "")
 

@@ -5,13 +5,14 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from difflib import unified_diff
 
-from tuchanka.deploy.model import Difference, Origin
+from tuchanka.deploy.model import Difference, Origin, gravest
 from tuchanka.deploy.observe import Found, Observed
 from tuchanka.deploy.server import SYSTEM, Server, Setting
 from tuchanka.deploy.wanted import PROGRAMS, Wanted
 from tuchanka.files import File, printable
 from tuchanka.lab.configuration import Usage
 from tuchanka.lab.record import digest
+from tuchanka.lab.revision import REVISION
 from tuchanka.logbook import without_secrets
 from tuchanka.postgres.known import Parameter, in_unit
 
@@ -23,6 +24,9 @@ SECRET = re.compile(
 
 Each file has its own way of quoting, so the rest of the line goes with it. Corosync's token is a timeout.
 """
+
+
+UNWANTED = "is no longer wanted"
 
 
 def public(line: str) -> str:
@@ -42,27 +46,50 @@ def file_differences(wanted: Wanted, observed: Observed) -> Iterator[Difference]
             programs.append(difference)
         elif difference:
             yield difference
+    for path in observed.leftovers:
+        leftover = Difference(wanted.machine, "file", path, "version", "nothing", (UNWANTED,), outdated=True)
+        if path.startswith(PROGRAMS):
+            programs.append(leftover)
+        else:
+            yield leftover
     if programs:
-        first = max(programs, key=lambda program: program.asked)
         count = f"{len(programs)} {'files' if programs[1:] else 'file'}"
-        yield replace(first, kind="programs", subject=f"tuchanka's own programs ({count})", lines=())
+        yield replace(
+            max(programs, key=lambda program: (program.asked, program.outdated)),
+            kind="programs",
+            subject=f"tuchanka's own programs ({count})",
+            consequence=gravest(program.consequence for program in programs),
+            lines=(),
+            outdated=any(program.outdated for program in programs),
+            paths=tuple(program.subject for program in programs),
+        )
 
 
 def _of_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
     file, found = wanted.secrets.get(path) or wanted.files.get(path), observed.files.get(path)
     if _agree(file, found):
         return None
-    usage, secret = wanted.usages[path], path in wanted.secrets
+    usage, secret, origin = wanted.usages[path], path in wanted.secrets, _origin(wanted, observed, path)
     return Difference(
         wanted.machine,
         "secret" if secret else "file",
         path,
-        _origin(wanted, observed, path),
+        origin,
         usage.consequence,
         tuple(map(public, _lines(file, found))),
         usage.instance,
         asked=wanted.is_asked(path),
         dormant=path.endswith("/postgresql.conf") or _unread(wanted, observed, path) is not None,
+        outdated=origin == "version"
+        or (not secret and origin != "topology" and _is_outdated(wanted, observed, path)),
+    )
+
+
+def _is_outdated(wanted: Wanted, observed: Observed, path: str) -> bool:
+    """Say whether the record has another content for the file than this version renders for any earlier topology."""
+    return all(
+        observed.record.get(path) != (digest(files[path].content) if path in files else None)
+        for files in (*wanted.earlier, wanted.files)
     )
 
 
@@ -86,9 +113,15 @@ def _agree(file: File | None, found: Found | None) -> bool:
     return (found.digest, found.rights) == (digest(file.content), _rights(file))
 
 
+def _origin_of_secret(wanted: Wanted, observed: Observed, path: str) -> Origin:
+    if path not in observed.files and observed.stamp.revision < REVISION:
+        return "version"
+    return "given" if path in wanted.given else "hand" if observed.record else "unknown"
+
+
 def _origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
     if path in wanted.secrets:
-        return "given" if path in wanted.given else "hand" if observed.record else "unknown"
+        return _origin_of_secret(wanted, observed, path)
     file, found = wanted.files.get(path), observed.files.get(path)
     if any(_agree(files.get(path), found) for files in wanted.earlier):
         return "topology"
@@ -104,7 +137,7 @@ def _origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
 
 def _lines(file: File | None, found: Found | None) -> Iterator[str]:
     if file is None or found is None:
-        yield "is missing" if file else "is no longer wanted"
+        yield "is missing" if file else UNWANTED
         return
     if found.rights != _rights(file):
         yield f"has the rights {found.rights}, wanted {_rights(file)}"
@@ -197,20 +230,27 @@ def shared_differences(
     live: Mapping[str, str],
     usage_of: Callable[[str], Usage],
     otherwise: Origin,
+    record: Mapping[str, str] | None = None,
 ) -> Iterator[Difference]:
-    """Yield each key that differs; ``otherwise`` is the origin of what no topology explains."""
+    """Yield each key that differs; ``otherwise`` is the origin of what neither a topology nor the record explains."""
     for key in {**live, **wanted}:
         if live.get(key) != wanted.get(key):
+            origin = otherwise
+            if any(values.get(key) == live.get(key) for values in earlier):
+                origin = "topology"
+            elif record is not None and record.get(key) == live.get(key):
+                origin = "version"
             sides = (("-", live.get(key)), ("+", wanted.get(key)))
             usage = usage_of(key)
             yield Difference(
                 cluster,
                 "shared",
                 key,
-                "topology" if any(values.get(key) == live.get(key) for values in earlier) else otherwise,
+                origin,
                 usage.consequence,
                 tuple(public(f"{sign}{key}{text and f' = {text}'}") for sign, text in sides if text is not None),
                 usage.instance,
                 asked=any(values.get(key) != wanted.get(key) for values in earlier),
                 dormant=True,
+                outdated=origin in {"version", "unknown"},
             )

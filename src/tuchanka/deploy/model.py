@@ -4,7 +4,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Literal, get_args
 
-from tuchanka.lab.configuration import Consequence
+from tuchanka.lab.configuration import Consequence, Migration
+from tuchanka.lab.revision import Stamp
 
 Kind = Literal["file", "secret", "programs", "setting", "shared"]
 Origin = Literal["topology", "version", "pending", "first aid", "hand", "given", "unknown", "adopted"]
@@ -25,6 +26,8 @@ class Difference:
     about this one's servers. ``asked``: the topology says something else of it than when it was last applied.
     ``dormant``: what is there may come into force with the next reload or restart. ``overrides`` are the files that
     set a parameter beside ours, ``direction`` says whether a number is to go up (1) or down (-1).
+    ``outdated``: this version of tuchanka renders it otherwise than the version that applied it, or may do so.
+    ``paths`` are the files of a difference of the kind ``programs``.
     """
 
     where: str
@@ -38,6 +41,8 @@ class Difference:
     dormant: bool = False
     overrides: tuple[str, ...] = ()
     direction: int = 0
+    outdated: bool = False
+    paths: tuple[str, ...] = ()
 
     @property
     def by_hand(self) -> bool:
@@ -62,6 +67,9 @@ class Plan:
     ``primaries`` maps an instance to its primary's node. ``silent`` maps a machine that couldn't be asked to why not;
     ``unseen`` has a cluster, and what else of it wasn't compared. The machines that are ``bare`` have nothing yet, or
     nothing any more. The clusters that are ``new`` are to be made; the ``idle`` ones of a lab wait for ``up``.
+    ``stamps`` has the version on each machine, ``migrations`` what a cluster has yet to complete, ``unfinished`` the
+    outdated files of each machine that an interrupted ``apply`` may not have put in force. ``warnings`` are risks
+    that ``apply`` neither removes nor refuses.
     """
 
     keys: tuple[str, ...] = ()
@@ -74,11 +82,15 @@ class Plan:
     new: tuple[str, ...] = ()
     idle: tuple[str, ...] = ()
     obstacles: tuple[Obstacle, ...] = ()
+    stamps: Mapping[str, Stamp] = field(default_factory=dict)
+    migrations: tuple[tuple[str, Migration], ...] = ()
+    unfinished: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    warnings: tuple[Obstacle, ...] = ()
 
     @property
     def empty(self) -> bool:
         """Whether all that was seen is as wanted."""
-        return not (self.keys or self.differences or self.bare or self.new)
+        return not (self.keys or self.differences or self.bare or self.new or self.migrations or self.unfinished)
 
 
 def gravest(consequences: Iterable[Consequence]) -> Consequence:

@@ -6,9 +6,10 @@ from collections.abc import Collection, Iterable, Mapping
 from tuchanka.deploy.server import SYSTEM
 from tuchanka.deploy.wanted import usage_of, wanted_on
 from tuchanka.files import File
-from tuchanka.lab.record import RECORD, digest
+from tuchanka.lab.record import RECORD, digest, stamp_line
 from tuchanka.postgres.psql import psql
 from tuchanka.providers.base import Node
+from tuchanka.providers.unattended import run_to_its_end
 from tuchanka.quoting import identifier
 from tuchanka.stages.renewal import NEW
 from tuchanka.topology.types import Instance, Topology
@@ -25,24 +26,45 @@ async def write_files(
 
     Of the ``secrets``, which paths may name, nothing is recorded.
     """
-    secrets = secrets or {}
+    if paths:
+        await machine.run(["sh", "-e"], stdin=(await _stage(machine, topology, paths, secrets or {})).encode())
+
+
+async def replace_in_force(machine: Node, topology: Topology, paths: Collection[str]) -> None:
+    """Replace files that a running stack uses by this version's, all at once and behind their guards.
+
+    The machine completes that even if the caller is killed.
+    """
+    guards = dict.fromkeys(usage_of(topology, machine.name, path).guard for path in paths)
+    script = "".join((*guards, await _stage(machine, topology, paths, {})))
+    script += f"test ! -e {RECORD} || echo {shlex.quote(stamp_line())} >> {RECORD}\n"
+    await run_to_its_end(machine, "update", script, [machine.name], ACTIVATE_S)
+
+
+async def _stage(machine: Node, topology: Topology, paths: Collection[str], secrets: Mapping[str, File]) -> str:
+    """Put the new files beside the old ones, and return the script that exchanges them.
+
+    All are flushed first and then renamed, so that a power loss is unlikely to leave a mixture.
+    """
     wanted = {**wanted_on(machine.name, topology, (), {}).files, **secrets}
-    files, lines = {path: wanted[path] for path in paths if path in wanted}, [f"install -d -m 700 {REPLACED}"]
+    files = {path: wanted[path] for path in paths if path in wanted}
+    prepare, exchange, finish = [f"install -d -m 700 {REPLACED}"], [], []
     for path in paths:
         new, place = shlex.quote(path + NEW), shlex.quote(usage_of(topology, machine.name, path).new_path or path)
-        lines.append(f"test ! -e {place} || cp -p --parents --backup=numbered {place} {REPLACED}")
+        prepare.append(f"test ! -e {place} || cp -p --parents --backup=numbered {place} {REPLACED}")
         if path in files:
-            entry = shlex.quote(f"{digest(files[path].content)}  {path}")
-            lines += [f"touch {new}", f"sync {new}", f"mv -T {new} {place}", f'sync "$(dirname {place})"']
-            lines += [] if path in secrets else [f"test ! -e {RECORD} || echo {entry} >> {RECORD}"]
+            prepare += [f"touch {new}", f"sync {new}"]
+            exchange.append(f"mv -T {new} {place}")
+            finish.append(f"sync {shlex.quote(path.rpartition('/')[0])}")
         else:
-            lines.append(f"rm -f {shlex.quote(path)} {place}")
-    if len(files) < len(paths):  # the folder of one that goes may never have been there
-        lines.append("sync --file-system /etc")
+            exchange.append(f"rm -f {shlex.quote(path)} {place}")
+            finish.append("sync --file-system /etc")  # its folder may never have been there
+        if path in files and path not in secrets:
+            entry = shlex.quote(f"{digest(files[path].content)}  {path}")
+            exchange.append(f"test ! -e {RECORD} || echo {entry} >> {RECORD}")
     if files:
         await machine.put({path + NEW: file for path, file in files.items()})
-    if paths:
-        await machine.run(["sh", "-ec", "\n".join(lines), "write"])
+    return "".join(f"{line}\n" for line in (*prepare, *exchange, *dict.fromkeys(finish)))
 
 
 async def activate(machine: Node, topology: Topology, paths: Iterable[str], *, together: bool = False) -> None:

@@ -9,13 +9,16 @@ from tuchanka.deploy.wanted import PROGRAMS, Wanted
 from tuchanka.errors import MachineError
 from tuchanka.files import LARGEST_BYTES, File
 from tuchanka.lab.asking import ask
-from tuchanka.lab.record import RECORD, digest, read_digests
+from tuchanka.lab.record import RECORD, STAMP, digest, read_digests
+from tuchanka.lab.revision import Stamp, parse_stamp
 from tuchanka.postgres.psql import AS_POSTGRES, command
 from tuchanka.providers.base import Node
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.topology.types import Instance
 
 LOOK_S, SQL_S = 20, 6
+REMOVABLE = "|".join((*PROGRAMS, "/etc/systemd/system/"))
+"""Where a file goes when this version renders it no more."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,11 +38,20 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """``files`` by the paths that they are rendered for, the ``record``, and instance → the server that answered."""
+    """``files`` by the paths that they are rendered for, the ``record``, and instance → the server that answered.
+
+    ``leftovers`` are programs and units that are as tuchanka has written them, and that no topology renders.
+    """
 
     files: Mapping[str, Found]
     record: Mapping[str, str] = field(default_factory=dict)
     servers: Mapping[str, Server] = field(default_factory=dict)
+    leftovers: tuple[str, ...] = ()
+
+    @property
+    def stamp(self) -> Stamp:
+        """The version that has last written files on the machine."""
+        return parse_stamp(self.record.get(STAMP, ""))
 
 
 async def observe(machine: Node, wanted: Wanted, instances: Sequence[Instance]) -> Observed:
@@ -64,7 +76,11 @@ async def observe(machine: Node, wanted: Wanted, instances: Sequence[Instance]) 
             files[path] = replace(found, text=text, digest=digest(text))
     names = [instance.name for instance in instances]
     servers = {name: read_server(shown[f"server {name}"], shown[f"raised {name}"]) for name in names}
-    return Observed(files, read_digests(shown["record"]), {name: told for name, told in servers.items() if told})
+    record, present = read_digests(shown["record"]), read_digests(shown["recorded programs"])
+    leftovers = (path for path in present if path not in wanted.usages and present[path] == record.get(path))
+    # A machine without instances may be the witness of other deployments, too.
+    own_leftovers = tuple(leftovers) if instances else ()
+    return Observed(files, record, {name: told for name, told in servers.items() if told}, own_leftovers)
 
 
 def _file_sections(wanted: Wanted) -> dict[str, str]:
@@ -77,6 +93,7 @@ def _file_sections(wanted: Wanted) -> dict[str, str]:
         "digests": f"sha256sum -- /dev/null {shlex.join(public)}",
         "secrets": f"sha256sum --check <<'END'\n{secrets}END",
         "record": f"cat {RECORD}",
+        "recorded programs": f"grep -oE ' ({REMOVABLE}).*' {RECORD} | sort -u | xargs -r sha256sum",
     }
 
 

@@ -9,14 +9,16 @@ from tuchanka.deploy import changes
 from tuchanka.deploy.compare import WantedSettings, file_differences, setting_differences, shared_differences
 from tuchanka.deploy.model import Difference, Obstacle, Origin, Plan
 from tuchanka.deploy.observe import Observed, observe
+from tuchanka.deploy.pending import read_pending
 from tuchanka.deploy.reshape import versions_of, what_lasts
 from tuchanka.deploy.wanted import Wanted, instances_on, settings_file, settings_in, wanted_on
 from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.files import File
 from tuchanka.lab.blueprint import with_topology
-from tuchanka.lab.configuration import configuration_of
+from tuchanka.lab.configuration import Migration, configuration_of
 from tuchanka.lab.lab import Deployment, Lab, needed_by
 from tuchanka.lab.record import digest
+from tuchanka.lab.recording import read_shared_record
 from tuchanka.lab.servers import Servers
 from tuchanka.lab.system import system_files
 from tuchanka.services import registry
@@ -44,8 +46,36 @@ async def plan_lab(lab: Lab | Servers, topology: Topology) -> Plan:
         coming = machine.files.keys() - set[str]().union(*machine.earlier)
         there = sorted(coming & seen[machine.machine].files.keys() - {*seen[machine.machine].record})
         in_the_way += (*await bare_servers.look_for(with_topology(lab, topology).machine(machine.machine), there),)
-    keys = differences(lab.topology, topology)
-    return replace(found, keys=keys, silent=silent, bare=tuple(bare), new=new, idle=idle, obstacles=in_the_way)
+    migrations, unknown = await _find_migrations(lab, seen, skipped={*new, *idle})
+    return replace(
+        found,
+        keys=differences(lab.topology, topology),
+        silent=silent,
+        unseen=(*found.unseen, *unknown),
+        bare=tuple(bare),
+        new=new,
+        idle=idle,
+        obstacles=in_the_way,
+        stamps={name: shown.stamp for name, shown in seen.items()},
+        migrations=migrations,
+        unfinished={name: paths for name, paths in read_pending(lab.path).items() if name in seen},
+    )
+
+
+async def _find_migrations(
+    lab: Deployment, seen: Mapping[str, Observed], skipped: Collection[str]
+) -> tuple[tuple[tuple[str, Migration], ...], list[tuple[str, str]]]:
+    """Return each cluster's open migrations, and for a cluster that can't be asked the reason."""
+    found, unknown = list[tuple[str, Migration]](), []
+    for cluster in lab.topology.clusters:
+        if cluster.name not in skipped and all(node.name in seen for node in cluster.nodes):
+            try:
+                found += (
+                    (cluster.name, one) for one in await configuration_of(cluster).find_migrations(lab, cluster)
+                )
+            except (MachineError, DeadlineExceeded) as error:
+                unknown.append((cluster.name, f"the migrations of {cluster.name}: {error}"))
+    return tuple(found), unknown
 
 
 def _unmade(lab: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -220,4 +250,5 @@ async def _shared(
         return [], [(cluster.name, f"{what}: {error}")]
     otherwise: Origin = "hand" if seen[member].record else "unknown"
     usage_of = partial(configuration.usage_of_key, cluster)
-    return list(shared_differences(cluster.name, wanted, before, live, usage_of, otherwise)), []
+    record = read_shared_record(lab.path, cluster.name)
+    return list(shared_differences(cluster.name, wanted, before, live, usage_of, otherwise, record)), []

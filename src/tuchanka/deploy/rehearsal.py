@@ -54,7 +54,7 @@ async def rehearse(course: Course, plan: Plan, work: Work, progress: Progress) -
 
 def is_tried_late(work: Work) -> bool:
     """Say whether steps need what earlier ones bring, such as a certificate: each is tried when its turn comes."""
-    return any(step.action in {"equip", "regroup", "hand over"} for step in work.steps)
+    return any(step.action in {"equip", "regroup", "hand over", "give secrets"} for step in work.steps)
 
 
 async def try_step(course: Course, step: Step) -> None:

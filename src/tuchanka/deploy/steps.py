@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from tuchanka.deploy import updates
 from tuchanka.deploy.model import Difference, Plan
 from tuchanka.deploy.reshape import Reshape, refuse_unsafe, reshape_of, versions_of, what_lasts
 from tuchanka.deploy.scope import ANEW, OF_MEMBERS, OF_SERVICES, keys_of, obstacles, standby_vips
@@ -19,6 +20,7 @@ from tuchanka.deploy.wanted import HOSTS, instances_on, usage_of
 from tuchanka.errors import LabError
 from tuchanka.lab.configuration import PARTS, Part, Usage, configuration_of
 from tuchanka.lab.lab import needed_by
+from tuchanka.lab.revision import refuse_newer
 from tuchanka.services import registry
 from tuchanka.services.base import LAB_CA, Sql
 from tuchanka.stages.renewal import Renewable
@@ -30,6 +32,7 @@ AT_LEAST = frozenset(
         *("max_wal_senders", "max_worker_processes"),
     }
 )
+UPDATE_FIRST = "run 'tuchanka apply --take-over' with the unchanged topology first"
 TAKE_OVER = "the plan shows it: write what is to stay into the topology, and say --take-over"
 
 
@@ -40,7 +43,8 @@ class Step:
     ``subjects`` are the paths to write, or the keys to share. ``configure`` writes an instance's files,
     takes ``resets`` (file, parameter) out of others, and reloads; a ``switchover`` leads away from the machine.
     For a cluster are ``share``; ``reload stack``, which all nodes do together; and ``restart stack``, for which one
-    node after the other leaves it. ``make`` has bare machines as its subjects.
+    node after the other leaves it. ``make`` has bare machines as its subjects, ``migrate`` a title. Where ``nodes``
+    are named, only these leave for ``restart stack``.
     """
 
     action: Literal[
@@ -65,11 +69,15 @@ class Step:
         "set aside",
         "retire",
         "renew",
+        "give secrets",
+        "migrate",
+        "update",
     ]
     where: str
     instance: str = ""
     subjects: tuple[str, ...] = ()
     resets: tuple[tuple[str, str], ...] = ()
+    nodes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +109,8 @@ def decide(
     Raises:
         LabError: it does nothing; the message says what to do instead.
     """
+    for machine, stamp in plan.stamps.items():
+        refuse_newer(stamp, machine)
     earlier = (was, *begun)
     running = [cluster for cluster in now.clusters if cluster.name not in {*plan.new, *plan.idle}]
     _refuse_keys(plan, was, now, prune=prune)
@@ -117,6 +127,7 @@ def decide(
     taken = [difference for difference in plan.differences if is_taken(difference, take_over=take_over)]
     left = [difference for difference in plan.differences if difference not in taken]
     _refuse_conflicts(taken, left)
+    updates.refuse_mixed_programs(taken, left)
     lasting = what_lasts(now, earlier)
     keys = {key for other in earlier for key in keys_of(other, now)}
     equips = any(OF_SERVICES.fullmatch(key) or OF_MEMBERS.fullmatch(key) for key in keys)
@@ -124,7 +135,10 @@ def decide(
     files = _asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
     if registry.certified(now) and not all(map(registry.certified, earlier)):  # the first certificates come
         files = {machine: {**usages, LAB_CA: Usage("service")} for machine, usages in files.items()}
+    alone, joint = updates.split_paths(now, updates.outdated_paths(plan, taken))
+    files = {name: {**joint.get(name, {}), **files.get(name, {})} for name in {**files, **joint}}
     steps = [
+        *_update_steps(plan, now, taken, left, alone),
         *made,
         *(step for machine in files if not now.is_node(machine) for step in _write(machine, files[machine])),
     ]
@@ -145,9 +159,28 @@ def decide(
     return _work(plan, now, steps, taken, left)
 
 
+def _update_steps(
+    plan: Plan,
+    now: Topology,
+    taken: Sequence[Difference],
+    left: Sequence[Difference],
+    files: Mapping[str, tuple[str, ...]],
+) -> Iterator[Step]:
+    """Yield the steps that bring the machines up to this version; no migration begins beside programs that stay."""
+    machines = updates.standbys_first(plan, now)
+    for machine in machines:
+        if secrets := updates.new_secrets(taken, machine):
+            yield Step("give secrets", machine, subjects=secrets)
+    staying = {difference.where for difference in left if difference.origin == "unknown"}
+    for cluster, migration in plan.migrations:
+        if not staying & {node.name for node in now.cluster(cluster).nodes}:
+            yield Step("migrate", cluster, subjects=(migration.title,))
+    yield from (Step("update", machine, subjects=files[machine]) for machine in machines if files.get(machine))
+
+
 def _renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[Renewable]) -> Work:
     """Return the work for new passwords or certificates: it is done by itself, and on all machines."""
-    if plan.keys or plan.bare or not clusters:
+    if plan.keys or plan.bare or plan.migrations or not clusters:
         raise LabError("--renew comes with no other change", where=now.source, hint="apply without it first")
     for machine, why in plan.silent.items():
         raise LabError(f"has to get them, too: {why}", where=machine, hint="'tuchanka up' brings it back")
@@ -238,8 +271,8 @@ def is_below_primary(plan: Plan, instance: str) -> bool:
 
 
 def is_taken(difference: Difference, *, take_over: bool) -> bool:
-    """Say whether ``apply`` ends a difference: all of PostgreSQL's, and of the rest what the user has changed."""
-    is_ours = difference.instance or difference.asked or difference.origin == "given"
+    """Say whether ``apply`` ends a difference: PostgreSQL's, what the user has changed, and what is outdated."""
+    is_ours = difference.instance or difference.asked or difference.outdated or difference.origin == "given"
     return bool(is_ours) and (take_over or not difference.by_hand)
 
 
@@ -254,11 +287,6 @@ def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> No
 
 
 def _refuse_conflicts(taken: Sequence[Difference], left: Sequence[Difference]) -> None:
-    for difference in (*taken, *left):
-        of_the_stack = not difference.instance and difference.subject != HOSTS
-        if difference.asked and of_the_stack and difference.origin in {"version", "unknown"}:
-            what = f"{difference.subject} may be of another version of tuchanka, like the programs that read it"
-            raise LabError(what, where=difference.where, hint=ANEW)
     for difference in left:
         beside = {other.subject for other in taken if other.instance and other.instance == difference.instance}
         conflicts = (
@@ -284,9 +312,9 @@ def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -
     if not any(difference.asked for difference in fencing):
         return
     for difference in fencing:
-        if difference.origin != "topology":
+        if difference.origin not in {"topology", "version"}:
             what = f"{difference.subject} isn't as any topology says, so no order of the timeouts is known to be safe"
-            hint = "the plan shows it: undo that by hand first" if difference.origin == "hand" else ANEW
+            hint = "the plan shows it: undo that by hand first" if difference.origin == "hand" else UPDATE_FIRST
             raise LabError(what, where=difference.where, hint=hint)
 
 
@@ -314,7 +342,9 @@ def _asked_files(
             if usage.activation is None and not comes_along:
                 raise LabError(f"apply can't change {path}", where=machine, hint=ANEW)
         found[machine] |= {
-            one.subject: Usage("service") for one in taken if (one.kind, one.where) == ("secret", machine)
+            one.subject: Usage("service")
+            for one in taken
+            if (one.kind, one.where) == ("secret", machine) and not one.outdated
         }
     return {machine: usages for machine, usages in found.items() if machine not in plan.bare}
 
@@ -340,7 +370,8 @@ def _parts(
         primary = plan.primaries.get(instance.name, None if restarts else instance.nodes[0])
         on_nodes += _instance_steps(cluster, instance, of_instance, primary)
     if away := paths(lambda usage: usage.while_away):
-        on_nodes.append(Step("restart stack", cluster.name, subjects=away))
+        leaving = tuple(node for node, usages in own.items() if usages.keys() & {*away})
+        on_nodes.append(Step("restart stack", cluster.name, subjects=away, nodes=leaving))
     together = paths(lambda usage: usage.together)
     return {
         "nodes": on_nodes,
@@ -350,7 +381,7 @@ def _parts(
 
 
 def _write(machine: str, files: Mapping[str, Usage]) -> Iterator[Step]:
-    alone = {path: usage for path, usage in files.items() if not (usage.together or usage.while_away)}
+    alone = {path: usage for path, usage in files.items() if updates.is_written_alone(usage)}
     if alone:
         equips = any(usage.activation is None for usage in alone.values())
         yield Step("equip" if equips else "write", machine, subjects=tuple(alone))

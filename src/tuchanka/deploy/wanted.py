@@ -16,6 +16,7 @@ from tuchanka.topology.values import SECRET_NAME
 SERVER_FILES = ("postgresql.conf", "pg_hba.conf", "pg_ident.conf")
 HOSTS = "/etc/hosts"
 PROGRAMS = ("/usr/lib/", "/usr/local/", "/usr/sbin/")
+NODE_COMMANDS = ("/usr/lib/tuchanka/restore/", "/usr/local/bin/")
 # systemd makes it a link to /etc/locale.conf at each boot (Debian's tmpfiles.d/debian.conf).
 NOT_KEPT = "/etc/default/locale"
 SETTING = re.compile(r"^([\w.]+) = (?:'(.*)'|(\S+))$", re.MULTILINE)
@@ -70,6 +71,8 @@ def usage_of(topology: Topology, machine: str, path: str) -> Usage:
     for instance in instances_on(topology, machine):
         if folder == instance.paths.config:
             return Usage("reload" if name in SERVER_FILES else "nothing", instance.name)
+    if path.startswith(NODE_COMMANDS):  # each run reads them anew
+        return Usage("nothing", activation="")
     if path == CHRONY:
         return Usage("service", activation="systemctl try-restart chrony")
     if path == MONITORED:  # it has whole instances, and the collector reads none of the keys that apply changes

@@ -6,6 +6,7 @@ from dataclasses import replace
 from tuchanka.deploy.model import Difference, Origin, Plan, gravest
 from tuchanka.deploy.steps import AT_LEAST, Step
 from tuchanka.lab.configuration import Consequence, configuration_of
+from tuchanka.lab.revision import REVISION, Stamp, own_stamp
 from tuchanka.topology.types import Cluster, Topology
 
 ORIGINS: Mapping[Origin, str] = {
@@ -42,6 +43,9 @@ PLAIN = {
     "leave": "hand everything over, and leave the cluster",
     "hand over": "switch {step.instance} over, if its primary is here",
     "set aside": "keep the data of {step.instance} aside, until 'tuchanka forget'",
+    "give secrets": "get the keys and certificates that are new in this version",
+    "migrate": "{subjects}",
+    "update": "get this version's programs and files, and go on serving",
     "renew": "make new {subjects}, and put them in force on all machines",
     "retire": "go; what data it has is kept aside, until 'tuchanka forget'",
 }
@@ -52,11 +56,17 @@ NAMED = 3
 
 def plan_lines(plan: Plan, topology: Topology) -> Iterator[str]:
     """Yield the differences; what is the same on several machines stands once."""
+    yield from _version_lines(plan)
     if plan.keys:
         yield from (topology.source, *(f"    {line}" for line in plan.keys), "")
     if plan.bare:
         yield from (f"{', '.join(plan.bare)}: nothing is installed", "")
     yield from (line for one in plan.obstacles for line in (f"{one.where}: {one.what}", f"  {one.hint}", ""))
+    yield from (line for one in plan.warnings for line in (f"warning: {one.where}: {one.what}", f"  {one.hint}", ""))
+    for cluster, migration in plan.migrations:
+        yield from (f"{cluster}: {migration.title}", f"  a new default; {migration.consequence}", "")
+    if plan.unfinished:
+        yield from (f"{', '.join(plan.unfinished)}: the update to this version has not ended", "")
     alike: dict[tuple[str, str, tuple[str, ...]], list[str]] = {}
     for difference in _with_shared_joined(plan.differences, topology):
         of = f" of {difference.instance}" if difference.kind == "setting" else ""
@@ -64,6 +74,17 @@ def plan_lines(plan: Plan, topology: Topology) -> Iterator[str]:
         alike.setdefault((difference.subject + of, why, difference.lines), []).append(difference.where)
     for (subject, why, lines), places in alike.items():
         yield from (f"{', '.join(places)}: {subject}", f"  {why}", *(f"    {line}" for line in lines), "")
+
+
+def _version_lines(plan: Plan) -> Iterator[str]:
+    alike: dict[Stamp, list[str]] = {}
+    for machine, stamp in plan.stamps.items():
+        alike.setdefault(stamp, []).append(machine)
+    yield from (f"{', '.join(machines)}: tuchanka {stamp.description}" for stamp, machines in alike.items())
+    if any(stamp.revision != REVISION for stamp in alike):
+        yield f"  this computer has {own_stamp().description}"
+    if alike:
+        yield ""
 
 
 def _with_shared_joined(differences: Sequence[Difference], topology: Topology) -> Iterator[Difference]:

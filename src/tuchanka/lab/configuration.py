@@ -31,6 +31,8 @@ class Usage:
     activation, once all nodes have the file. ``while_away``: it is written while its node is out of the cluster.
     ``fences``: it has timeouts that, with the others of this kind, keep a lost primary from meeting its successor.
     ``of_voters``: it says who votes, so it changes only while nodes or the witness come or go.
+    ``guard`` is shell code that runs before the file is replaced by a newer version's, in the same script; its
+    ``$1`` is the node. It keeps the stack from using the file until that script ends.
     """
 
     consequence: Consequence
@@ -42,6 +44,7 @@ class Usage:
     while_away: bool = False
     fences: bool = False
     of_voters: bool = False
+    guard: str = ""
 
 
 @dataclass(frozen=True, slots=True)

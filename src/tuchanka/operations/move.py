@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from tuchanka.errors import InputError
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
+from tuchanka.lab.recording import record_nodes
 from tuchanka.moves import engine, record
 from tuchanka.moves.engine import Handed
 from tuchanka.moves.plan import begin_move, find_request
@@ -60,6 +61,8 @@ async def cut_over(
         move = replace(move, vips=await vip_exchange.vip_pairs(lab, move) if take_vip else {})
     if endpoint := in_place.endpoint_of(lab, move):
         lab, move, gap_s = await in_place.hand(lab, move, endpoint, budget_s, progress)
+        for cluster in {lab.topology.cluster_with_instance(side).name for side in move.instances}:
+            await record_nodes(lab, lab.topology.cluster(cluster))
         return Cutover(lab, move, Handed(gap_s, *await engine.compare_served(lab, move, progress)))
     return Cutover(lab, *await engine.hand(lab, move, budget_s, progress))
 

@@ -6,6 +6,7 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.lab import service_health
 from tuchanka.lab.lab import Deployment, Lab, needed_by
 from tuchanka.lab.progress import Progress
+from tuchanka.lab.recording import record_shared
 from tuchanka.lab.stack import ColdStart
 from tuchanka.providers.base import Node, Power
 from tuchanka.stages import pipeline, renewal
@@ -24,11 +25,13 @@ async def up(
 
     The services come last: they boot beside the clusters, and no cluster waits for them.
     """
+    new = [cluster for cluster in clusters if "setup" not in lab.stages(cluster.nodes[0].name)]
     await pipeline.setup(lab, clusters, progress)
     await lab.provider.prepare()
     if heal is not None:
         await heal(lab, clusters)
     await together(*(bring_up(lab, cluster, progress) for cluster in clusters))
+    await together(*(record_shared(lab, cluster) for cluster in new))
     await together(*(serve(lab, machine.name, progress) for machine in lab.topology.services))
 
 

@@ -9,11 +9,14 @@ from tuchanka.errors import InputError
 from tuchanka.lab.folder import keep_topology, with_version
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
+from tuchanka.lab.recorded import as_applied
+from tuchanka.lab.recording import record_nodes
 from tuchanka.moves import engine, record
 from tuchanka.moves.engine import Handed
 from tuchanka.moves.record import Move
 from tuchanka.operations.archive import back_up
 from tuchanka.operations.outage import Gap, Watched, watch_outage
+from tuchanka.topology.load import parse
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.upgrade import in_place, link, logical
 from tuchanka.upgrade.by_hand import ByHand, set_by_hand
@@ -93,6 +96,7 @@ async def upgrade_online(
         act = partial(in_place.hand, lab, move, logical.versions(lab, move), wish.budget_s, progress)
         cutover = await watch_outage(lab, cluster, cluster.instance(move.name), act, progress, measure=measure)
     lab, move, gap_s = cutover.result
+    await record_nodes(lab, lab.topology.cluster_with_instance(move.name))
     handed = Handed(gap_s, *await engine.compare_served(lab, move, progress))
     return Watched((move, handed), cutover.began, cutover.gap)
 
@@ -132,5 +136,7 @@ async def upgrade_by_link(lab: Deployment, plan: LinkPlan, progress: Progress) -
     act = partial(link.carry_out, lab, cluster, instance, upgrade, progress)
     done = await watch_outage(lab, cluster, instance, act, progress, measure=not upgrade.begun)
     keep_topology(lab.folder, text, lab.snapshots())
+    upgraded = parse(text, lab.topology.source, lab.folder.topology_folder, existing=True)
+    await record_nodes(lab.at(replace(as_applied(lab.folder, upgraded), ssh=lab.topology.ssh)), cluster)
     await link.clean(lab, instance, upgrade, progress)
     return done.gap

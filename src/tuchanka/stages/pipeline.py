@@ -10,6 +10,7 @@ from tuchanka.errors import InputError, LabError, UnknownName
 from tuchanka.lab.folder import STAGES, topology_at
 from tuchanka.lab.lab import Lab
 from tuchanka.lab.progress import Progress
+from tuchanka.lab.revision import stamp_folder
 from tuchanka.providers.base import Machine, OwnClock, RunningSnapshots, come_to_rest, make_ready
 from tuchanka.providers.images import all_there
 from tuchanka.stages import machines, renewal
@@ -108,6 +109,7 @@ async def _setup(lab: Lab, cluster: Cluster, fresh: Collection[str], progress: P
 
 async def _end(lab: Lab, machine: Machine, stage: str) -> None:
     """Keep the machine as the stage has left it, and write down that it has."""
+    stamp_folder(lab.path)
     await machine.snapshot(stage)
     lab.keep_stages(machine.name, (*lab.stages(machine.name), stage))
 

@@ -1,0 +1,62 @@
+"""Which version of tuchanka has written the files of a machine, and the refusal to change newer ones.
+
+Builds between two releases have no reliable order, so a revision number counts the changes of the machines' files.
+"""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+import tuchanka
+from tuchanka.errors import LabError
+from tuchanka.files import printable, write_atomically
+
+REVISION = 2
+"""Revision 1 is every version that recorded none."""
+KEPT = "revision"
+"""The file in the state folder that names the newest version that has changed any machine."""
+
+
+@dataclass(frozen=True, slots=True)
+class Stamp:
+    """A ``revision`` of the machines' files, and the ``version`` of tuchanka that has written them."""
+
+    revision: int = 1
+    version: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.revision} {self.version}"
+
+    @property
+    def description(self) -> str:
+        """The stamp as a message shows it."""
+        return f"{self.version or 'an early version'} (revision {self.revision})"
+
+
+def own_stamp() -> Stamp:
+    """Return the stamp of the running program."""
+    return Stamp(REVISION, str(tuchanka.__version__))
+
+
+def parse_stamp(text: str) -> Stamp:
+    """Read ``str(stamp)``; any other text stands for revision 1."""
+    revision, _, version = text.strip().partition(" ")
+    return Stamp(int(revision), printable(version)[:40]) if revision.isdecimal() else Stamp()
+
+
+def refuse_newer(stamp: Stamp, where: str) -> None:
+    """Raise ``LabError`` if the stamp is of a newer tuchanka, whose files this version would misread or undo."""
+    if stamp.revision > REVISION:
+        what = f"was changed by tuchanka {stamp.description}, which is newer than this {own_stamp().description}"
+        raise LabError(what, where=where, hint="upgrade tuchanka on this computer")
+
+
+def read_stamp(folder: Path) -> Stamp:
+    """Return the stamp of a state folder."""
+    file = folder / KEPT
+    return parse_stamp(file.read_text(encoding="utf-8") if file.exists() else "")
+
+
+def stamp_folder(folder: Path) -> None:
+    """Record that this version is about to write files on the machines; the caller holds the lock."""
+    if read_stamp(folder).revision < REVISION:
+        write_atomically(folder / KEPT, f"{own_stamp()}\n")
