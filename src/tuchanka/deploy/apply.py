@@ -125,12 +125,7 @@ async def apply_to_lab(
         raise
     if plan.keys or lab.topology.on_servers:
         keep_topology(lab.folder, text, lab.snapshots())
-    for name in {step.where for step in work.steps if step.action in {"found", "share"}}:
-        await record_shared(course.lab, topology.cluster(name))
-    changes.keep(lab.path, change, changes.DONE)
-    changes.drop_notes(lab.path)
-    if not any(step.action in {"renew", "replace"} for step in work.steps):
-        pending.record_pending(lab.path, {})
+    await _end_change(course.lab, work, change)
     return Outcome(await updating.stamp_current(course.lab, await plan_lab(course.lab, topology)), gaps)
 
 
@@ -146,6 +141,15 @@ def _begin_change(lab: Deployment, topology: Topology, text: str, plan: Plan, wo
     if work.taken:
         pending.record_pending(lab.path, outdated_paths(plan, work.taken))
     return change
+
+
+async def _end_change(lab: Deployment, work: Work, change: changes.Change) -> None:
+    for name in {step.where for step in work.steps if step.action in {"found", "share"}}:
+        await record_shared(lab, lab.topology.cluster(name))
+    changes.keep(lab.path, change, changes.DONE)
+    changes.drop_notes(lab.path)
+    if not any(step.action in {"renew", "replace"} for step in work.steps):
+        pending.record_pending(lab.path, {})
 
 
 async def _make(course: Course, names: Sequence[str], work: Work, progress: Progress) -> None:

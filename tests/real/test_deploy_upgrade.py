@@ -1,0 +1,156 @@
+"""Servers that the released version has deployed are brought up to date while a client writes."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.patience import until
+from tests.real.client import client, make_database
+from tests.real.test_adopt import BED, Bed, roles
+from tests.real.test_old_labs import install
+from tuchanka.lab.revision import REVISION
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
+
+RELEASED = "5424ffcf"
+STACKS = {"pacemaker": "", "patroni": 'stack = "patroni"\npatroni.profile = "tight"\n'}
+APPLY = ("apply", "--yes", "prod")
+COUNT = "select count(*) from written"
+VIP = "10.77.0.101"
+CHANGES = r"✓ (?!compare|heartbeat|try|ports|apt|healthy)"
+"""A line of a step that has changed something."""
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return Path(os.environ.get("RELEASED_PROGRAM") or install(RELEASED, tmp_path_factory.mktemp("released")))
+
+
+@pytest.fixture(params=STACKS)
+def bed(request: pytest.FixtureRequest, released: Path, tmp_path: Path) -> Iterator[Bed]:
+    with new_bed(request.param, "old", tmp_path) as made:
+        made.run(released, "--topology", made.file, *APPLY)
+        make_database(as_lab(made), "pg1", "select")
+        yield made
+
+
+@contextmanager
+def new_bed(kind: str, name: str, folder: Path) -> Iterator[Bed]:
+    """Give three bare servers, and the released example's topology for one of the ``STACKS``."""
+    if os.geteuid() != 0 or not shutil.which("socat"):
+        pytest.skip("the servers need root and socat")
+    made, stack = Bed(f"{name}-{kind}", folder / "my.toml"), STACKS[kind]
+    text = subprocess.check_output(["git", "show", f"{RELEASED}:examples/servers.toml"], cwd=ROOT, text=True)
+    text = text.replace("witness = true\n", f"witness = true\n{stack}")
+    text = text.partition("standby_vips")[0] if stack else text
+    made.file.write_text(text.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
+    try:
+        made.run(*BED, "up", "pg1", "pg2", "qw")
+        made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 20\n")
+        yield made
+    finally:
+        if not os.environ.get("KEEP_BEDS"):
+            made.run(*BED, "down")
+
+
+def as_lab(bed: Bed) -> Any:
+    """Return what a ``Client`` needs of a lab."""
+
+    def sql(node: str, statement: str, database: str = "postgres") -> str:
+        psql = ("runuser", "-u", "postgres", "--", "psql", "-XAtc", statement, database)
+        return bed.run(*BED, "console", node, *psql).stdout.strip()
+
+    def argv_inside(*argv: str) -> list[str]:
+        return ["env", f"BED={bed.name}", *BED, "inside", *argv]
+
+    return cast("Any", SimpleNamespace(sql=sql, argv_inside=argv_inside))
+
+
+def primary(bed: Bed) -> str:
+    return until(lambda: next((node for node, role in roles(bed).items() if role == "primary"), ""), "a primary")
+
+
+@contextmanager
+def writing(bed: Bed) -> Iterator[None]:
+    """Let a client write meanwhile, and find every acknowledged row afterwards."""
+    lab = as_lab(bed)
+    with client(lab, [VIP]) as writer:
+        before = int(lab.sql(primary(bed), COUNT, "shop"))
+        yield
+        until(lambda: int(lab.sql(primary(bed), COUNT, "shop")) > before + 200, "more rows")
+        assert writer.lost(primary(bed)) == set()
+
+
+def kill_apply(bed: Bed, line: str, later_s: float = 0) -> None:
+    command = [Path(sys.executable).with_name("tuchanka"), "--topology", bed.file, *APPLY]
+    environment = {**os.environ, "XDG_STATE_HOME": str(bed.file.parent)}
+    pipes: Any = {"stdout": subprocess.DEVNULL, "stderr": subprocess.PIPE}
+    with subprocess.Popen(command, env=environment, text=True, **pipes) as running:
+        said = []
+        for said_now in running.stderr or ():
+            said.append(said_now)
+            if re.match(line, said_now):
+                time.sleep(later_s)
+                running.kill()
+                sys.stdout.write(f"killed {later_s} s after {said_now}")
+                return
+    pytest.fail(f"apply has ended before {line}:\n{''.join(said)}")
+
+
+def revisions(bed: Bed) -> dict[str, int]:
+    return {machine: stamp["revision"] for machine, stamp in bed.json("plan")["versions"].items()}
+
+
+def lose_the_primary(bed: Bed) -> None:
+    lab, lost = as_lab(bed), primary(bed)
+    (successor,) = {"pg1", "pg2"} - {lost}
+    rows = lab.sql(lost, COUNT, "shop")
+    until(lambda: lab.sql(successor, COUNT, "shop") == rows, "the rows on the standby")
+    until(lambda: bed.tuchanka("ready", check=False).returncode == 0, "a standby that is ready")
+    bed.run(*BED, "off", lost)
+    until(lambda: lab.sql(successor, "select pg_is_in_recovery()") == "f", "the failover")
+    assert lab.sql(successor, COUNT, "shop") == rows
+    bed.run(*BED, "on", lost)
+    bed.tuchanka("restore", lost)
+
+
+def assert_up_to_date(bed: Bed) -> None:
+    assert "nothing differs" in bed.tuchanka("plan").stdout
+    assert revisions(bed) == dict.fromkeys(("pg1", "pg2", "qw"), REVISION)
+
+
+def test_one_apply_updates_everything(bed: Bed) -> None:
+    sys.stdout.write(bed.tuchanka("plan", check=False).stdout)
+    assert set(revisions(bed).values()) == {1}
+    with writing(bed):
+        done = bed.tuchanka(*APPLY)
+        sys.stdout.write(done.stderr + done.stdout[-300:])
+    assert_up_to_date(bed)
+    assert int(as_lab(bed).sql(primary(bed), "select left(pg_walfile_name(pg_current_wal_lsn()), 8)"), 16) <= 2
+    lose_the_primary(bed)
+
+
+def test_apply_is_killed_at_five_points_and_the_power_is_lost_in_between(bed: Bed) -> None:
+    with writing(bed):
+        kill_apply(bed, CHANGES)
+        kill_apply(bed, CHANGES, 1)
+        kill_apply(bed, r"✓ update +pg2")
+    assert [revisions(bed)[node] for node in ("pg1", "pg2")] == [1, REVISION]
+    lose_the_primary(bed)
+    with writing(bed):
+        kill_apply(bed, r"✓ heartbeat", 1.5)
+        kill_apply(bed, CHANGES)
+        bed.tuchanka(*APPLY)
+    assert_up_to_date(bed)
+    lose_the_primary(bed)
