@@ -25,6 +25,7 @@ FIT = {
     "watchdog": "/dev/watchdog",
     "locales": "C\nC.utf8\nPOSIX",
     "listening": "0.0.0.0:22\n[::]:22",
+    "claims": "",
     "taken": "",
     "files": "",
     "vip shop": "",
@@ -39,7 +40,8 @@ FIT = {
         ("watchdog", "", "has no /dev/watchdog", True),
         ("locales", "C", "hasn't the locale C.UTF-8", True),
         ("vip shop", "answers", "the VIP shop", True),
-        ("listening", "127.0.0.1:5432", "the port 5432 of shop is in use", False),
+        ("listening", "127.0.0.1:5432", "the port 5432 is in use", False),
+        ("claims", "5432\tpgbouncer.service", "pgbouncer.service would take the port 5432 at the next boot", True),
         ("taken", "Corosync runs there", "isn't bare: Corosync runs there", False),
         ("files", "/var/lib/postgresql/.pgpass", ".pgpass is somebody else's", False),
     ],
@@ -49,6 +51,14 @@ def test_what_is_in_the_way_is_named(section: str, shown: str, words: str, also_
     (found,) = judge(PROD, "pg1", FIT | {section: shown}, ours=False)
     assert words in found.what
     assert bool([*judge(PROD, "pg1", FIT | {section: shown}, ours=True)]) == also_on_ours
+
+
+@pytest.mark.parametrize(("machine", "ports"), [("pg1", ["2379", "2380", "8008"]), ("qw", ["2379", "2380"])])
+def test_the_ports_of_etcd_and_patroni_have_to_be_free(machine: str, ports: list[str]):
+    text = (ROOT / "examples/servers.toml").read_text().replace("witness = true", 'witness = true\nstack = "patroni"')
+    shown = FIT | {"addresses": "10.77.0.11 10.77.0.13", "listening": "*:2379\n*:2380\n0.0.0.0:8008"}
+    found = judge(parse(text.partition("standby_vips")[0], "my.toml"), machine, shown, ours=False)
+    assert [obstacle.what for obstacle in found] == [f"the port {port} is in use" for port in ports]
 
 
 def test_a_server_gets_what_its_part_needs_and_nothing_that_is_its_owners():

@@ -18,6 +18,7 @@ from tuchanka.helpers.files import (
     AGENT,
     CAUGHT_UP,
     FIRST_AID,
+    IDENTITY,
     POSTGRES_WATCH,
     RULES,
     SERVER,
@@ -88,7 +89,7 @@ def test_there_is_exactly_what_the_helpers_that_are_on_need(chosen: set[str]):
     files = files_of(helpers)
     # A watch that only calls first aid is nothing without it.
     effective = chosen if "first_aid" in chosen else chosen - {"postgres_watch"}
-    expected = set().union(*(OWN[name] for name in effective))
+    expected = set().union(*(OWN[name] for name in effective), [IDENTITY] if chosen & WRAPPED else [])
     assert set(files) - {SETTINGS} == expected
     # The agents that wait for a copy, or fence, are told by Pacemaker, not by the settings.
     assert (SETTINGS in files) is bool(effective - {"caught_up", "fencing_at_once"})

@@ -77,7 +77,7 @@ def test_where_nothing_of_it_is_installed_the_script_still_ends_well_and_has_eve
     )
     assert done.returncode == 0
     of_cluster = {"stack", "sbd", "quorum", "qdevice", "crm", "fencing", "written"}
-    assert set(read_sections(done.stdout)) == of_cluster | {"sql krogan2", "socket krogan2"}
+    assert set(read_sections(done.stdout)) == of_cluster | {"sql krogan2", "other krogan2", "socket krogan2"}
 
 
 def test_a_healthy_cluster_is_observed_as_one():

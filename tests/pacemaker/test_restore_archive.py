@@ -71,9 +71,9 @@ def test_the_choice_and_its_reason(seen: Seen, method: str, why: str):
 def test_a_delta_restore_keeps_a_copy_of_what_it_changes():
     steps = make_plan((NO_CHECKPOINT,), NODE, force=False)
     assert [step.action for step in steps] == [
-        *("keep-copy", "delta", "forget-score", "clean-up", "start-cluster", "drop-old")
+        *("save-wal", "keep-copy", "delta", "forget-score", "clean-up", "start-cluster", "drop-old")
     ]
-    assert "change the data to that of the archive's last backup (discards at least 256 bytes" in steps[1].text
+    assert "change the data to that of the archive's last backup (discards at least 256 bytes" in steps[2].text
 
 
 def test_one_that_gets_on_without_streaming_is_not_given_up():

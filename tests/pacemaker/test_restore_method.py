@@ -111,13 +111,13 @@ def test_a_crashed_primary_recovers_before_the_cluster_sees_it():
 
 
 def test_what_is_kept_of_the_old_data():
-    kept = ["keep-copy", "rewind", "forget-score", "clean-up", "start-cluster", "drop-old"]
+    kept = ["save-wal", "keep-copy", "rewind", "forget-score", "clean-up", "start-cluster", "drop-old"]
     assert actions(DIVERGED) == kept
     big = changed(DIVERGED, room=Room(data=2 * GIB, free=100 * GIB, primary=2 * GIB))
     assert actions(big) == [step for step in kept if step not in {"keep-copy", "drop-old"}]
     assert "the old data is not kept" in words(big)
     again = changed(DIVERGED, kept=True)
-    assert actions(again) == kept[1:]
+    assert actions(again) == [step for step in kept if step != "keep-copy"]
     copied = changed(big, half_rewound=True)
     assert actions(copied)[0] == "base-backup"
     assert "the old data is kept" in words(copied)

@@ -234,6 +234,7 @@ def test_a_server_that_a_failover_explains_is_stopped_and_replaced():
     steps = on_the_node(Copy(in_recovery=False), force=False)
     assert [step.action for step in steps if isinstance(step, RestoreStep)] == [
         "stop-server",
+        "save-wal",
         "base-backup",
         "start-cluster",
         "forget-score",

@@ -55,7 +55,7 @@ def test_nothing_to_do_where_it_streams():
 
 
 def test_the_steps_and_their_order():
-    copy = [("base-backup", "krogan2"), ("forget-score", "krogan2"), ("clean-up", "krogan2")]
+    copy = [("save-wal", "krogan2"), ("base-backup", "krogan2"), ("forget-score", "krogan2"), ("clean-up", "krogan2")]
     end = [("start-cluster", ""), ("drop-old", "krogan2")]
     assert actions(LOST) == [*copy, *end]
     assert actions(changed(LOST, stack_running=True)) == [("stop-cluster", ""), *copy, *end]

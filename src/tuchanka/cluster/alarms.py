@@ -41,6 +41,8 @@ HELP = {
     "tuchanka_instance_primaries": "How many nodes accept writes; one is right.",
     "tuchanka_instance_standbys_missing": "Standbys that the topology has and that don't stream.",
     "tuchanka_copy_ready": "1 if a copy that answers would take over now, and start again.",
+    "tuchanka_instance_standbys_ahead": "Standbys that have WAL which the primary has not.",
+    "tuchanka_instance_other_servers": "Nodes on which another PostgreSQL server has the instance's port.",
     "tuchanka_instance_lag_bytes": "How much WAL the farthest standby lacks.",
     "tuchanka_copy_slots_failing": "Replication slots that have lost WAL, or soon will.",
     "tuchanka_instance_waiting_bytes": "How much WAL waits for the archive.",
@@ -134,7 +136,9 @@ def _whole(state: ClusterState) -> Iterator[tuple[str, float]]:
 def _of(instance: InstanceState) -> Iterator[tuple[str, float]]:
     # One whose connections are all taken serves those who have them.
     serving = [one for one in instance.copies if one.in_recovery is False or (one.refused and one.role == "primary")]
-    yield "primaries", len(serving)
+    yield "primaries", sum(not one.other_server for one in serving)
+    yield "standbys_ahead", sum(bool(copy.diverged) for copy in instance.copies)
+    yield "other_servers", sum(bool(copy.other_server) for copy in instance.copies)
     streaming = [copy for copy in instance.copies if copy.state == "streaming"]
     yield "standbys_missing", len(instance.copies) - 1 - len(streaming)
     yield "lag_bytes", max((copy.lag_bytes or 0 for copy in streaming), default=0)
@@ -184,6 +188,16 @@ ALARMS = (
         says="is not on one node: clients don't reach what they want",
         todo="'tuchanka status' shows why",
         unless=("NoQuorum", "NoPrimary"),
+    ),
+    Alarm(
+        *("StandbyAhead", "critical", "tuchanka_instance_standbys_ahead", ">", 0, 30),
+        says="has a standby with WAL that the primary has not: commits may be missing on the primary",
+        todo="'tuchanka status' says how much; 'tuchanka restore NODE' saves that WAL, and then discards it",
+    ),
+    Alarm(
+        *("OtherServer", "critical", "tuchanka_instance_other_servers", ">", 0, 30),
+        says="has another PostgreSQL server on its port",
+        todo="'tuchanka status' names it; stop that server, then 'tuchanka restore NODE'",
     ),
     Alarm(
         *("StandbyMissing", "warning", "tuchanka_instance_standbys_missing", ">", 0, 300),

@@ -5,6 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
+from tuchanka.postgres.identity import STOP_IT, describe_other_server
 from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Cluster
 
@@ -14,6 +15,7 @@ CAUGHT_UP_BYTES = 16 << 20
 NOT_PLANNED = frozenset({"query", "behind", "file", "certificate", "slot", "boot"})
 # What keeps no copy from taking over, nor from starting again.
 NO_HINDRANCE = frozenset({"closed"})
+KEEP_IT = "it may have the only copy of commits, which 'tuchanka restore {}' saves before it discards them"
 
 
 def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
@@ -136,6 +138,8 @@ def _of_copy(copy: Copy, instance: InstanceState) -> str:
     standby = copy.role == "standby"
     behind_a_primary = standby and instance.primary is not None
     reasons = (
+        (copy.other_server, copy.refused),
+        (copy.diverged, f"{copy.diverged}; {KEEP_IT.format(copy.node)}"),
         (copy.writes_outside, "takes writes outside of the cluster, a second primary: stop that server"),
         (copy.role == "stopped", copy.stopped),
         (copy.in_recovery is None, copy.refused or "does not answer"),
@@ -191,6 +195,8 @@ def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = F
     plain = (
         (node.power == "off", "is off", back),
         (node.silent, "does not answer", f"look at {copy.node}"),
+        (copy.other_server, describe_other_server(copy.other_server), STOP_IT),
+        (copy.diverged, copy.diverged, KEEP_IT.format(copy.node)),
         (not node.stack_running or not node.online, "does not run the cluster", back),
         (node.standby, "is in standby", f"'tuchanka unstandby {copy.node}'"),
         (node.maintenance, "is in maintenance", "end it"),

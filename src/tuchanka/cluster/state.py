@@ -63,7 +63,8 @@ class Copy:
     ``waiting_bytes`` of log wait there for the archive. ``lag_s`` is how late the standby replays, ``refused`` why
     the server answered and let nobody in, ``received`` how far a standby has the log, replayed or not. ``found`` is
     what a thorough look has against the copy. ``pending`` are the settings that were changed and hold after its next
-    restart. ``closed``: it streams, and lets nobody in yet.
+    restart. ``closed``: it streams, and lets nobody in yet. ``other_server`` is the data directory of another server
+    that has the instance's port. ``diverged`` says what a standby has that the primary has not.
     """
 
     node: str
@@ -81,6 +82,8 @@ class Copy:
     found: tuple[Reason, ...] = ()
     pending: tuple[str, ...] = ()
     closed: bool = False
+    other_server: str = ""
+    diverged: str = ""
 
     @property
     def stopped(self) -> str:

@@ -5,7 +5,7 @@ What is their owner's stays so: host name, network, sshd, time, locales, /etc/ho
 
 import asyncio
 import shlex
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from tuchanka.deploy.model import Obstacle
@@ -21,6 +21,7 @@ from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.services import registry
 from tuchanka.services.archive.service import LEAST_VERSION, SERVER, SERVER_PORT
 from tuchanka.services.extensions import AUDIT, CRON
+from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.topology.types import Topology, Vip
 from tuchanka.waiting import paced, together
 
@@ -28,6 +29,8 @@ LOOK_S, KNOCK_S = 60, 10
 OF_NODES = ("python3", "perl", "procps", "iproute2")
 AT_LEAST = {"pgbackrest": f"pgbackrest>={LEAST_VERSION}"}
 OF_EXTENSIONS = {CRON: "postgresql-{}-cron", AUDIT: "postgresql-{}-pgaudit"}
+# One corosync-qnetd serves the clusters of several deployments.
+LISTENING = "ss --no-header --listening --tcp --numeric --processes | awk '!/\"corosync-qnetd\"/ { print $4 }'"
 # Arguments: paths. It prints those that are there, and aren't as a package has brought them.
 OWNERS = """\
 for it; do
@@ -97,10 +100,35 @@ def sections(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[st
         "addresses": "ip -4 -oneline address show | awk '{ print $4 }' | cut -d / -f 1",
         "watchdog": "ls /dev/watchdog",
         "locales": "locale -a",
-        "listening": "ss --no-header --listening --tcp --numeric | awk '{ print $4 }'",
+        "listening": LISTENING,
+        "claims": claims_command(port.number for port in needs_of(topology, machine).ports),
         "taken": needs_of(topology, machine).taken or "true",
         "files": f"set -- {paths}\n{OWNERS}",
-    } | {f"vip {vip.name}": limited(3, f"ping -c 1 -W 1 {vip.address} > /dev/null && echo answers") for vip in vips}
+    } | _vip_sections(vips)
+
+
+def _vip_sections(vips: Iterable[Vip]) -> dict[str, str]:
+    """A host that drops pings still answers the ARP request that comes before them."""
+    return {
+        f"vip {vip.name}": f"ip neigh flush to {vip.address}; {{ {limited(3, f'ping -c 1 -W 1 {vip.address}')} || "
+        f"ip neigh show to {vip.address} | grep lladdr; }} > /dev/null && echo answers"
+        for vip in vips
+    }
+
+
+def _vips_in_use(machine: str, shown: Mapping[str, str]) -> Iterator[Obstacle]:
+    for name in (name.partition(" ")[2] for name, answer in shown.items() if name.startswith("vip ") and answer):
+        yield Obstacle(machine, f"the address of the VIP {name} is already in use", "choose a free address")
+
+
+def _ports_in_use(machine: str, ports: Iterable[int], listening: str) -> Iterator[Obstacle]:
+    taken = {place.rpartition(":")[2] for place in listening.split()}
+    for port in (port for port in dict.fromkeys(ports) if str(port) in taken):
+        yield Obstacle(machine, f"the port {port} is in use", "stop that program ('ss -lntp' names it), or move it")
+
+
+def _claimed(machine: str, claims: Iterable[PortClaim]) -> Iterator[Obstacle]:
+    yield from (Obstacle(machine, claim.problem, claim.remedy) for claim in claims)
 
 
 def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: bool) -> Iterator[Obstacle]:
@@ -116,17 +144,15 @@ def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: b
     locales = shown["locales"].replace(".utf8", ".UTF-8").split()
     if topology.is_node(machine) and topology.locale not in locales:
         yield Obstacle(machine, f"hasn't the locale {topology.locale}", "make it with 'dpkg-reconfigure locales'")
-    for name in (name.partition(" ")[2] for name, answer in shown.items() if name.startswith("vip ") and answer):
-        yield Obstacle(machine, f"somebody has the address of the VIP {name} already", "write a free one")
+    yield from _vips_in_use(machine, shown)
+    yield from _claimed(machine, read_claims(shown["claims"]))
     if ours:
         return
     if taken := shown["taken"].splitlines():
         yield Obstacle(machine, f"isn't bare: {taken[0]}", "'tuchanka adopt' reads a cluster that is there")
         return
-    listening = {place.rpartition(":")[2] for place in shown["listening"].split()}
-    for instance in instances_on(topology, machine):
-        if str(instance.port) in listening:
-            yield Obstacle(machine, f"the port {instance.port} of {instance.name} is in use", "write another one")
+    tcp_ports = (port.number for port in needs.ports if port.protocol == "tcp")
+    yield from _ports_in_use(machine, tcp_ports, shown["listening"])
     yield from _not_ours(machine, shown["files"])
 
 
@@ -139,6 +165,27 @@ async def look_for(server: Node, paths: Collection[str]) -> list[Obstacle]:
     """Return what is in the way of files that are new to a server which has its part."""
     shown = await server.run(["sh", "-c", OWNERS, "files", *paths], timeout=LOOK_S) if paths else None
     return [*_not_ours(server.name, shown.stdout if shown else "")]
+
+
+async def look_at_member(
+    lab: Deployment, machine: str, earlier: Sequence[Topology]
+) -> tuple[list[Obstacle], list[Obstacle]]:
+    """Return what is in the way of ports and VIPs that are new to a deployed server, and warnings of the others."""
+    topology = lab.topology
+    ports = [port.number for port in needs_of(topology, machine).ports]
+    had = {port.number for one in earlier if one.has_machine(machine) for port in needs_of(one, machine).ports}
+    addresses = {vip.address for one in earlier for c in one.clusters for i in c.instances for vip in i.vips}
+    homed = (instance for instance in instances_on(topology, machine) if instance.home == machine)
+    vips = [vip for instance in homed for vip in instance.vips if vip.address not in addresses]
+    asked = {"listening": LISTENING, "claims": claims_command(ports)} | _vip_sections(vips)
+    shown = read_sections((await ask(lab.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
+    claims, new = read_claims(shown.get("claims", "")), [port for port in ports if port not in had]
+    obstacles = [
+        *_vips_in_use(machine, shown),
+        *_ports_in_use(machine, new, shown.get("listening", "")),
+        *_claimed(machine, (claim for claim in claims if claim.port in new)),
+    ]
+    return obstacles, [*_claimed(machine, (claim for claim in claims if claim.port not in new))]
 
 
 async def look(lab: Deployment, machine: str, vips: Collection[Vip], *, ours: bool, known: bool) -> list[Obstacle]:

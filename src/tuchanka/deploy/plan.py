@@ -46,6 +46,12 @@ async def plan_lab(lab: Lab | Servers, topology: Topology) -> Plan:
         coming = machine.files.keys() - set[str]().union(*machine.earlier)
         there = sorted(coming & seen[machine.machine].files.keys() - {*seen[machine.machine].record})
         in_the_way += (*await bare_servers.look_for(with_topology(lab, topology).machine(machine.machine), there),)
+    members = [name for name in seen if topology.on_servers]
+    looks = (bare_servers.look_at_member(with_topology(lab, topology), name, earlier) for name in members)
+    warnings = list[Obstacle]()
+    for blocking, risky in await together(*looks):
+        in_the_way += (*blocking,)
+        warnings += risky
     migrations, unknown = await _find_migrations(lab, seen, skipped={*new, *idle})
     return replace(
         found,
@@ -58,6 +64,7 @@ async def plan_lab(lab: Lab | Servers, topology: Topology) -> Plan:
         obstacles=in_the_way,
         stamps={name: shown.stamp for name, shown in seen.items()},
         migrations=migrations,
+        warnings=tuple(warnings),
         unfinished={name: paths for name, paths in read_pending(lab.path).items() if name in seen},
     )
 

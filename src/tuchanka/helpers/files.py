@@ -13,6 +13,7 @@ from tuchanka.topology.types import Helpers
 
 FOLDER = "/usr/lib/ocf/resource.d/tuchanka"
 AGENT = f"{FOLDER}/pgsqlms"
+IDENTITY = f"{FOLDER}/identity.pl"
 SERVER = f"{FOLDER}/server.pl"
 SHORTCUTS = f"{FOLDER}/paf_shortcuts.pl"
 FIRST_AID = f"{FOLDER}/first_aid.pl"
@@ -90,6 +91,7 @@ def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
     files: dict[str, File] = {}
     if wrapped(helpers):
         files[AGENT] = _program("pgsqlms.pl")
+        files[IDENTITY] = File(text("identity.pl"))
     if helpers.paf_shortcuts or helpers.first_aid:
         files[SERVER] = File(text("server.pl"))
     if helpers.paf_shortcuts:

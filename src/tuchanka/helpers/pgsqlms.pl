@@ -12,7 +12,9 @@
 # Where only the question for a standby's position is unknown, log from an archive could be overlooked in an election:
 # the setup refuses to fetch from the archive then ("check-positions").
 #
-# Each part can be switched off in /etc/tuchanka/helpers.conf, with NAME=no: FIRST_AID, POSTGRES_WATCH, PAF_ORDER,
+# With identity.pl beside it, it acts on no other server and no other data than the instance's own.
+#
+# Each other part can be switched off in /etc/tuchanka/helpers.conf, with NAME=no: FIRST_AID, POSTGRES_WATCH, PAF_ORDER,
 # PAF_SHORTCUTS, FORGET_ADDRESS. The last needs to know the address: PRIMARY_ADDRESS_<instance>=<address>. Where
 # COPIES_<instance>=<id in corosync>:<node>,… names the nodes with a copy, one that starts without the others isn't promoted.
 use strict;
@@ -286,6 +288,12 @@ if ( $action eq 'notify' ) {
     my $promotes = ( $ENV{OCF_RESKEY_CRM_meta_notify_operation} // '' ) eq 'promote';
     tuchanka_forget_address() if $promotes && tuchanka_does('FORGET_ADDRESS');
     exit 0 if $tuchanka_spares && tuchanka_ignores($text);    # most end here, and need no more than this file
+}
+if ( $acts && -e "$tuchanka_folder/identity.pl" ) {
+    require "$tuchanka_folder/identity.pl";
+    my $status = Identity::check( $action, $recurs );
+    unlink "$place.permit" if defined $status;
+    exit $status           if defined $status;
 }
 require $tuchanka_server    if $tuchanka_spares || $tuchanka_aids;
 require $tuchanka_shortcuts if $tuchanka_spares;

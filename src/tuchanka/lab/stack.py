@@ -379,10 +379,13 @@ async def primary_node(lab: "Deployment", cluster: Cluster, instance: Instance) 
     Raises:
         LabError: there is none.
     """
-    primary = (await stack_of(cluster).observe(lab, cluster)).instance(instance.name).primary
-    if primary is None:
+    seen = (await stack_of(cluster).observe(lab, cluster)).instance(instance.name)
+    copy = seen.copy(seen.primary or "")
+    if copy is None:
         raise LabError(f"{instance.name} has no primary", where=cluster.name, hint="'tuchanka status' shows why")
-    return primary
+    if copy.other_server:
+        raise LabError(f"{instance.name} {copy.refused}", where=copy.node, hint="'tuchanka status' shows the rest")
+    return copy.node
 
 
 def stack_of(cluster: Cluster) -> Stack:

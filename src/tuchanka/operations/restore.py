@@ -7,6 +7,9 @@ from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import ColdStart, PlannedStep, Restore, require
 from tuchanka.operations.up import prepare_boot
+from tuchanka.postgres.discarded_wal import find_discarded, save_wal
+from tuchanka.postgres.identity import refuse_other_server
+from tuchanka.providers.base import make_ready
 from tuchanka.stages import renewal
 from tuchanka.topology.types import Cluster, Instance
 
@@ -74,12 +77,32 @@ async def restore(lab: Deployment, plan: RestorePlan, progress: Progress) -> tup
     if plan.cold is not None:
         await plan.cold.carry_out(progress)
         await renewal.catch_up(lab, wish.cluster, progress)
+    saved = () if stack.plans_restores else await _save_discarded_wal(lab, wish, progress)
     if wish.node is None:
         away = plan.cold.away if plan.cold else ()
-        return await stack.restore_all(lab, wish.cluster, progress, force=wish.force, away=away)
+        return (*saved, *await stack.restore_all(lab, wish.cluster, progress, force=wish.force, away=away))
     of_node = plan.of_node or await stack.plan_restore(lab, wish.cluster, wish.node, wish.instance, force=wish.force)
     await of_node.carry_out(progress)
-    return of_node.steps
+    return (*saved, *of_node.steps)
+
+
+async def _save_discarded_wal(lab: Deployment, wish: RestoreWish, progress: Progress) -> tuple[PlannedStep, ...]:
+    """Save the WAL of former primaries before they are started under a stack that rewinds them by itself."""
+    state, steps = await lab.stack_of(wish.cluster).observe(lab, wish.cluster), []
+    for instance in wish.cluster.instances:
+        primary = state.instance(instance.name).copy(state.instance(instance.name).primary or "")
+        for node in (node for node in instance.nodes if wish.node in {None, node} and not state.node(node).silent):
+            machine = lab.machine(node)
+            await make_ready(machine)
+            await refuse_other_server(machine, instance.paths, instance.port)
+            if primary is None or primary.in_recovery is not False:
+                continue
+            if wal := await find_discarded(machine, instance.paths, lab.machine(primary.node), instance.port):
+                steps.append(PlannedStep("save-wal", instance.name, f"{instance.name}: {wal.description}"))
+                with progress.step("restore", node) as note:
+                    note(steps[-1].text)
+                    await save_wal(machine, instance.paths, wal)
+    return tuple(steps)
 
 
 async def reinitialise(lab: Deployment, cluster: Cluster, instance: Instance, node: str, progress: Progress) -> None:

@@ -7,9 +7,13 @@ import shlex
 from collections.abc import Mapping
 from typing import Any, TypeAlias
 
+from tuchanka.postgres.controldata import lsn, parse_history
+from tuchanka.postgres.discarded_wal import HISTORY
+from tuchanka.postgres.identity import STOP_IT, describe_other_server, other_server_command
 from tuchanka.postgres.pg_ctl import runs
 from tuchanka.postgres.psql import AS_POSTGRES, command
 from tuchanka.sections import limited
+from tuchanka.sizes import size
 from tuchanka.topology.types import Cluster, Instance
 
 # pg_current_wal_lsn() is an error on a standby, so each use of it stands behind pg_is_in_recovery(). The control file
@@ -20,6 +24,11 @@ select json_build_object(
  'timeline', case when pg_is_in_recovery() then (select timeline_id from pg_control_checkpoint())
     else ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int end,
  'received_timeline', (select received_tli from pg_stat_wal_receiver),
+ 'system', (select system_identifier::text from pg_control_system()),
+ 'history', case when not pg_is_in_recovery() then HISTORY end,
+ 'wal_timeline', case when pg_is_in_recovery()
+      and not exists (select from pg_stat_wal_receiver where status = 'streaming')
+    then (select ('x' || max(left(name, 8)))::bit(32)::int from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$') end,
  'receives', (select status from pg_stat_wal_receiver),
  'received', case when pg_is_in_recovery() then greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) end,
  'lsn', case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end,
@@ -29,7 +38,7 @@ select json_build_object(
     'state', state, 'sync_state', sync_state, 'late', extract(epoch from replay_lag),
     'lag', case when pg_is_in_recovery() then null else pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn) end
   )), '{}') from pg_stat_replication where application_name <> 'pg_basebackup'))
-"""
+""".replace("HISTORY", HISTORY)
 # A server that starts, stops or recovers says so, and isn't meant.
 REFUSAL = re.compile(r"(?:FATAL|ERROR): ++(?!the database system is )(.+)|(no password supplied)")
 
@@ -65,6 +74,7 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
             )
             asked = f"{AS_POSTGRES} {psql} 2>&1 <<'END' || {{ {streams(instance)} && echo {STREAMS}; }}{SQL}END"
             found[f"sql {instance.name}"] = limited(3, asked)
+            found[f"other {instance.name}"] = other_server_command(instance.paths, instance.port)
             socket = f"{instance.paths.sockets}/.s.PGSQL.{instance.port}"
             found[f"socket {instance.name}"] = (
                 f"[ -e {socket} ] || {{ {runs(instance.paths.data)} && echo {socket}; }}"
@@ -78,6 +88,9 @@ def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:
     for heading, text in shown.items():
         kind, _, name = heading.partition(" ")
         if kind != "sql":
+            continue
+        if directory := shown.get(f"other {name}"):
+            answers[name] = {"refused": f"{describe_other_server(directory)}: {STOP_IT}", "other_server": directory}
             continue
         if socket := shown.get(f"socket {name}"):
             why = (
@@ -129,5 +142,24 @@ def copies(
             "refused": answers.get(node, {}).get("refused", ""),
             "closed": answer.get("closed", False),
             "received": answer.get("received"),
+            "other_server": answers.get(node, {}).get("other_server", ""),
+            "diverged": describe_divergence(answer, source),
         }
     return found
+
+
+def describe_divergence(standby: Answer, primary: Answer) -> str:
+    """Say what a standby has that its primary has not; empty if nothing.
+
+    A standby that streams has no ``wal_timeline``, and is not judged: the two servers answer at different moments.
+    """
+    timeline, received = standby.get("wal_timeline"), standby.get("received")
+    if not (timeline and received and primary.get("lsn")) or primary["in_recovery"]:
+        return ""
+    if standby["system"] != primary["system"]:
+        return f"holds the database system {standby['system']}, and the primary {primary['system']}"
+    ends = parse_history(primary["history"] or "") | {primary["timeline"]: primary["lsn"]}
+    if timeline not in ends:
+        return f"is ahead of the primary: it is on timeline {timeline}, and the primary on {primary['timeline']}"
+    ahead = lsn(received) - lsn(ends[timeline])
+    return f"is ahead of the primary: it has {size(ahead)} of WAL after {ends[timeline]}" if ahead > 0 else ""

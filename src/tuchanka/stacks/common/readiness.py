@@ -29,6 +29,7 @@ from tuchanka.sections import limited
 from tuchanka.services.base import TLS_CERTIFICATE
 from tuchanka.sizes import size
 from tuchanka.stacks.common.copies import streams
+from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.topology.types import Instance
 
 # With less of its disk free a server soon stops; so much is a matter of minutes for a busy one.
@@ -57,7 +58,8 @@ class Inspected:
     isn't the data directory's; ``no_files`` is a disk of them that takes hardly any more files. ``foreign`` is a file
     of another user in the data directory, ``mode`` that directory's where it is too open to start, ``gone`` the
     directory where nothing is in it. ``last_words`` is what a server that is stopped said last, ``certificate`` when
-    one ends that ends soon, ``refusal`` why the server would not start.
+    one ends that ends soon, ``refusal`` why the server would not start. ``claims`` are the programs that
+    would take a port of the cluster at the next boot.
     """
 
     facts: Facts | None = None
@@ -71,15 +73,20 @@ class Inspected:
     gone: str = ""
     refusal: str = ""
     no_files: str = ""
+    claims: tuple[PortClaim, ...] = ()
 
 
-def sections(one: Instance) -> dict[str, str]:
-    """Return section → the shell command that shows it, for a thorough look at a copy."""
+def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
+    """Return section → the shell command that shows it, for a thorough look at a copy.
+
+    ``stack_ports`` are those that the stack needs on the node. An adopted cluster may share its ports with a proxy.
+    """
     data = shlex.quote(one.paths.data)
     psql = shlex.join(command(one.port, programs=one.paths.programs, sockets=one.paths.sockets))
     return {
         f"facts {one.name}": limited(3, f"{AS_POSTGRES} {psql} <<'END'{FACTS};{FILES}END"),
         f"start {one.name}": limited(GLANCE_S, glance(one.paths)),
+        f"claims {one.name}": "true" if one.found else claims_command((one.port, *stack_ports), one.paths.config),
         f"gone {one.name}": f"test -e {data}/PG_VERSION || echo {data}",
         f"disk {one.name}": limited(
             2, f"df --block-size=1 --output=avail,size,itotal,iavail,target {data} {data}/pg_wal/ {data}/pg_tblspc/*/"
@@ -134,6 +141,7 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
                 mode=shown.get(f"open {name}", ""),
                 last_words=last_words(shown.get(f"last {name}", "")),
                 certificate=_expiry(shown.get(f"certificate {name}", "")),
+                claims=read_claims(shown.get(f"claims {name}", "")),
                 gone=shown.get(f"gone {name}", ""),
                 refusal=read_glance(shown.get(f"start {name}", "")),
                 no_files=next((one[4] for one in inodes if len(one) == 5 and _lacks_inodes(one[2], one[3])), ""),
@@ -199,6 +207,8 @@ def of_machine(here: Inspected) -> Iterator[Reason]:
     """Yield what its machine has against a copy."""
     if here.refusal and here.refusal not in here.last_words and not (here.facts and any(of_any(here.facts))):
         yield Reason("configuration", f"would not start again: {here.refusal}", "correct that there")
+    for claim in here.claims:
+        yield Reason("boot", f"would not start after a reboot: {claim.problem}", claim.remedy)
     if here.gone:
         yield Reason("data", f"has no data: {here.gone} is empty or gone", "'tuchanka restore' copies it to the node")
     if here.mode:

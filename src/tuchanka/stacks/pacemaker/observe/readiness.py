@@ -23,6 +23,7 @@ from tuchanka.topology.found import FoundInstance
 from tuchanka.topology.types import Cluster, Instance
 
 COROSYNC = "/etc/corosync/corosync.conf"
+COROSYNC_PORT = 5405
 # The resource agent looks for the server where these say.
 WHERE = frozenset({"port", "unix_socket_directories"})
 WRITTEN, FILLED = ("/run", "/var/lib/pacemaker/cib"), ("/dev/shm", "/run", "/")  # noqa: S108 - asked about
@@ -95,7 +96,7 @@ def _of_instance(cluster: Cluster, one: Instance, node: str) -> dict[str, str]:
         return knock(address, one.port) if one.found else limited(4, f"{ask} -d 'host={address} {login}' 2>&1")
 
     return {
-        **readiness.sections(one),
+        **readiness.sections(one, [COROSYNC_PORT]),
         **{f"login {one.name} {name}": way_to(str(cluster.node(name).address)) for name in one.nodes if name != node},
         f"unit {one.name}": _units(one),
         # IPaddr2 looks for the interface through which the address is reached without a router.

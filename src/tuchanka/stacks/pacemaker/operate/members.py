@@ -7,11 +7,12 @@ from collections.abc import Sequence
 
 from tuchanka.lab.configuration import Needs, Port
 from tuchanka.lab.lab import Deployment
+from tuchanka.postgres.identity import forget_identifier
 from tuchanka.providers.base import Node, make_ready
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.observe.nodes import observe
-from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
+from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC, COROSYNC_PORT
 from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node
 from tuchanka.stacks.pacemaker.operate.setup import CLIENT, enroll_strangers
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
@@ -20,7 +21,7 @@ from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import together, wait_until
 
 RELOAD = "corosync-cfgtool -R"
-COROSYNC_PORT, QNETD_PORT = 5405, 5403
+QNETD_PORT = 5403
 QDEVICE, QNETD, AGENTS = "corosync-qdevice", "corosync-qnetd", "fence-agents-common"
 TOOLS = ("nftables", "iputils-arping")
 """What the helpers call."""
@@ -63,12 +64,13 @@ def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
 
 async def make_instance(lab: Deployment, instance: Instance) -> None:
     """Make it as in a new cluster."""
+    await together(*(forget_identifier(lab.machine(node), instance.name) for node in instance.nodes))
     await instances.setup(lab, instance)
 
 
 async def release(lab: Deployment, instance: Instance, node: str) -> None:
-    """There is nothing to do: the CIB has banned it."""
-    del lab, instance, node
+    """Forget the copy's system identifier; the CIB has stopped its server already."""
+    await forget_identifier(lab.machine(node), instance.name)
 
 
 async def admit(lab: Deployment, cluster: Cluster, machine: str) -> None:
@@ -107,3 +109,4 @@ async def dismiss(cluster: Cluster, node: Node) -> None:
     """Stop it, and remove its configuration and keys."""
     await stop_node(cluster, node)
     await node.run(["sh", "-c", f"rm -rf {COROSYNC} {COROSYNC_KEY} {CLIENT}/nssdb {CIB.removesuffix('.xml')}*"])
+    await together(*(forget_identifier(node, instance.name) for instance in cluster.instances))

@@ -17,6 +17,7 @@ from tuchanka.helpers.files import AGENT
 from tuchanka.lab.lab import Lab
 from tuchanka.lab.servers import Bare
 from tuchanka.lab.system import ENABLE
+from tuchanka.postgres.identity import RECORDS
 from tuchanka.providers.base import Node, make_ready
 from tuchanka.services.archive.paths import REFUSED
 from tuchanka.stacks.common import instance as instances
@@ -129,5 +130,5 @@ async def write_configuration(lab: Lab | Bare, cluster: Cluster, nodes: Sequence
     await by.run(command, timeout=SCRIPT_S * len(rendered))
     text = (await by.get(file)).decode()
     for node in nodes:
-        await node.run(["sh", "-c", "rm -f /var/lib/pacemaker/cib/cib*"])
+        await node.run(["sh", "-c", f"rm -f /var/lib/pacemaker/cib/cib* {RECORDS}/*"])
         await node.put({CIB: File(text, mode=0o600, owner="hacluster", group="haclient")})

@@ -13,10 +13,12 @@ from tuchanka.instance_paths import PGPASS, InstancePaths
 from tuchanka.postgres import pg_ctl, replicator, trial_start
 from tuchanka.postgres.base_backup import BACKUP_S, base_backup
 from tuchanka.postgres.data_files import handle
+from tuchanka.postgres.discarded_wal import save_wal
+from tuchanka.postgres.identity import forget_identifier
 from tuchanka.postgres.recover import recover
 from tuchanka.postgres.trial_start import NOT_THE_DATA
 from tuchanka.providers.base import Runner
-from tuchanka.stacks.pacemaker.restore.plan import Action, Method, RestoreStep
+from tuchanka.stacks.pacemaker.restore.plan import Method, RestoreStep
 
 # Of what the server itself can't read a base backup can't be made. Its user is asked, as the server would be; what is
 # gone when it is asked again was a temporary file. Of a tablespace's disk only PostgreSQL's own folder matters.
@@ -112,13 +114,15 @@ def wants_trial(action: str, instance: str, given_up: Collection[str]) -> bool:
     return action in {"rewind", "delta", "base-backup"} or (action == "restart" and instance in given_up)
 
 
-async def change_data(machine: Runner, paths: InstancePaths, action: Action) -> None:
+async def change_data(machine: Runner, paths: InstancePaths, step: RestoreStep) -> None:
     """Do what needs nothing but the copy itself.
 
     Raises:
         CommandFailed, DeadlineExceeded: it failed.
     """
-    match action:
+    match action := step.action:
+        case "save-wal" if step.wal:
+            await save_wal(machine, paths, step.wal)
         case "stop-server":
             await pg_ctl.stop(machine, paths, timeout=BACKUP_S)
         case "restart":
@@ -138,6 +142,7 @@ async def change_data(machine: Runner, paths: InstancePaths, action: Action) -> 
 async def copy_data(machine: Runner, paths: InstancePaths, *, primary: str, port: int) -> None:
     """Do a base backup from the primary at this address; what an unfinished pg_rewind left goes with the old data."""
     await base_backup(machine, paths, primary, port)
+    await forget_identifier(machine, paths.instance)
     await machine.run(["rm", "-f", paths.rewinder])
 
 

@@ -7,6 +7,7 @@ from tuchanka.errors import LabError
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.postgres.controldata import ControlData, lsn, position_text
+from tuchanka.postgres.identity import refuse_other_server
 from tuchanka.postgres.recover import recover
 from tuchanka.postgres.wal import NO_LOG, SEGMENT_BYTES, Log
 from tuchanka.providers.base import Node
@@ -202,7 +203,9 @@ async def plan(
         if node in away:
             found[instance, node] = Found(away=True)
             return
-        seen = await look_at_copy(lab.machine(node), cluster.instance(instance).paths)
+        kept = cluster.instance(instance)
+        await refuse_other_server(lab.machine(node), kept.paths, kept.port)
+        seen = await look_at_copy(lab.machine(node), kept.paths)
         whole = Found(seen.data, seen.log, written=seen.written, stray=seen.stray)
         found[instance, node] = Found() if seen.half_rewound else whole
 

@@ -12,6 +12,7 @@ from tuchanka.errors import RestoreRefused
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import Refill
+from tuchanka.postgres.identity import forget_identifier
 from tuchanka.providers.base import Power, make_ready
 from tuchanka.stacks.common.instance import set_passwords
 from tuchanka.stacks.pacemaker.observe.nodes import observe
@@ -40,6 +41,7 @@ async def start_from(lab: Deployment, cluster: Cluster, refills: Sequence[Refill
         instance = cluster.instance(one.instance)
         with progress.step("refill", one.node) as note:
             await one.fill(note)
+        await together(*(forget_identifier(lab.machine(node), one.instance) for node in instance.nodes))
         if one.alone:
             await put_others_aside(lab, instance, one.node, instance.paths)
     held = _held(cluster, refills)

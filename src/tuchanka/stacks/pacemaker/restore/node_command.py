@@ -225,9 +225,9 @@ class Restore:
                         where=self.settings.node,
                         hint="the old data stays where it is; restore again later",
                     )
-                await change_data(self.machine, self.settings.instance(step.instance).paths, step.action)
+                await change_data(self.machine, self.settings.instance(step.instance).paths, step)
             case _:
-                await change_data(self.machine, self.settings.instance(step.instance).paths, step.action)
+                await change_data(self.machine, self.settings.instance(step.instance).paths, step)
 
     async def _start(self) -> None:
         await self.machine.run(["systemctl", "start", *self.settings.services], timeout=START_S)

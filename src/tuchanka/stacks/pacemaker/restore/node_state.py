@@ -18,6 +18,7 @@ from tuchanka.cluster.state import QuorumState
 from tuchanka.errors import DeadlineExceeded, LabError, UnknownName
 from tuchanka.instance_paths import PGPASS, InstancePaths
 from tuchanka.postgres.controldata import parse_history
+from tuchanka.postgres.identity import refuse_other_server
 from tuchanka.postgres.psql import AS_POSTGRES, command
 from tuchanka.postgres.replicator import tablespaces
 from tuchanka.providers.base import Runner
@@ -172,6 +173,7 @@ async def look_at_instance(
     machine: Runner, settings: NodeSettings, kept: KeptInstance, here: Here, tried: Mapping[str, frozenset[Method]]
 ) -> Seen:
     """See one instance here, and then on its primary, so that the primary can only seem further on."""
+    await refuse_other_server(machine, kept.paths, kept.port)
     copy = await look_at_copy(machine, kept.paths)
     server = here.servers.get(kept.name, NO_SERVER)
     streaming = bool(server.in_recovery) and server.streams

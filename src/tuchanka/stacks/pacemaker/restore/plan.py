@@ -7,6 +7,7 @@ from typing import Literal
 from tuchanka.archive.contents import ArchiveSeen
 from tuchanka.errors import LabError, RestoreRefused
 from tuchanka.postgres.controldata import ControlData, lsn, position_text
+from tuchanka.postgres.discarded_wal import DiscardedWal
 from tuchanka.postgres.wal import NO_LOG, Log, Segment, common_redo, holds, newest_run, segment_name
 from tuchanka.postgres.written import NO_TAIL, Tail
 from tuchanka.sizes import size
@@ -271,6 +272,7 @@ Action = Literal[
     "stop-server",
     "restart",
     "recover",
+    "save-wal",
     "keep-copy",
     "delete-data",
     "rewind",
@@ -286,6 +288,10 @@ Action = Literal[
 
 
 Mode = Literal["", "standby", "maintenance"]
+END_MODE = {
+    "standby": "'tuchanka unstandby {}' ends the standby, and restores the node",
+    "maintenance": "end the maintenance first",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -296,6 +302,7 @@ class RestoreStep:
     instance: str
     text: str
     why: str = ""
+    wal: DiscardedWal | None = None
 
 
 def make_plan(
@@ -336,7 +343,7 @@ def make_plan(
     left_over = tuple(drop_old(one) for one in seen if one.streaming and one.copy.kept)
     if mode and (broken or left_over):
         raise LabError(
-            f"it is in {mode}, so Pacemaker would start nothing there", where=node, hint=f"end the {mode} first"
+            f"it is in {mode}, so Pacemaker would start nothing there", where=node, hint=END_MODE[mode].format(node)
         )
     if not broken:
         return left_over
@@ -357,7 +364,7 @@ def make_plan(
         if held and not force and choice.method == "base-backup":
             _refuse_unknown_size(one, held)
         made, keeps = of_copy(one, choice)
-        steps += made
+        steps += (*_save_wal(one, choice), *made)
         if keeps:
             drop.append(drop_old(one))
         steps += [
@@ -367,6 +374,19 @@ def make_plan(
     if not held:
         steps.append(RestoreStep("start-cluster", "", f"start the cluster on {node}"))
     return (*steps, *drop)
+
+
+def _save_wal(one: Seen, choice: MethodChoice) -> list[RestoreStep]:
+    """Return the step that saves the WAL which only this copy has, if the method discards any."""
+    data = one.copy.data
+    if choice.method == "restart" or data is None or one.copy.half_rewound:
+        return []
+    related = data.system == one.source.system and not one.other_log
+    begin = (one.diverged or one.copy.history.get(one.source.timeline)) if related else None
+    if begin and lsn(data.position) <= lsn(begin) and lsn(one.copy.log.last or "0/0") < lsn(begin):
+        return []
+    wal = DiscardedWal(one.instance, data.system, data.timeline, begin or "0/0", data.segment_bytes)
+    return [RestoreStep("save-wal", one.instance, f"{one.instance}: {wal.description}", wal=wal)]
 
 
 def _refuse_unknown_size(one: Seen, held: list[str]) -> None:

@@ -21,6 +21,7 @@ from tuchanka.postgres import replicator, trial_start
 from tuchanka.postgres.base_backup import BACKUP_S
 from tuchanka.postgres.controldata import lsn, parse_history
 from tuchanka.postgres.data_files import handle
+from tuchanka.postgres.identity import refuse_other_server
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.replicator import tablespaces
 from tuchanka.postgres.rewind import rewind, tidy
@@ -86,9 +87,10 @@ async def look_at_instance(
     """See one instance on the failed node, and then on its primary, so that the primary can only seem further on."""
     here = state.instance(instance.name)
     copy = here.copy(node)
-    machine = lab.machine(node)
+    machine, other = lab.machine(node), here.primary if here.primary != node else None
+    for name in filter(None, (node, other)):
+        await refuse_other_server(lab.machine(name), instance.paths, instance.port)
     found = await look_at_copy(machine, instance.paths)
-    other = here.primary if here.primary != node else None
     primary = await look_at_primary(lab.machine(other), instance, found) if other else None
     streaming = copy is not None and copy.role == "standby" and copy.state == "streaming"
     address = str(lab.topology.machine(other).address) if other else ""
@@ -169,10 +171,10 @@ async def _do(lab: Deployment, cluster: Cluster, machine: Node, step: RestoreSte
             await _tell_pacemaker(lab, cluster, machine.name, step)
         case "drop-old":
             await _wait_streaming(lab, cluster, machine, instance, note)
-            await change_data(machine, paths, step.action)
+            await change_data(machine, paths, step)
             note(f"{instance.name}: the standby streams, the old data is deleted")
         case _:
-            await change_data(machine, paths, step.action)
+            await change_data(machine, paths, step)
 
 
 def _address(lab: Deployment, node: str) -> str:

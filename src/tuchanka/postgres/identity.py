@@ -1,0 +1,37 @@
+"""Tells an instance's own server and data from others. ``helpers/identity.pl`` does the same for the agent."""
+
+import shlex
+
+from tuchanka.errors import LabError
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.providers.base import Runner
+
+RECORDS = "/var/lib/tuchanka/identity"
+"""Has a file for each instance, in which the resource agent has recorded the system identifier."""
+STOP_IT = "stop that server, and give it another port or keep it from starting"
+
+
+def other_server_command(paths: InstancePaths, port: int) -> str:
+    """Return the shell command that prints the data directory of another server that has the instance's socket."""
+    lock, data = shlex.quote(f"{paths.sockets}/.s.PGSQL.{port}.lock"), shlex.quote(paths.data)
+    return (
+        f'{{ read -r pid; read -r directory; }} 2> /dev/null < {lock} && [ "$directory" != {data} ] && '
+        f'! [ "$directory" -ef {data} ] && [ "/proc/$pid/cwd" -ef "$directory" ] && echo "$directory"'
+    )
+
+
+def describe_other_server(directory: str) -> str:
+    """Return what completes "INSTANCE on NODE …"."""
+    return f"has another PostgreSQL server on its port, with the data directory {directory}"
+
+
+async def refuse_other_server(machine: Runner, paths: InstancePaths, port: int) -> None:
+    """Raise ``LabError`` if the server on the instance's port has another data directory."""
+    found = await machine.run(["sh", "-c", other_server_command(paths, port), "identity"], check=False)
+    if directory := found.stdout.strip():
+        raise LabError(f"{paths.instance} {describe_other_server(directory)}", where=machine.name, hint=STOP_IT)
+
+
+async def forget_identifier(machine: Runner, instance: str) -> None:
+    """Let the agent accept the data that is there next; tuchanka is about to replace it, or has replaced it."""
+    await machine.run(["rm", "-f", f"{RECORDS}/{instance}"])

@@ -1,0 +1,1 @@
+helpers/identity.pl, as it is
