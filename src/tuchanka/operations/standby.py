@@ -6,6 +6,7 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import Unfinished
+from tuchanka.operations.restore import RestoreWish, plan_restore, restore
 from tuchanka.topology.types import Cluster
 
 
@@ -21,7 +22,11 @@ async def put_in_standby(lab: Deployment, cluster: Cluster, node: str, progress:
 
 
 async def take_out_of_standby(lab: Deployment, cluster: Cluster, node: str, progress: Progress) -> ClusterState:
-    """Let the node take part again, and wait until the cluster is healthy."""
+    """Let the node take part again, and wait until the cluster is healthy; a node that was rebooted is restored."""
+    stack = lab.stack_of(cluster)
+    seen = (await stack.observe(lab, cluster)).node(node)
+    if not (seen.stack_running or seen.silent) and await take_back(lab, cluster, "standby", node):
+        await restore(lab, await plan_restore(lab, RestoreWish(cluster, node), progress), progress)
     work = await lab.stack_of(cluster).take_out_of_standby(lab, cluster, node)
     with progress.step("unstandby", node) as note:
         return await work(note)

@@ -5,8 +5,9 @@ that a run that was killed can be gone on with: that node comes first then.
 """
 
 import json
+import math
 import shutil
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -15,13 +16,13 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.files import write_atomically
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
+from tuchanka.lab.stack import Absence
 from tuchanka.operations.outage import Gap, watch_outage
 from tuchanka.operations.packages import AptState, Change, OwnApt, install_packages
-from tuchanka.providers.base import Node, Power, make_ready
+from tuchanka.operations.reboot import needs_reboot, reboot_machine, refuse_without_spare_vote, wait_for_clusters
+from tuchanka.providers.base import Node, Power
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together
-
-REBOOT = "/run/reboot-required"
 
 
 def order(state: ClusterState, begun: str | None = None) -> tuple[str, ...]:
@@ -30,10 +31,12 @@ def order(state: ClusterState, begun: str | None = None) -> tuple[str, ...]:
     return tuple(sorted((node.name for node in state.nodes), key=lambda name: (name != begun, primaries.count(name))))
 
 
-async def plan_update(lab: Deployment, cluster: Cluster, progress: Progress) -> dict[str, tuple[Change, ...]]:
+async def plan_update(
+    lab: Deployment, cluster: Cluster, progress: Progress, *, reboot: bool = False
+) -> dict[str, tuple[Change, ...]]:
     """Return node → what would change there, in the order of the update; nothing is changed.
 
-    Nodes without a change are left out, unless their update was begun.
+    Nodes without a change are left out, unless their update was begun, or they need the ``reboot`` that is asked for.
 
     Raises:
         HostError: no mirror can be asked.
@@ -46,38 +49,93 @@ async def plan_update(lab: Deployment, cluster: Cluster, progress: Progress) -> 
 
     names = order(await lab.stack_of(cluster).observe(lab, cluster), begun)
     found = dict(zip(names, await together(*map(ask_mirror, names)), strict=True))
-    return {name: changes for name, changes in found.items() if changes or name == begun}
+    due = await find_reboots_due(lab, names) if reboot else []
+    return {name: changes for name, changes in found.items() if changes or name in {begun, *due}}
 
 
 async def update(
-    lab: Deployment, cluster: Cluster, planned: Collection[str] | None, progress: Progress, *, measure: bool = True
+    lab: Deployment,
+    cluster: Cluster,
+    planned: Collection[str] | None,
+    progress: Progress,
+    *,
+    measure: bool = True,
+    reboot: bool = False,
 ) -> dict[str, Gap]:
     """Update the nodes that ``plan_update`` has named, and return what that cost each instance.
 
     Without a plan every node goes through the same with the packages that it has. A cluster that isn't healthy,
-    because a run was killed, is updated to its end without a measurement.
+    because a run was killed, is updated to its end without a measurement. With ``reboot`` each of the nodes is
+    rebooted; a lab's is also where a package asks for that.
 
     Raises:
-        SwitchoverRefused: nobody could take over what a node has.
+        SwitchoverRefused: no standby could take over what a node has.
         CommandFailed: apt failed; its node is in standby, and the next run goes on there.
     """
-    state = await lab.stack_of(cluster).observe(lab, cluster)
+    names = order(await lab.stack_of(cluster).observe(lab, cluster)) if planned is None else planned
     gaps: dict[str, Gap] = {}
 
-    async def update_watching(instances: Sequence[Instance]) -> None:
-        if instances:
-            *others, last = instances
-            if gap := (await watch_outage(lab, cluster, last, partial(update_watching, others), progress)).gap:
-                gaps[last.name] = gap
-        else:
-            for name in order(state) if planned is None else planned:
-                await _update_node(lab, cluster, name, progress, fetch=planned is not None)
+    async def update_nodes(leave: Callable[[Absence], Awaitable[object]]) -> None:
+        for name in names:
+            await _update_node(lab, cluster, name, leave, progress, fetch=planned is not None, reboot=reboot)
 
-    await update_watching(cluster.instances if measure and not problems(state, cluster) else ())
+    async def leave_measured(absence: Absence) -> None:
+        for name, gap in (await _measured(lab, cluster, partial(absence.leave, progress), progress)).items():
+            gaps[name] = max(gap, gaps.get(name, gap), key=lambda one: (one.lost, one.write_s or math.inf))
+
+    unmeasured = partial(update_nodes, lambda absence: absence.leave(progress))
+    if not measure:
+        await unmeasured()
+    elif reboot:  # on servers the heartbeat goes through a node, so only the hand-overs can be measured
+        await update_nodes(leave_measured)
+    else:
+        gaps = await _measured(lab, cluster, unmeasured, progress)
     return gaps
 
 
-async def _update_node(lab: Deployment, cluster: Cluster, name: str, progress: Progress, *, fetch: bool) -> None:
+async def reboot_node(lab: Deployment, cluster: Cluster, name: str, progress: Progress) -> dict[str, Gap]:
+    """Reboot a node while the others serve, and return what its hand-over cost each instance.
+
+    Raises:
+        SwitchoverRefused: no standby could take over what the node has.
+    """
+    absence = await lab.stack_of(cluster).plan_absence(lab, cluster, name)
+    gaps = await _measured(lab, cluster, partial(absence.leave, progress), progress)
+    await reboot_machine(lab.machine(name), progress)
+    with progress.step("healthy", cluster.name) as note:
+        await absence.rejoin(note)
+    return gaps
+
+
+async def _measured(
+    lab: Deployment, cluster: Cluster, work: Callable[[], Awaitable[object]], progress: Progress
+) -> dict[str, Gap]:
+    """Do the work while the heartbeat writes to each instance, if the cluster is healthy."""
+    state = await lab.stack_of(cluster).observe(lab, cluster)
+    gaps: dict[str, Gap] = {}
+
+    async def watch(instances: Sequence[Instance]) -> None:
+        if instances:
+            *others, last = instances
+            if gap := (await watch_outage(lab, cluster, last, partial(watch, others), progress)).gap:
+                gaps[last.name] = gap
+        else:
+            await work()
+
+    await watch(() if problems(state, cluster) else cluster.instances)
+    return gaps
+
+
+async def _update_node(
+    lab: Deployment,
+    cluster: Cluster,
+    name: str,
+    leave: Callable[[Absence], Awaitable[object]],
+    progress: Progress,
+    *,
+    fetch: bool,
+    reboot: bool,
+) -> None:
     """Install a node's packages while others serve, and wait until the cluster is healthy with it again."""
     machine = lab.machine(name)
     if fetch:
@@ -85,27 +143,56 @@ async def _update_node(lab: Deployment, cluster: Cluster, name: str, progress: P
             await _apt_state(lab, name).give(machine)
     absence = await lab.stack_of(cluster).plan_absence(lab, cluster, name)
     write_atomically(_memory(lab, cluster), json.dumps(name))
-    await absence.leave(progress)
-    with progress.step("install", name):
-        await install_packages(machine)
-    await _restart(machine, progress)
+    await leave(absence)
+    await _install(machine, progress, reboot=reboot)
     with progress.step("healthy", cluster.name) as note:
         await absence.rejoin(note)
     _memory(lab, cluster).unlink(missing_ok=True)
-    if fetch and isinstance(apt := _apt_state(lab, name), AptState):
+    if fetch:
+        _drop_apt_state(lab, name)
+
+
+async def _install(machine: Node, progress: Progress, *, reboot: bool) -> None:
+    with progress.step("install", machine.name):
+        await install_packages(machine)
+    if reboot or (isinstance(machine, Power) and await needs_reboot(machine)):
+        await reboot_machine(machine, progress)
+
+
+async def plan_witness(lab: Deployment, name: str, progress: Progress) -> tuple[Change, ...]:
+    """Return what would change on the witness; nothing is changed."""
+    with progress.step("packages", name):
+        return await _apt_state(lab, name).changes(lab.machine(name))
+
+
+async def update_witness(lab: Deployment, name: str, progress: Progress, *, reboot: bool) -> None:
+    """Install what ``plan_witness`` has named, while every cluster of the witness can do without its vote."""
+    machine = lab.machine(name)
+    with progress.step("fetch", name):
+        await _apt_state(lab, name).give(machine)
+    await refuse_without_spare_vote(lab, name)
+    await _install(machine, progress, reboot=reboot)
+    await machine.run(["systemctl", "try-restart", "corosync-qnetd*"])  # the installation leaves it running
+    await wait_for_clusters(lab, name, progress)
+    _drop_apt_state(lab, name)
+
+
+async def reboot_witness(lab: Deployment, name: str, progress: Progress) -> None:
+    """Reboot the witness, if every cluster that uses it can do without its vote."""
+    await refuse_without_spare_vote(lab, name)
+    await reboot_machine(lab.machine(name), progress)
+    await wait_for_clusters(lab, name, progress)
+
+
+async def find_reboots_due(lab: Deployment, names: Sequence[str]) -> list[str]:
+    """Return those of the machines that need a reboot."""
+    due = await together(*(needs_reboot(lab.machine(name)) for name in names))
+    return [name for name, needs in zip(names, due, strict=True) if needs]
+
+
+def _drop_apt_state(lab: Deployment, name: str) -> None:
+    if isinstance(apt := _apt_state(lab, name), AptState):
         shutil.rmtree(apt.root)
-
-
-async def _restart(machine: Node, progress: Progress) -> None:
-    """Restart the machine if a package asks for that; a server's owner is told."""
-    if (await machine.run(["test", "-e", REBOOT], check=False)).status != 0:
-        return
-    with progress.step("restart", machine.name) as note:
-        if isinstance(machine, Power):
-            await machine.shut_down()
-            await make_ready(machine)
-        else:
-            note("left to you: a package asks for a reboot")
 
 
 def _apt_state(lab: Deployment, node: str) -> AptState | OwnApt:
