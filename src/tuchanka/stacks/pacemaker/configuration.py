@@ -34,6 +34,22 @@ from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import STOCK, Cluster, Instance, Topology
 from tuchanka.waiting import paced
 
+QUERY_S, SETTLE_S, START_S = 8, 60, 1800
+# Keeps the node $1 in maintenance until the script ends, by an attribute that goes with the node: the loss of the
+# node is a failover as ever.
+IN_MAINTENANCE = f"""\
+maintenance="crm_attribute --node $1 --name maintenance --lifetime reboot"
+in_cib="cibadmin --query --xpath //node_state[@uname='$1']//nvpair[@name='maintenance']"
+set -f
+trap '$maintenance --delete > /dev/null' EXIT
+trap 'exit 1' TERM
+$maintenance --update true
+for _ in $(seq {10 * SETTLE_S}); do $in_cib > /dev/null 2>&1 && break; sleep 0.1; done
+$in_cib > /dev/null
+crm_resource --wait --timeout={SETTLE_S}s
+"""
+WITHOUT_MONITORS = f"if systemctl is-active --quiet pacemaker; then\n{IN_MAINTENANCE}fi\n"
+"""A monitor that read one half of the agent before an update and the other half after it could fail."""
 OF_HELPERS = (
     *(helpers.SETTINGS, helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES),
     *(f"{helpers.UNITS}/{name}" for name in (*helpers.SERVICES, "pacemaker.service.d/")),
@@ -47,12 +63,11 @@ USAGES = {
     "/etc/default/sbd": Usage("stack", activation="", while_away=True, fences=True),
     f"{helpers.UNITS}/corosync.service.d/died.conf": Usage("nothing", activation="systemctl daemon-reload"),
     f"{helpers.UNITS}/corosync.service.d/": Usage("stack"),
-    **dict.fromkeys(OF_HELPERS, Usage("service", activation=helpers.IN_FORCE)),
+    **dict.fromkeys(OF_HELPERS, Usage("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)),
     node_command.SETTINGS: Usage("nothing", activation=""),
 }
 """By the beginning of a path."""
 BAN = re.compile(r"location node=\S+ rsc=(\S+)-clone score=-INFINITY")
-QUERY_S, SETTLE_S, START_S = 8, 60, 1800
 
 IN_A_FOLDER = """\
 folder=$(mktemp -d); trap 'rm -rf "$folder"' EXIT
@@ -92,19 +107,11 @@ for resource; do crm_resource --refresh --resource "$resource"; done
 $settle
 """
 BOTH_CIBS = "/run/tuchanka-cibs.tar"
-# Pacemaker's own restart of a primary is a failover. So the node is in maintenance meanwhile, by an attribute that
-# goes with it: the loss of the node is a failover as ever. A WAL client that confirms nothing holds up a fast stop.
+# Pacemaker's own restart of a primary is a failover, so the node is in maintenance meanwhile. A WAL client that
+# confirms nothing holds up a fast stop.
 # Arguments: the node, pg_ctl, the configuration, the log, seconds for the stop.
 RESTART = f"""\
-maintenance="crm_attribute --node $1 --name maintenance --lifetime reboot"
-in_cib="cibadmin --query --xpath //node_state[@uname='$1']//nvpair[@name='maintenance']"
-set -f
-trap '$maintenance --delete > /dev/null' EXIT
-trap 'exit 1' TERM
-$maintenance --update true
-for _ in $(seq {10 * SETTLE_S}); do $in_cib > /dev/null 2>&1 && break; sleep 0.1; done
-$in_cib > /dev/null
-crm_resource --wait --timeout={SETTLE_S}s
+{IN_MAINTENANCE}\
 pg_ctl="{AS_POSTGRES} $2 --silent --wait --pgdata $3"
 $pg_ctl status
 $pg_ctl stop --mode fast --timeout "$5" || $pg_ctl stop --mode immediate
