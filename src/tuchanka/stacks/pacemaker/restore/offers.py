@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Iterable
 from contextlib import suppress
-from dataclasses import asdict
 from functools import partial
 
 from tuchanka.errors import DeadlineExceeded
@@ -97,4 +96,4 @@ async def restore_all(
 
 def _for_any_stack(*plans: Iterable[RestoreStep]) -> tuple[PlannedStep, ...]:
     # The plan has a type of its own, as the nodes' program runs it without ``lab``.
-    return tuple(PlannedStep(**asdict(step)) for steps in plans for step in steps)
+    return tuple(PlannedStep(step.action, step.instance, step.text, step.why) for steps in plans for step in steps)
