@@ -33,7 +33,7 @@ def test_neighbours_are_named_and_nodes_are_rebooted(stack: str, tmp_path_factor
         with writing(bed):
             bed.on("pg2", START_CONF % "auto")
             assert "17/main" in bed.json("plan")["warnings"][0]["what"]
-            assert "17/main" in bed.tuchanka("ready", check=False).stdout
+            assert "17/main" in bed.tuchanka("ready", check=False, inside=True).stdout
             bed.tuchanka("standby", "pg2")
             reboot_by_hand(bed, "pg2")
             assert "another PostgreSQL server" in bed.tuchanka("unstandby", "pg2", check=False).stderr

@@ -117,7 +117,7 @@ def lose_the_primary(bed: Bed) -> None:
     (successor,) = {"pg1", "pg2"} - {lost}
     rows = lab.sql(lost, COUNT, "shop")
     until(lambda: lab.sql(successor, COUNT, "shop") == rows, "the rows on the standby")
-    until(lambda: bed.tuchanka("ready", check=False).returncode == 0, "a standby that is ready")
+    until(lambda: bed.json("status")[0]["healthy"], "a healthy cluster")
     bed.run(*BED, "off", lost)
     until(lambda: lab.sql(successor, "select pg_is_in_recovery()") == "f", "the failover")
     assert lab.sql(successor, COUNT, "shop") == rows

@@ -14,7 +14,7 @@ OTHER = "/var/lib/postgresql/17/main"
 
 
 def alarms(lab: RealLab) -> str:
-    return lab.run("alarms", CLUSTER, status=None).stdout
+    return lab.run("alarms", CLUSTER, "--json", status=None).stdout
 
 
 def refused_start(lab: RealLab, node: str) -> str:
