@@ -3,6 +3,7 @@
 As root, from the project's root; `bed` stands for `.venv/bin/python -m tests.real.bed`:
 
 bed up NAME[:12]…          make those that are missing (Debian 13, or 12), switch all on, print the ssh_config
+bed up --lived-in NAME…    the same, and each new server runs the scripts in lived-in/, also after a wipe
 bed off|on|cycle NAME…     their power: off is a cut, cycle a cut and a boot
 bed freeze|thaw NAME…      a system that hangs; its watchdog goes on
 bed unplug|plug NAME…      its network cable
@@ -50,6 +51,21 @@ async def wipe(server: NspawnMachine) -> None:
     await server.seed(seed(server.name))
     await server.power_on()
     await server.wait_ready()
+    await live_in(server)
+
+
+async def live_in(server: NspawnMachine) -> None:
+    """Give a new server of the lived-in variant its history, in the order of the scripts' names."""
+    if SERVERS[server.name].get("lived_in"):
+        for script in sorted(Path(__file__).with_name("lived-in").glob("*.sh")):
+            await server.run(["bash", "-ec", script.read_text(), script.name], timeout=900)
+
+
+def allow_huge_pages() -> None:
+    """Let the servers, which share this kernel, take huge pages on demand; `down` takes that back."""
+    if not HUGE_PAGES_BEFORE.exists() and int(HUGE_PAGES.read_text()) < 512:
+        HUGE_PAGES_BEFORE.write_text(HUGE_PAGES.read_text())
+        HUGE_PAGES.write_text("512")
 
 
 POWER: dict[str, Callable[[NspawnMachine], Awaitable[object]]] = {
@@ -72,6 +88,8 @@ NET, GATE = "10.77.0", "10.77.0.254"
 APT_PORT = 3142
 BMC_PASSWORD = "calvin"
 INOTIFY = Path("/proc/sys/fs/inotify/max_user_instances")
+HUGE_PAGES, HUGE_PAGES_BEFORE = Path("/proc/sys/vm/nr_overcommit_hugepages"), BED / "huge-pages"
+LIVED_IN = "--lived-in"
 SERVERS: dict[str, Any] = (
     json.loads(LIST.read_text()) if LIST.exists() else {"bastion": {"debian": "13", "number": 10}}
 )
@@ -144,10 +162,11 @@ def start_relays() -> None:
 
 
 async def up(*wanted: str) -> None:
-    for name, _, debian in (server.partition(":") for server in wanted):
+    for name, _, debian in (server.partition(":") for server in wanted if server != LIVED_IN):
         if debian and debian not in SUITES:
             sys.exit(f"bed: {name}: Debian {' or '.join(SUITES)}, not {debian}")
-        SERVERS.setdefault(name, {"debian": debian or "13", "number": 10 + len(SERVERS)})
+        new = {"debian": debian or "13", "number": 10 + len(SERVERS), "lived_in": LIVED_IN in wanted}
+        SERVERS.setdefault(name, new)
     make_key(KEPT / "id", "bed")
     for debian in {server["debian"] for server in SERVERS.values()}:
         if not (KEPT / debian).exists():
@@ -167,14 +186,19 @@ async def up(*wanted: str) -> None:
         INOTIFY.write_text("512")
     if not cgroups.processes(f"{PATHS.group}/relays"):
         start_relays()
+    if LIVED_IN in wanted:
+        allow_huge_pages()
 
     async def switch_on(name: str) -> None:
         server = machine(name)
-        if not server.paths.disk.exists():
+        is_new = not server.paths.disk.exists()
+        if is_new:
             await server.seed(seed(name))
             server.paths.bmc_password.write_text(BMC_PASSWORD)
         await server.power_on()
         await server.wait_ready()
+        if is_new:
+            await live_in(server)
 
     await asyncio.gather(*map(switch_on, SERVERS))
     await cgroups.kill(f"{PATHS.group}/bmcs")
@@ -205,6 +229,8 @@ async def down() -> None:
     await disks.released(PATHS.folder / "machines")
     await bridge.remove_network(PATHS.namespace)
     await cgroups.remove(PATHS.group)
+    if HUGE_PAGES_BEFORE.exists():
+        HUGE_PAGES.write_text(HUGE_PAGES_BEFORE.read_text())
     for folder in (PATHS.run, BED):
         shutil.rmtree(folder, ignore_errors=True)
 
