@@ -1,4 +1,6 @@
-"""Where ``measure`` and ``ready`` connect, when a topology of servers is named and no host."""
+"""Where ``measure`` and ``ready`` connect, when a topology of servers is named, and what it adds."""
+
+from dataclasses import replace
 
 import typer
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
@@ -6,6 +8,8 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from tuchanka.cli.options import settings
 from tuchanka.client.target import Target
 from tuchanka.errors import InputError
+from tuchanka.postgres.identity import STOP_IT, describe_other_server
+from tuchanka.postgres.readiness import Reason
 
 
 def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None) -> tuple[str, list[str] | None]:
@@ -39,3 +43,23 @@ def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None
     if instance.primary_vip in instance.vips:
         way = {"host": str(instance.primary_vip.address)}
     return make_conninfo(rest, port=instance.port, **way), nodes or each
+
+
+def find_neighbours(context: typer.Context) -> tuple[Reason, ...]:
+    """Return what SSH shows of deployed servers and SQL can't: programs that have a port, or take one at a boot."""
+    if settings(context).topology is None:
+        return ()
+    from tuchanka.cli.context import open_deployment, read_topology, run  # noqa: PLC0415 - as above
+
+    topology, _ = read_topology(context)
+    if not topology.on_servers or topology.adopted:
+        return ()
+    servers, found = open_deployment(context), []
+    for cluster in topology.clusters:
+        for instance in run(servers.stack_of(cluster).observe(servers, cluster, thorough=True)).instances:
+            for copy in instance.copies:
+                reasons = [reason for reason in copy.found if reason.kind == "boot"]
+                if copy.other_server:
+                    reasons.append(Reason("node", describe_other_server(copy.other_server), STOP_IT))
+                found += [replace(one, says=f"{instance.name} on {copy.node} {one.says}") for one in reasons]
+    return tuple(found)

@@ -2,12 +2,12 @@
 
 import asyncio
 from collections.abc import Iterable
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Annotated
 
 import typer
 
-from tuchanka.cli.adopted import with_topology
+from tuchanka.cli.adopted import find_neighbours, with_topology
 from tuchanka.cli.measure import CONNINFO, as_node
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import show, show_json
@@ -36,6 +36,7 @@ def ready(
     conninfo, node = with_topology(context, conninfo, node)
     target = Target.of(conninfo)
     found = asyncio.run(look(tuple(map(as_node, node)) if node else target.every()))
+    found = replace(found, problems=(*found.problems, *find_neighbours(context)))
     if settings(context).json:
         show_json({**asdict(found), "ready": found.holds})
     else:
