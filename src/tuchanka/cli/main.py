@@ -50,7 +50,7 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "clusters": "restore cluster",
         "operations": "switchover standby unstandby maintenance",
         "moves": "move",
-        "update": "update",
+        "update": "update reboot",
         "upgrade": "upgrade",
         "fence": "fence",
     },
