@@ -7,6 +7,8 @@ from typing import Annotated, Literal, TypeAlias
 from tuchanka.topology.key import Key
 
 Accelerator: TypeAlias = Literal["auto", "kvm", "tcg"]
+UNMEASURED_FACTOR = 2.0
+"""A watchdog that was not measured counts as resetting its server after this multiple of its timeout."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +41,12 @@ class Limits:
         ),
     ]
     watchdog_factor: Annotated[
-        float, Key("in containers: the watchdog resets after this multiple of its timeout", least=1, most=10)
+        float,
+        Key(
+            "in containers: the watchdog resets after this multiple of its timeout, and the timeouts allow for it",
+            least=1,
+            most=10,
+        ),
     ] = 1.0
 
 
