@@ -17,6 +17,7 @@ from tuchanka.stacks.traits import traits_of
 from tuchanka.topology.explain import Problem, dotted, problems, shown
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.key import key_of
+from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.model import Table, TopologyInput
 from tuchanka.topology.services import Accounts, Archive, Directory, Realm
 from tuchanka.topology.types import (
@@ -405,8 +406,15 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
     nodes: tuple[Node, ...] = tuple(
         _build(cluster.nodes[node], name=node, number=number) for node, number in _numbers(cluster).items()
     )
+    is_deployed_to_servers = model.provider == SERVERS and model.network is not None
     made: Cluster = _build(
-        cluster, name=name, nodes=nodes, instances=instances, fencing=_fencing(cluster, folder), patroni=patroni
+        cluster,
+        name=name,
+        nodes=nodes,
+        instances=instances,
+        fencing=_fencing(cluster, folder),
+        patroni=patroni,
+        reset_factor=UNMEASURED_FACTOR if is_deployed_to_servers else model.limits.watchdog_factor,
     )
     return made
 

@@ -309,7 +309,8 @@ class Patroni:
 class Cluster:
     """Machines whose instances one stack keeps available; ``fencing`` is for Pacemaker, ``patroni`` for Patroni.
 
-    ``start_on_boot``: nobody has to start it when its nodes have booted.
+    ``start_on_boot``: nobody has to start it when its nodes have booted. ``reset_factor``: its timeouts allow for
+    watchdogs that reset a node after this multiple of their timeout.
     """
 
     name: str
@@ -340,6 +341,7 @@ class Cluster:
         ),
     ] = False
     found: Annotated[FoundCluster | None, Key("adopted: who decides in it")] = None
+    reset_factor: float = 1.0
 
     @property
     def node_names(self) -> dict[str, str]:
