@@ -22,6 +22,7 @@ from tuchanka.lab.folder import LabFolder, labs_root
 from tuchanka.lab.hold import Hold, fetch_state, server_of
 from tuchanka.lab.lab import Lab
 from tuchanka.lab.recorded import as_applied
+from tuchanka.lab.revision import read_stamp, refuse_newer
 from tuchanka.lab.secrets import hide_secrets
 from tuchanka.lab.servers import Servers, folder_of
 from tuchanka.lint.instances import outdated
@@ -41,7 +42,7 @@ ADOPTED = frozenset(
 DEPLOYED = ADOPTED | {
     *("apply", "forget", "up", "restore", "cluster", "switchover", "standby", "unstandby", "maintenance", "fence"),
     *("update", "upgrade", "move", "jobs", "test", "heartbeat", "exec", "logs", "psql", "uri", "render"),
-    *("archive", "roles"),
+    *("archive", "roles", "reboot"),
 }
 """Those that take servers which ``apply`` has deployed. Any other is refused as soon as it reads such a topology."""
 T = TypeVar("T")
@@ -240,6 +241,7 @@ def held_servers(context: typer.Context) -> Iterator[Servers]:
     hold = Hold(folder_of(wanted), wanted, context.info_name or "")
     servers = open_servers(context, hold)
     hold.topology = servers.topology
+    refuse_newer(read_stamp(servers.path), wanted.name)
     try:
         with log_causes(servers):
             yield servers
@@ -290,6 +292,7 @@ def held_lab(context: typer.Context, *, make: bool = False) -> Iterator[Lab]:
     else:
         folder.read_marker()
     with folder.locked(context.info_name or ""):
+        refuse_newer(read_stamp(folder.path), str(folder.path))
         lab = open_lab(context, make=make)
         asyncio.run(lab.provider.tidy())
         # An earlier version made it, and kept none.
