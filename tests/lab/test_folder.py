@@ -216,12 +216,6 @@ def test_one_line_of_the_topology_changes_and_one_instance(cluster: str, instanc
     assert with_version(text, cluster, replace(instance, postgresql=16)).count("postgresql = ") == 2
 
 
-def test_an_instance_without_a_table_of_its_own_is_refused():
-    text = TEXT.replace("[clusters.tuchanka2.instances.krogan2]", "[clusters.tuchanka2.instances]")
-    with pytest.raises(LabError, match=r"write its keys below a line \[clusters"):
-        with_version(text, "tuchanka2", CLUSTERS[1].instances[0])
-
-
 def test_a_lab_that_goes_back_before_an_upgrade_has_the_older_version_again_and_always_its_image(tmp_path: Path):
     folder = LabFolder(tmp_path / "lab")
     folder.found(OLD, "nspawn")

@@ -2,9 +2,6 @@
 
 from dataclasses import replace
 
-import pytest
-
-from tuchanka.errors import LabError
 from tuchanka.lab.folder import with_vips
 from tuchanka.moves.record import Move
 from tuchanka.stacks.pacemaker.operate.reconfigure import rename_vips
@@ -39,8 +36,7 @@ def test_the_labs_text_says_the_same():
     text = with_vips(TEXT, found)
     assert parse(text, "t") == with_changes(TOPOLOGY, found)
     assert len(text.splitlines()) == len(TEXT.splitlines())
-    with pytest.raises(LabError, match=r"write it as \{ name"):
-        with_vips(text.replace("address = ", "'address' = "), found)
+    assert parse(with_vips(TEXT.replace("address = ", "'address' = "), found), "t") == parse(text, "t")
 
 
 def test_pacemaker_s_configuration_changes_in_names_and_addresses_alone():

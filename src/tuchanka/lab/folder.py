@@ -5,7 +5,6 @@ import fcntl
 import hashlib
 import json
 import os
-import re
 import shutil
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -303,48 +302,26 @@ def version_key(cluster: str, instance: str) -> str:
 
 
 def with_version(text: str, cluster: str, instance: Instance) -> str:
-    """Return the topology's text with the version of the instance in it, and everything else as it was. Pure.
+    """Return the topology's text with the version of the instance in it, and everything else as it was. Pure."""
+    from tuchanka.topology.edit import set_key  # noqa: PLC0415 - most commands start sooner without tomlkit
 
-    Raises:
-        LabError: the instance isn't written as a table with a header.
-    """
-    text = text if text.endswith("\n") else f"{text}\n"
-    header = r"\s*\.\s*".join(
-        f"[\"']?{re.escape(one)}[\"']?" for one in ("clusters", cluster, "instances", instance.name)
-    )
-    found = re.search(rf"^[ \t]*\[\s*{header}\s*\].*\n(?:(?!\s*\[).*\n)*", text, re.MULTILINE)
-    if found is None:
-        hint = f"write its keys below a line [clusters.{cluster}.instances.{instance.name}], and build the lab again"
-        raise LabError("its table can't be changed", where=version_key(cluster, instance.name), hint=hint)
-    line = f"postgresql = {instance.postgresql}\n"
-    table, there = re.subn(r"^[ \t]*postgresql[ \t]*=.*\n", line, found[0], flags=re.MULTILINE)
-    if not there:
-        head, _, rest = found[0].partition("\n")
-        table = f"{head}\n{line}{rest}"
-    return text[: found.start()] + table + text[found.end() :]
+    return set_key(text, ("clusters", cluster, "instances", instance.name, "postgresql"), instance.postgresql)
 
 
 def with_vips(text: str, vips: Mapping[IPv4Address, Vip]) -> str:
     """Return the topology's text with other VIPs in place of those with these addresses. Pure.
 
     Raises:
-        LabError: one isn't written as ``{ name = "…", address = "…" }``.
+        LabError: the topology has no VIP with one of the addresses.
     """
-    written = {str(address): vip for address, vip in vips.items()}
-    found = set[str]()
+    from tuchanka.topology.edit import find_vips, set_key  # noqa: PLC0415 - see above
 
-    def other(table: re.Match[str]) -> str:
-        address = re.search(r"""\baddress\s*=\s*["']([0-9.]+)["']""", table[0])
-        if address is None or address[1] not in written:
-            return table[0]
-        found.add(address[1])
-        vip = written[address[1]]
-        return f'{{ name = "{vip.name}", address = "{vip.address}" }}'
-
-    text = re.sub(r"\{[^{}]*\}", other, text)
-    if lacking := sorted(written.keys() - found):
-        hint = 'write it as { name = "…", address = "…" }, and build the lab again'
-        raise LabError("the VIP can't be changed in the lab's topology", where=lacking[0], hint=hint)
+    places = find_vips(text)
+    for address, vip in vips.items():
+        if (place := places.get(str(address))) is None:
+            hint = "apply a topology that has this VIP"
+            raise LabError("no VIP of the applied topology has this address", where=str(address), hint=hint)
+        text = set_key(set_key(text, (*place, "name"), vip.name), (*place, "address"), str(vip.address))
     return text
 
 

@@ -1,0 +1,60 @@
+"""Changes single keys in the text of a topology, however its TOML is spelled, and keeps its comments. Pure."""
+
+import tomllib
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Any, TypeAlias
+
+import tomlkit
+from tomlkit.exceptions import TOMLKitError
+
+KeyPath: TypeAlias = Sequence[str | int]
+"""The keys and array indexes that lead from the top of the file to a value."""
+
+
+def set_key(text: str, path: KeyPath, value: str | int | None) -> str:
+    """Return the text with this value at ``path``; ``None`` removes the key. Missing tables are added."""
+    expected = tomllib.loads(text)
+    _assign(expected, path, value)
+    # tomlkit misplaces a new key in some mixtures of dotted keys and inline tables, so its result is verified.
+    with suppress(TOMLKitError, tomllib.TOMLDecodeError):
+        document = tomlkit.parse(text if text.endswith("\n") else f"{text}\n")
+        _assign(document, path, value)
+        edited = tomlkit.dumps(document)
+        if _without_empty(tomllib.loads(edited), path) == _without_empty(expected, path):
+            return edited
+    return tomlkit.dumps(expected)
+
+
+def _assign(table: Any, path: KeyPath, value: str | int | None) -> None:
+    *parents, last = path
+    for key in parents:
+        if isinstance(key, str) and key not in table:
+            if value is None:
+                return
+            table[key] = {}
+        table = table[key]
+    if value is not None:
+        table[last] = value
+    elif last in table:
+        del table[last]
+
+
+def _without_empty(document: dict[str, Any], path: KeyPath) -> dict[str, Any]:
+    """Drop the top table of ``path`` if it is empty: a table of dotted keys disappears with its last key."""
+    return {key: value for key, value in document.items() if key != path[0] or value != {}}
+
+
+def find_vips(text: str) -> dict[str, KeyPath]:
+    """Return address → path of the table of each VIP."""
+
+    def walk() -> Iterator[tuple[str, KeyPath]]:
+        for cluster_name, cluster in tomllib.loads(text)["clusters"].items():
+            for name, instance in cluster.get("instances", {}).items():
+                path = ("clusters", cluster_name, "instances", name)
+                if "primary_vip" in instance:
+                    yield instance["primary_vip"]["address"], (*path, "primary_vip")
+                for index, vip in enumerate(instance.get("standby_vips", ())):
+                    yield vip["address"], (*path, "standby_vips", index)
+
+    return dict(walk())
