@@ -152,18 +152,19 @@ update_packages() {
 }
 
 # Debian's packages start what they bring, and at each boot again; only the tests want these, and start their own.
-own_services="patroni etcd haproxy pgbouncer"
+own_services="patroni.service etcd.service haproxy.service pgbouncer.service ssh.service ssh.socket"
 
 without_services() {
     command -v systemctl >/dev/null || { "$@"; return; }
     new=
     for name in $own_services; do
-        systemctl cat "$name.service" >/dev/null 2>&1 || new="$new $name.service"
+        systemctl cat "$name" >/dev/null 2>&1 || new="$new $name"
     done
     status=0
     "$@" || status=$?
-    # shellcheck disable=SC2086 # a list of words; those that did not come with the packages aren't there
-    [ -z "$new" ] || systemctl disable --now $new >/dev/null 2>&1 || true
+    for name in $new; do # a unit that did not come with the packages is still missing
+        systemctl disable --now "$name" >/dev/null 2>&1 || true
+    done
     return $status
 }
 

@@ -16,13 +16,14 @@ from ipaddress import IPv4Address
 from pathlib import Path
 
 from tuchanka.errors import HostError, InputError, MachineError, NoRoot, NoWay
+from tuchanka.providers.login_shell import BECOME, NEEDS_TERMINAL
 from tuchanka.providers.programs import run_now
 from tuchanka.providers.ssh import Destination, Master, SshNode
 from tuchanka.waiting import within
 
-BECOME = ("sh", "-c", 'umask 022; [ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"', "become")
 LOGIN_S = 7
 """For the whole way, unless the user's ``ConnectTimeout`` is longer."""
+PROBE_S = 60
 LOOPBACK = IPv4Address("127.0.0.2")
 """The first address of this host that stands for one behind a server."""
 PATIENCE = 2
@@ -30,7 +31,12 @@ PATIENCE = 2
 # Who looks again and again isn't held up by a server that has just failed: its login goes on meanwhile.
 JUST_S, AGAIN_S = 3.0, 0.5
 SUDO = re.compile(r"sudo(?:-rs)?: (?!unable to resolve).*|.*sudoers.*|Sorry, user \S+ (?:is not allowed|may not)")
+NO_SUDO = re.compile(r"sudo: not found")
+NOT_RUN = "the login succeeds, but runs no command"
+NO_SESSION = "the connection ended without a session"
 HINTS = (
+    (NOT_RUN, "'{ssh} true' must work: check the account's shell, its startup files, and sshd's ForceCommand"),
+    (NO_SESSION, "try '{ssh} true', and set MaxSessions to at least 1 in its sshd_config"),
     ("Host key verification failed", "log in once with '{ssh}', and compare the key's fingerprint"),
     ("Permission denied", "'{ssh}' has to work without a question: add your key to ssh-agent"),
     ("Could not resolve hostname", "give it a Host in ~/.ssh/config"),
@@ -46,6 +52,8 @@ ECHOES = re.compile(
 
 def login_error(name: str, ssh: str, said: str) -> MachineError:
     """Return the error for a login that has failed with these words; ``ssh`` is the user's own way there. Pure."""
+    if NO_SUDO.search(said):
+        return NoRoot("sudo is not installed", where=name, hint="install sudo, or log in as root")
     if refusal := SUDO.search(said):
         hint = "the account needs 'NOPASSWD: ALL' in sudoers there"
         return NoRoot(f"sudo is refused ({refusal[0].strip()})", where=name, hint=hint)
@@ -58,8 +66,10 @@ def login_error(name: str, ssh: str, said: str) -> MachineError:
 class Server(SshNode):
     """A ``base.Node`` with a ``Login``."""
 
-    def __init__(self, destination: Destination, login_s: int) -> None:
+    def __init__(self, destination: Destination, login_s: int, route: str = "") -> None:
         super().__init__(destination)
+        self.route = route
+        """Where ssh connects to: it distinguishes servers of the same name."""
         self._login_s = login_s
         self._failure, self._failed = "", -math.inf
         self._admitted: Master | None = None
@@ -77,8 +87,14 @@ class Server(SshNode):
             self._admitted, self._failed = master, -math.inf
             return
         if not (again and master.lives() and time.monotonic() - master.began < self._login_s):
-            master.close(f"no answer within {self._login_s} s")
+            master.close(f"no answer within {self._login_s} s" if master.lives() else NO_SESSION)
             self._failure = master.failure
+            if master.ran_nothing and not (SUDO.search(self._failure) or NO_SUDO.search(self._failure)):
+                self._failure = ": ".join([NOT_RUN, *master.output.splitlines()[-1:]])
+            if NEEDS_TERMINAL in master.failure and not master.destination.requires_tty:
+                self._connection.destination = replace(master.destination, requires_tty=True)
+                await self.log_in()
+                return
         self._failed = time.monotonic()
         raise login_error(self.name, " ".join((*self.destination.ssh, self.destination.host)), self._failure)
 
@@ -86,6 +102,10 @@ class Server(SshNode):
     def login(self) -> str:
         """The mark of the last login; its keeper has it as an argument."""
         return self._admitted.mark if self._admitted else ""
+
+    def has_login(self, mark: str) -> bool:
+        """Say whether the login with this mark still lasts."""
+        return self._admitted is not None and self.login == mark and self._connection.is_current(self._admitted)
 
     @asynccontextmanager
     async def forwarded(self, addresses: Sequence[str], port: int) -> AsyncIterator[tuple[dict[str, str], int]]:
@@ -123,7 +143,8 @@ class Server(SshNode):
 
     async def command(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` on the server, while this process lives."""
-        await self.log_in()
+        # The caller can't repeat the command, so find out first how the server treats a session.
+        await self.execute(["true"], b"", None, PROBE_S)
         return await super().command(argv)
 
 
@@ -148,8 +169,11 @@ def server(name: str, host: str, config: str | None, *, root: bool = True) -> Se
     if config and not os.access(config, os.R_OK):
         raise InputError("can't be read", where=config, hint="name an ssh_config file, or none for ~/.ssh/config")
     become = BECOME if root else ()
-    to = Destination(name, Path(config or os.devnull), _sockets() / "ssh", (), become, host, own=not config)
+    to = Destination(
+        name, Path(config or os.devnull), _sockets() / "ssh", (), become, host, own=not config, foreign=True
+    )
     told = run_now([*to.ssh, "-TG", host], seconds=60, where=name, hint="correct the configuration of ssh").stdout
     login_s = max([LOGIN_S, *map(int, re.findall(r"^connecttimeout (\d+)", told, re.MULTILINE))])
     limits = (f"ServerAliveCountMax={login_s - 2}",)
-    return Server(replace(to, limits=limits, patience_s=PATIENCE * login_s), login_s)
+    route = [config or "", *re.findall(r"^(?:hostname|port|proxyjump) (.*)", told, re.MULTILINE)]
+    return Server(replace(to, limits=limits, patience_s=PATIENCE * login_s), login_s, " ".join(route))

@@ -4,6 +4,7 @@ import asyncio
 import atexit
 import hashlib
 import itertools
+import math
 import os
 import platform
 import re
@@ -13,14 +14,22 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 from tuchanka.errors import DeadlineExceeded, MachineError, in_words
 from tuchanka.providers.base import ENVIRONMENT
+from tuchanka.providers.login_shell import (
+    FRAMED,
+    SUDO_ON_TERMINAL,
+    give_terminal,
+    is_bare_frame,
+    quote_for_any_shell,
+    unframe,
+)
 from tuchanka.providers.machine import Executor, not_ended
 from tuchanka.waiting import paced, truth, wait_until
 
@@ -47,6 +56,10 @@ class Destination:
     """Settings of ssh_config(5) in place of those that give a lab's machine up."""
     patience_s: int = 0
     """The machine ends all that is ours once it has heard nothing of this process for so long; 0: it waits."""
+    foreign: bool = False
+    """The login shell, sudo and sshd are configured by the machine's owner; see ``login_shell``."""
+    requires_tty: bool = False
+    """sudo runs nothing without a terminal."""
 
     @property
     def ssh(self) -> tuple[str, ...]:
@@ -57,6 +70,12 @@ class Destination:
     def host(self) -> str:
         """The machine on ssh's command line."""
         return self.alias or self.name
+
+    def login_line(self, line_after: Callable[[Sequence[str]], str], *, has_terminal: bool = False) -> str:
+        """Return the line for the login shell; ``line_after`` gives the line for sh, given the way to become root."""
+        if self.requires_tty and not has_terminal:
+            return quote_for_any_shell(give_terminal(line_after(SUDO_ON_TERMINAL)))
+        return quote_for_any_shell(line_after(self.become)) if self.foreign else line_after(self.become)
 
 
 # --- What SSH runs on a machine: commands with a mark, and the keeper that ends them. Pure
@@ -122,15 +141,17 @@ def marked_line(
     user: str | None = None,
     seconds: float = 0,
     terminal: str = "",
+    framed: bool = False,
 ) -> str:
     """Return the line that runs ``argv`` with a mark; it is killed after ``seconds`` (0: never).
 
-    ``terminal`` is the type of the one that it has.
+    ``terminal`` is the type of the one that it has. The output of a ``framed`` command is for ``unframe``.
     """
     as_user = ["setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups", "--"] if user else []
     limit = ["timeout", "--signal=KILL", *(["--foreground"] if terminal else []), f"{seconds:g}"]
     # A signal that ended the command would end timeout as well, and ssh has no status for that; a shell has.
-    shell = ["sh", "-c", '[ ! -e "$0" ] && "$@"; exit $?', f"{ENDED}/{mark}"]
+    # The umask is set here because sudo and PAM set their own.
+    shell = ["sh", "-c", FRAMED if framed else 'umask 022; [ ! -e "$0" ] && "$@"; exit $?', f"{ENDED}/{mark}"]
     variables = {MARK: mark, **({"TERM": terminal} if terminal else {})}
     return clean_line([*shell, *limit, *as_user, *argv], become, variables)
 
@@ -172,6 +193,7 @@ SILENCE_S = 3
 SIGN_OF_LIFE_S = 1.0
 # For the whole way: bastions, keys, the login.
 LOGIN_S = 15.0
+LOST = 255  # ssh's status where the command has none; or the command's own
 # What a user's configuration may ask for, and none of our connections does.
 PLAIN = ("LogLevel=ERROR", "ControlPersist=no", "RemoteCommand=none", "ClearAllForwardings=yes", "ForwardX11=no")
 
@@ -181,11 +203,22 @@ def ssh_options(*settings: str) -> list[str]:
     return [word for setting in settings for word in ("-o", setting)]
 
 
+UNATTENDED = (*PLAIN, "BatchMode=yes", "StrictHostKeyChecking=yes", "UpdateHostKeys=no", "ServerAliveInterval=1")
+
+
+def _uptime() -> float:
+    """Return a monotonic time that includes suspension of this host."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
 class Master:
     """A connection, begun when this is made. It ends with this process, however that ends."""
 
-    def __init__(self, destination: Destination, owner: str) -> None:
-        """Begin to connect; ``owner`` is what the marks of this process's commands begin with."""
+    def __init__(self, destination: Destination, owner: str, *, spare: bool = False) -> None:
+        """Begin to connect; ``owner`` is what the marks of this process's commands begin with.
+
+        A ``spare`` connection has no keeper, so that its first session is free for a command.
+        """
         self.destination = destination
         number = next(CONNECTIONS)
         self.mark = f"{owner}.{number}"
@@ -193,21 +226,23 @@ class Master:
         self.socket.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         self.socket.unlink(missing_ok=True)  # of a process that had the same PID
         self._questions = itertools.count()
-        self.failure = ""
+        self.failure = self.output = ""
+        self.ran_nothing = False
+        """Once it is closed: ssh had logged in, and the session had ended by itself."""
         self._ended = threading.Event()
         self._files = ExitStack()
         self._answers, self._errors = (self._files.enter_context(file_in_memory()) for _ in range(2))
         shell, *patience = ("bash", str(destination.patience_s)) if destination.patience_s else ("sh",)
-        keeper = clean_line([shell, "-c", KEEPER, "keeper", self.mark, *patience], destination.become)
+        keeper = destination.login_line(partial(clean_line, [shell, "-c", KEEPER, "keeper", self.mark, *patience]))
         limits = f"ConnectTimeout={round(paced(CONNECT_S))}", f"ServerAliveCountMax={round(paced(SILENCE_S))}"
         self.began = time.monotonic()
+        self._last_sign = _uptime() if patience and not spare else math.inf
         self._process = subprocess.Popen(
             [
                 *("setpriv", "--pdeathsig", "TERM", "--", *destination.enter),
                 *(*destination.ssh, "-M", "-S", str(self.socket), "-T"),
-                *ssh_options(*PLAIN, "BatchMode=yes", "StrictHostKeyChecking=yes", "UpdateHostKeys=no"),
-                *ssh_options("ServerAliveInterval=1", *(destination.limits or limits)),
-                *(destination.host, keeper),
+                *ssh_options(*UNATTENDED, *(destination.limits or limits)),
+                *(("-N", destination.host) if spare else (destination.host, keeper)),
             ],
             stdin=subprocess.PIPE,
             stdout=self._answers,
@@ -220,18 +255,23 @@ class Master:
         assert self._process.stdin is not None  # noqa: S101 - it was asked for
         self._pipe = self._process.stdin
         self._closed = False
-        if patience:
+        if patience and not spare:
             threading.Thread(target=self._give_signs_of_life, args=[os.dup(self._pipe.fileno())], daemon=True).start()
 
     def _give_signs_of_life(self, descriptor: int) -> None:
         """Do so until ssh has ended, also while no event loop runs: a user may be reading a question."""
         with suppress(BrokenPipeError), os.fdopen(descriptor, "wb", buffering=0) as pipe:
-            while not self._ended.wait(SIGN_OF_LIFE_S):
+            while not self._ended.wait(SIGN_OF_LIFE_S) and not self._has_lapsed():
+                self._last_sign = _uptime()
                 pipe.write(b"\n")
+
+    def _has_lapsed(self) -> bool:
+        """Say whether this process was suspended for so long that the keeper may have ended, unnoticed by ssh."""
+        return _uptime() - self._last_sign > self.destination.patience_s - SIGN_OF_LIFE_S
 
     def lives(self) -> bool:
         """Say whether it is connected, or still connecting."""
-        return self._process.poll() is None
+        return self._process.poll() is None and not self._has_lapsed()
 
     async def ready(self) -> None:
         """Wait until commands can go through it.
@@ -260,7 +300,7 @@ class Master:
         last = f"{self.mark}.question.{next(self._questions)}"
 
         def answered() -> bool:
-            return not self._closed and last.encode() in read_all(self._answers).splitlines()
+            return not self._closed and f"{last}\n".encode() in read_all(self._answers)
 
         if self._closed:
             return False
@@ -277,13 +317,15 @@ class Master:
         """End it at once, and whatever goes through it; safe to repeat. ``why`` is told where ssh said nothing."""
         if self._closed:
             return
-        if self.lives():
+        self.ran_nothing = self._process.poll() not in {None, LOST} and self._process.returncode >= 0
+        if self._process.poll() is None:
             os.killpg(self._process.pid, signal.SIGKILL)
             self._process.wait()
         self._closed = True
         self._ended.set()
         self._pipe.close()
         self.failure = read_all(self._errors).decode(errors="replace").strip() or why
+        self.output = read_all(self._answers).decode(errors="replace").strip()
         self._files.close()
         self.socket.unlink(missing_ok=True)
 
@@ -308,6 +350,9 @@ class Connection:
         """What the marks of all our commands on this machine begin with."""
         self._master: Master | None = None
         self._sessions = 0
+        self.crowded = False
+        """sshd permits too few sessions (``MaxSessions``), so each command has a connection to itself."""
+        self._spares: list[Master] = []  # the idle ones
         self._unended: set[str] = set()  # marks of commands that nobody waits for, and that may still run
 
     def master(self) -> Master:
@@ -371,8 +416,41 @@ class Connection:
         finally:
             self._sessions -= 1
 
+    def note_refusal(self) -> None:
+        """Record that sshd has refused a session. With many commands running, a short wait is enough."""
+        self.crowded |= self.destination.foreign and self._sessions <= SESSIONS // 2
+
+    @asynccontextmanager
+    async def carrier(self, master: Master) -> AsyncIterator[Master]:
+        """Give the connection for one session: ``master``, or a spare connection if that is crowded.
+
+        Raises:
+            MachineError: the machine can't be reached.
+        """
+        if not self.crowded:
+            yield master
+            return
+        spare = self._spares.pop(0) if self._spares else None
+        if spare is None or not spare.lives():
+            if spare:
+                spare.close()
+            spare = Master(self.destination, master.mark, spare=True)
+        try:
+            await spare.ready()
+            yield spare
+        except BaseException:
+            spare.close()
+            raise
+        self._spares.append(spare)
+
+    def is_current(self, master: Master) -> bool:
+        """Say whether ``master`` is still the connection, without making a new connection."""
+        return master is self._master and master.lives()
+
     def close(self) -> None:
         """End the connection at once; safe to repeat."""
+        while self._spares:
+            self._spares.pop().close()
         if self._master:
             self._master.close()
             self._master = None
@@ -396,7 +474,9 @@ NO_SESSION = re.compile(
     rb"((kex_exchange_identification: |banner exchange: |Connection (closed|reset) ).*\s*)*"
 )
 AGAIN_S = 0.05
-LOST = 255  # ssh's status where the command has none; or the command's own
+FOR_LOGIN = ("HOME", "PATH", "SSH_AUTH_SOCK", "KRB5CCNAME")
+"""The variables that ssh needs to log in by itself."""
+UNFRAME = Path(__file__).with_name("unframe.py")
 
 
 class SshNode(Executor):
@@ -411,6 +491,7 @@ class SshNode(Executor):
         self.name = destination.name
         self.destination = destination
         self._connection = connection(destination)
+        self._noisy = False  # the login has added text to the output of the last command
 
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
@@ -420,17 +501,30 @@ class SshNode(Executor):
         try:
             async with asyncio.timeout(limit), self._connection.session(timeout) as (master, mark):
                 # Here it ends first, unless the machine has lost sight of us.
-                line = marked_line(argv, self.destination.become, mark, user=user, seconds=limit + 1)
-                command = [*self._client(master), "-T", self.name, line]
-                done = await self._talk(command, stdin)
+                framed = master.destination.foreign
+                line = master.destination.login_line(
+                    partial(marked_line, argv, mark=mark, user=user, seconds=limit + 1, framed=framed)
+                )
+                done = await self._send(master, line, stdin)
                 while NO_SESSION.fullmatch(done[2]) and await master.end((), seconds=timeout):
+                    self._connection.note_refusal()
                     await asyncio.sleep(AGAIN_S)
-                    done = await self._talk(command, stdin)
+                    done = await self._send(master, line, stdin)
                 if done[0] == LOST and not await master.end((), seconds=timeout):
                     raise master.lost(in_words(argv))
-                return done
+                if not framed:
+                    return done
+                self._noisy = not is_bare_frame(mark, done[1])
+                return unframe(mark, *done)
         except TimeoutError as error:
             raise not_ended(self.name, argv, limit) from error
+
+    async def _send(self, master: Master, line: str, stdin: bytes) -> tuple[int, bytes, bytes]:
+        async with self._connection.carrier(master) as carrier:
+            done = await self._talk([*self._client(carrier), "-T", self.name, line], stdin)
+            if done[0] == LOST and carrier is not master and not carrier.lives():
+                raise carrier.lost("a command")
+            return done
 
     def _client(self, master: Master) -> list[str]:
         # Without a session of its master ssh would connect by itself.
@@ -457,8 +551,15 @@ class SshNode(Executor):
         """
         master = await self._connection.connected()
         terminal = os.environ.get("TERM", "dumb") if sys.stdin.isatty() and sys.stdout.isatty() else ""
-        line = marked_line(argv, self.destination.become, f"{master.mark}.{USERS}", terminal=terminal)
-        return [*self._client(master), "-t" if terminal else "-T", self.name, line]
+        to, mark, framed = master.destination, f"{master.mark}.{USERS}", self._noisy and not terminal
+        marked = partial(marked_line, argv, mark=mark, terminal=terminal, framed=framed)
+        line, mode = to.login_line(marked, has_terminal=bool(terminal)), "-t" if terminal else "-T"
+        command = [*self._client(master), mode, self.name, line]
+        if self._connection.crowded:
+            own = [f"{name}={os.environ[name]}" for name in FOR_LOGIN if name in os.environ]
+            options = ssh_options(*UNATTENDED, *to.limits, "ControlPath=none")
+            command = ["env", *own, *to.ssh, *options, mode, to.host, line]
+        return [sys.executable, "-IS", str(UNFRAME), mark, *command] if framed else command
 
     async def wait_ready(self) -> None:
         """Wait until its systemd has reached multi-user.target."""

@@ -1,0 +1,100 @@
+"""Commands reach a server whatever its shell, sudo and sshd add to a login, or the error names the cause."""
+
+import asyncio
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.patience import HANGS_S, until
+from tests.real.loopback import Sshd, sshd, write_ssh_config
+from tuchanka.errors import DeadlineExceeded, MachineError
+from tuchanka.files import File
+from tuchanka.providers.base import ENVIRONMENT
+from tuchanka.providers.servers import Server, server
+from tuchanka.sections import read_sections, side_by_side
+from tuchanka.waiting import together
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart]
+
+LIVED_IN = (Path(__file__).parent / "bed/lived-in/ssh.sh").read_text()
+SUDOERS, SSHD = "/etc/sudoers.d/test", "/etc/ssh/sshd_config.d/test.conf"
+CONDITIONS = {
+    "stock": "",
+    "greeting": "echo 'echo Good morning; printf unfinished; echo mail >&2' > /home/admin/.bashrc",
+    "requiretty": f"echo 'Defaults requiretty, !use_pty' > {SUDOERS}",
+    "two sessions": f"echo MaxSessions 2 > {SSHD}",
+    "full tmp": "mount -o remount,noexec /tmp; ! cat /dev/zero > /tmp/full",
+    "all with bash": f"hostname pg1; {LIVED_IN}",
+    "all with tcsh": LIVED_IN,
+}
+WORDS = ["a b", "'", '"$HOME"', "*", "", "\\", "\\\\n", "line\nbreak", "wow!x", "%s", "ü", "`id`"]
+
+
+@contextmanager
+def reached(folder: Path, setup: str) -> Iterator[tuple[Server, Sshd]]:
+    with sshd(folder, "one", setup) as running:
+        node = server("one", "one", str(write_ssh_config(folder / "ssh_config", {"one": running})))
+        node._login_s = int(HANGS_S)
+        try:
+            yield node, running
+        finally:
+            asyncio.run(node.disconnect())
+
+
+async def check_commands(node: Server) -> None:
+    done = await node.run(["printf", "%s|", *WORDS])
+    assert (done.stdout, done.stderr) == ("".join(f"{word}|" for word in WORDS), "")
+    done = await node.run(["sh", "-c", "id -un; umask; echo $LANG$LC_ALL; echo no >&2; exit 3"], check=False)
+    assert (done.status, done.stdout, done.stderr) == (3, "root\n0022\nC.UTF-8\n", "no\n")
+    binary = bytes(range(256)) * 4000
+    assert await node.execute(["cat"], binary, None, HANGS_S) == (0, binary, b"")
+    await node.put({"/etc/made/below/file": File("text")})
+    assert (await node.run(["cat", "/etc/made/below/file"], user="daemon")).stdout == "text"
+    shown = await node.run(["sh"], stdin=side_by_side({"tty": "true < /dev/tty || echo none"}).encode())
+    assert read_sections(shown.stdout) == {"tty": "none"}
+    # Each waits for the other, so they end only if they run at the same time.
+    meet = 'touch "/run/$0"; until [ -e "/run/$1" ]; do sleep 0.05; done'
+    await together(node.run(["sh", "-c", meet, "a", "b"]), node.run(["sh", "-c", meet, "b", "a"]))
+    await node.run(["sh", "-c", "setsid sleep 4320 < /dev/null > /dev/null 2>&1 &"])
+    await node.run(["pgrep", "--full", "^sleep 4320"])
+    with pytest.raises(DeadlineExceeded):
+        await node.run(["sleep", "4321"], timeout=0.5)
+
+
+@pytest.mark.parametrize("condition", CONDITIONS)
+def test_commands_and_their_output_pass_unchanged(tmp_path: Path, condition: str) -> None:
+    with reached(tmp_path, CONDITIONS[condition]) as (node, running):
+        argv = asyncio.run(node.command(["sh", "-c", 'read -r line; echo "$line"; read -r line; printf end; exit 4']))
+        pipe = subprocess.PIPE
+        with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, env=ENVIRONMENT, bufsize=0) as session:
+            assert session.stdin
+            assert session.stdout
+            session.stdin.write(b"first\n")
+            assert session.stdout.readline() == b"first\n"
+            asyncio.run(check_commands(node))
+            assert session.communicate(b"second\n", timeout=HANGS_S) == (b"end", b"")
+            assert session.returncode == 4
+        until(lambda: not running.console("pgrep --full '^sleep 4321' || true"), "the end of the command")
+        asyncio.run(node.disconnect())
+        until(lambda: not running.console("pgrep --full '[k]eeper' || true"), "the end of the keeper")
+
+
+GERMAN = "echo LANGUAGE=de >> /etc/environment; echo LC_ALL=C.UTF-8 >> /etc/environment"
+
+
+@pytest.mark.parametrize(
+    ("setup", "words"),
+    [
+        (f"{GERMAN}; echo 'admin ALL=(ALL) ALL' > /etc/sudoers.d/admin", "a password is required.*NOPASSWD"),
+        ("rm /usr/bin/sudo", "sudo is not installed"),
+        ("usermod --shell /usr/sbin/nologin admin", "runs no command: This account is currently not available"),
+        (f"echo ForceCommand echo Use the portal > {SSHD}", "runs no command: Use the portal.*ForceCommand"),
+        (f"echo MaxSessions 0 > {SSHD}", "set MaxSessions"),
+    ],
+)
+def test_a_login_that_cannot_work_names_its_cause(tmp_path: Path, setup: str, words: str) -> None:
+    with reached(tmp_path, setup) as (node, _), pytest.raises(MachineError, match=words):
+        asyncio.run(node.run(["true"]))
