@@ -1,8 +1,10 @@
 """``tuchanka apply``: does what ``plan`` shows, while the clusters serve."""
 
+import math
 import sys
+from collections.abc import Mapping, Sequence
 from contextlib import redirect_stdout
-from dataclasses import asdict
+from dataclasses import asdict, dataclass, replace
 from typing import Annotated
 
 import typer
@@ -12,7 +14,7 @@ from tuchanka.cli.context import held_lab, held_servers, read_topology, run
 from tuchanka.cli.operations import words
 from tuchanka.cli.options import settings
 from tuchanka.cli.output import Agreed, confirm, show, show_json
-from tuchanka.cli.plan import look, plan_data, show_plan, turn_to_deployment
+from tuchanka.cli.plan import plan_data, show_plan, turn_to_deployment
 from tuchanka.cli.progress import TerminalProgress
 from tuchanka.deploy.apply import Outcome, apply_to_lab, settle
 from tuchanka.deploy.changes import successor, unfinished, unfinished_topologies
@@ -20,10 +22,27 @@ from tuchanka.deploy.course import course_of
 from tuchanka.deploy.model import Plan
 from tuchanka.deploy.rehearsal import rehearse
 from tuchanka.deploy.steps import Work, decide, is_taken
+from tuchanka.deploy.watchdogs import Survey, measure_server, survey
 from tuchanka.lab.blueprint import profile_timeouts
+from tuchanka.lab.lab import Lab
 from tuchanka.lab.servers import Servers
+from tuchanka.lab.watchdogs import factors_of, record_applied, record_begun
+from tuchanka.operations.outage import Gap
 from tuchanka.stages.renewal import Renewable
 from tuchanka.topology.types import Topology
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """The topology's text, and the options; ``agreed`` are the clusters that ``--yes`` names."""
+
+    text: str
+    agreed: tuple[str, ...]
+    take_over: bool
+    prune: bool
+    renew: tuple[Renewable, ...]
+    measure_watchdogs: bool
+    dry_run: bool
 
 
 def add_to(app: typer.Typer) -> None:
@@ -44,6 +63,9 @@ def apply(
             "--renew", metavar="WHAT", help="Make new ones: passwords, or certificates.", show_default="none"
         ),
     ] = None,
+    measure_watchdogs: Annotated[
+        bool, typer.Option("--measure-watchdogs", help="Have each new server reset once, to time its watchdog.")
+    ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan, and try the new files.")] = False,
 ) -> None:
     """Make a lab, or your servers, what the topology says: [bold]tuchanka --topology my.toml apply[/].
@@ -51,35 +73,92 @@ def apply(
     It deploys to bare servers, and changes clusters while they serve: settings, timeouts, nodes, instances, fencing.
     """
     topology, text = read_topology(context)
-    agreed = [topology.cluster(name).name for name in yes or ()]
+    agreed = tuple(topology.cluster(name).name for name in yes or ())
+    request = Request(text, agreed, take_over, prune, tuple(renew or ()), measure_watchdogs, dry_run)
     turn_to_deployment(context, topology)
     with held_servers(context) if topology.on_servers else held_lab(context) as lab:
         topology = successor(lab, topology)
         with TerminalProgress() as progress:
             run(settle(lab, progress, only_wait=dry_run))
-        plan = look(lab, topology)
-        while True:
-            with redirect_stdout(sys.stderr if settings(context).json else sys.stdout):
-                if plan.obstacles[1:]:
-                    show_plan(plan, (), topology)
-                begun = unfinished_topologies(lab)
-                work = decide(
-                    plan, lab.topology, topology, begun, take_over=take_over, prune=prune, renew=renew or ()
-                )
-                show_plan(plan, work.steps, topology)
-            asked = confirm(() if dry_run else work.clusters, agreed, "change")
-            shown, plan = plan, look(lab, topology) if asked else plan
-            if plan == shown:
-                break
-            sys.stderr.write("tuchanka: something has changed since the plan was shown; this is the new one\n")
-        outcome = None
-        with TerminalProgress() as progress:
-            run(rehearse(course_of(lab, topology), plan, work, progress))
-            if not dry_run and (work.steps or plan.keys or unfinished(lab.path)):
-                if isinstance(lab, Servers) and not lab.is_deployed:
-                    lab.begin_with(text, settings(context).topology_folder, profile_timeouts(topology))
-                outcome = run(apply_to_lab(lab, topology, text, plan, work, progress))
-    _report(context, plan, work, outcome, topology)
+        found, work, outcome = _apply_once(context, lab, topology, request)
+        if outcome and found.is_postponed and not renew:
+            *_, last = _apply_once(context, lab.at(found.topology), topology, request)
+            outcome = Outcome(last.plan, _worst_gaps(outcome.gaps, last.gaps)) if last else outcome
+    _report(context, found.plan, work, outcome, found.topology)
+
+
+def _apply_once(
+    context: typer.Context, lab: Lab | Servers, topology: Topology, request: Request
+) -> tuple[Survey, Work, Outcome | None]:
+    """Show the plan, get consent, and make one change."""
+    found, work = _agree(context, lab, topology, request)
+    with TerminalProgress() as progress:
+        run(rehearse(course_of(lab, found.topology), found.plan, work, progress))
+    if request.dry_run:
+        return found, work, None
+    if found.measurable and _wants_measurement(found.measurable, request):
+        for node in found.measurable:
+            with TerminalProgress() as progress:
+                measurement = run(measure_server(lab.at(found.topology), node, progress))
+            sys.stderr.write(f"{node}: {measurement.identity}: {measurement.summary}\n")
+        found, work = _agree(context, lab, topology, replace(request, agreed=(*request.agreed, *work.clusters)))
+    topology, plan = found.topology, found.plan
+    if not (work.steps or plan.keys or unfinished(lab.path)):
+        if isinstance(lab, Servers) and not (plan.silent or plan.unseen):  # it has these timeouts already
+            record_applied(lab.path, factors_of(topology))
+        return found, work, None
+    if isinstance(lab, Servers):
+        if not lab.is_deployed:
+            lab.begin_with(request.text, settings(context).topology_folder, profile_timeouts(topology))
+            record_applied(lab.path, factors_of(topology))
+        record_begun(lab.path, request.text, topology)
+    with TerminalProgress() as progress:
+        return found, work, run(apply_to_lab(lab, topology, request.text, plan, work, progress))
+
+
+def _agree(context: typer.Context, lab: Lab | Servers, topology: Topology, request: Request) -> tuple[Survey, Work]:
+    """Show the plan and ask for consent, until the plan is the same before and after the question."""
+
+    def look() -> Survey:
+        with TerminalProgress() as progress, progress.step("compare", topology.name):
+            return run(survey(lab, topology, postpone=bool(request.renew)))
+
+    found = look()
+    while True:
+        with redirect_stdout(sys.stderr if settings(context).json else sys.stdout):
+            if found.plan.obstacles[1:]:
+                show_plan(found.plan, (), found.topology)
+            work = decide(
+                found.plan,
+                lab.topology,
+                found.topology,
+                unfinished_topologies(lab),
+                take_over=request.take_over,
+                prune=request.prune,
+                renew=request.renew,
+            )
+            show_plan(found.plan, work.steps, found.topology)
+        asked = confirm(() if request.dry_run else work.clusters, request.agreed, "change")
+        shown, found = found, look() if asked else found
+        if found.plan == shown.plan:
+            return found, work
+        sys.stderr.write("tuchanka: something has changed since the plan was shown; this is the new one\n")
+
+
+def _wants_measurement(nodes: Sequence[str], request: Request) -> bool:
+    """Offer it at a terminal. ``--yes`` is no consent to a reset, and means that no question is expected."""
+    if request.measure_watchdogs or request.agreed or not sys.stdin.isatty():
+        return request.measure_watchdogs
+    question = f"Measure the watchdog of {', '.join(nodes)} first?\nEach server is reset once, without a shutdown."
+    return typer.confirm(question, err=True)
+
+
+def _worst_gaps(first: Mapping[str, Gap], second: Mapping[str, Gap]) -> dict[str, Gap]:
+    def gravity(item: tuple[str, Gap]) -> tuple[int, float]:
+        gap = item[1]
+        return gap.lost, math.inf if gap.write_s is None else gap.write_s
+
+    return dict(sorted((*first.items(), *second.items()), key=gravity))
 
 
 def _report(context: typer.Context, plan: Plan, work: Work, outcome: Outcome | None, topology: Topology) -> None:

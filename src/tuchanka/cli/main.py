@@ -53,6 +53,7 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "update": "update reboot",
         "upgrade": "upgrade",
         "fence": "fence",
+        "watchdog": "watchdog",
     },
     "Around the clusters": {"archive": "archive", "monitoring": "alarms metrics", "jobs": "jobs", "roles": "roles"},
     "Machines and shell": {

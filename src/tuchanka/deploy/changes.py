@@ -16,6 +16,7 @@ from typing import Literal
 from tuchanka.deploy.scope import obstacles
 from tuchanka.errors import LabError
 from tuchanka.files import write_atomically
+from tuchanka.lab import watchdogs
 from tuchanka.lab.blueprint import profile_timeouts
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.servers import Servers
@@ -68,7 +69,11 @@ def begin(folder: Path, what: Iterable[str], topology: str) -> Change:
 def keep(folder: Path, change: Change, outcome: str) -> None:
     """Write down what has become of a change."""
     text = json.dumps(asdict(replace(change, outcome=outcome)))
+    if outcome == DONE:
+        watchdogs.record_applied(folder, watchdogs.read_record(folder).factors_for(change.topology))
     write_atomically(folder / "changes" / f"{change.number:06d}.json", text)
+    if outcome == DONE:
+        watchdogs.forget_begun(folder)
 
 
 def unfinished(folder: Path) -> list[Change]:
@@ -91,18 +96,19 @@ def unfinished_topologies(lab: Deployment) -> list[Topology]:
 
 def topology_in(lab: Deployment, text: str) -> Topology:
     """Return a topology that was applied, or begun."""
-    return successor(lab, parse(text, lab.topology.source, lab.folder.topology_folder, existing=True))
+    topology = successor(lab, parse(text, lab.topology.source, lab.folder.topology_folder, existing=True))
+    return watchdogs.with_factors(topology, watchdogs.read_record(lab.path).factors_for(text))
 
 
 def successor(lab: Deployment, topology: Topology) -> Topology:
-    """Return a topology for an existing deployment, with the timeouts that it has kept of its profile.
+    """Return a topology for an existing deployment, with its reset factors and the timeouts of its profile.
 
     The way to servers is each administrator's own, and no matter for a change.
     """
     kept = lab.folder.profiles(lab.topology.profile).get(topology.profile, {})
     ssh = lab.topology.ssh
     ssh = replace(ssh, hosts={**topology.ssh.hosts, **ssh.hosts}) if topology.on_servers else topology.ssh
-    return replace(topology, profile_was=kept, ssh=ssh)
+    return watchdogs.with_factors(replace(topology, profile_was=kept, ssh=ssh), watchdogs.factors_of(lab.topology))
 
 
 def keep_profile(lab: Deployment, topology: Topology) -> None:
@@ -120,6 +126,7 @@ def node_away(folder: Path) -> str:
 
 def keep_away(folder: Path, node: str) -> None:
     """Write down which node is taken out; empty when it is back."""
+    (folder / AWAY).parent.mkdir(exist_ok=True)
     write_atomically(folder / AWAY, node)
 
 

@@ -3,9 +3,18 @@
 from dataclasses import replace
 
 from tuchanka.lab.folder import LabFolder
+from tuchanka.lab.servers import folder_of
+from tuchanka.lab.watchdogs import factors_of, read_record, with_factors
 from tuchanka.topology.types import Topology
 
 
 def as_applied(folder: LabFolder, topology: Topology) -> Topology:
-    """Return the topology that was applied last, with the timeouts that its profile had then."""
-    return replace(topology, profile_was=folder.profiles(topology.profile).get(topology.profile, {}))
+    """Return the topology that was applied last, with its profile's timeouts and its reset factors of then."""
+    profile_was = folder.profiles(topology.profile).get(topology.profile, {})
+    return with_factors(replace(topology, profile_was=profile_was), read_record(folder.path).applied)
+
+
+def with_recorded_factors(topology: Topology) -> Topology:
+    """Return a topology of servers with the factors in this user's copy of their state; no server is asked."""
+    applied = read_record(folder_of(topology).path).applied if topology.on_servers else {}
+    return with_factors(topology, {**factors_of(topology), **applied})

@@ -125,7 +125,8 @@ class SupervisorSpec:
     ``enter`` is put before nspawn: the way into its groups. ``unlinked`` is the file that holds the link down,
     ``watchdog_fails`` the one that keeps the watchdog from firing,
     ``freezable`` the groups that are the whole machine. ``watchdog`` is the FIFO that is the machine's watchdog,
-    ``watchdog_s`` its timeout unless sbd's file has one: none for a machine that sets the timeout by ioctl.
+    ``watchdog_s`` its timeout unless sbd's file has one: none for a machine that sets the timeout by ioctl. It
+    fires after ``watchdog_factor`` times its timeout.
     """
 
     name: str
@@ -142,6 +143,7 @@ class SupervisorSpec:
     unlinked: str
     watchdog_fails: str
     freezable: list[str]
+    watchdog_factor: float = 1.0
 
     def to_json(self) -> str:
         """Return the JSON form."""
@@ -163,6 +165,7 @@ class Supervisor:
         self.freezer = Freezer([Path(group) for group in spec.freezable])
         self.hung: Path | None = None  # where the disk is mounted that hangs
         self.watchdog = self.make_watchdog()
+        self.watchdog.factor = spec.watchdog_factor
         self.watchdog.works = not Path(spec.watchdog_fails).exists()
 
     def make_watchdog(self) -> Watchdog:

@@ -31,10 +31,12 @@ OWNED_BY_ROOT = (0o600, 0, 0)
 class Watchdog:
     """Counts on the running event loop; ``expired`` is called with the silence in seconds.
 
-    ``path`` is the file that feeds it. This one has none, and never counts.
+    ``path`` is the file that feeds it. This one has none, and never counts. It fires after ``factor`` times the
+    timeout that it reports, as some chipsets do.
     """
 
     path: Path | None = None
+    factor = 1.0
 
     def __init__(self, expired: Callable[[float], None], timeout_s: float = TIMEOUT_S) -> None:
         self.timeout_s = timeout_s
@@ -45,12 +47,17 @@ class Watchdog:
         self._timer: asyncio.TimerHandle | None = None
         self._paused_at: float | None = None
 
+    @property
+    def reset_s(self) -> float:
+        """The silence after which it fires."""
+        return self.factor * self.timeout_s
+
     def arm(self) -> None:
         """Count from now on."""
         self.last_fed = time.monotonic()
         self.armed = True
         self._stop()
-        self._wait(self.timeout_s)
+        self._wait(self.reset_s)
 
     def _wait(self, seconds: float) -> None:
         if self._paused_at is None:
@@ -58,13 +65,13 @@ class Watchdog:
 
     def _check(self) -> None:
         silence = time.monotonic() - self.last_fed
-        if silence >= self.timeout_s and self.works:
+        if silence >= self.reset_s and self.works:
             self.disarm()
             self.expired(silence)
-        elif silence >= self.timeout_s:
-            self._wait(self.timeout_s)
+        elif silence >= self.reset_s:
+            self._wait(self.reset_s)
         else:
-            self._wait(self.timeout_s - silence)
+            self._wait(self.reset_s - silence)
 
     def disarm(self) -> None:
         """Stop counting until it is armed again."""
@@ -90,7 +97,7 @@ class Watchdog:
         self._paused_at = None
         self.last_fed = time.monotonic() - silence
         if self.armed:
-            self._wait(self.timeout_s - silence)
+            self._wait(self.reset_s - silence)
 
     def drain(self) -> None:
         """Forget what a machine that is gone has left, so that it can't arm the next boot."""

@@ -1,9 +1,11 @@
 """What can be said against clusters of Pacemaker's before they are built: votes, replication, timeouts. Pure."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
-from tuchanka.stacks.pacemaker.timing.derive import timing_of, unfenced
-from tuchanka.stacks.pacemaker.timing.rules import LEVELS, rules
+from tuchanka.stacks.pacemaker.timing.derive import timing_of, timing_with_exact_watchdogs, unfenced
+from tuchanka.stacks.pacemaker.timing.rules import LEVELS, least_fencing_ms, rules
+from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.remarks import Remark, counted, instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
 
@@ -164,11 +166,23 @@ def _fewer(most: int) -> str:
     return f"write at most {most}, or add a node"
 
 
+def _late_watchdogs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
+    """Warn of timeouts that suffice only for exact watchdogs, where tuchanka does not lengthen them."""
+    timing = timing_of(topology, cluster)
+    factor = UNMEASURED_FACTOR if topology.adopted else cluster.reset_factor
+    exact_ms, late_ms = (least_fencing_ms(replace(timing, reset_factor=value)) for value in (1.0, factor))
+    if cluster.fencing.watchdog and exact_ms <= timing.stonith_watchdog_timeout_ms < late_ms:
+        which = "as iTCO_wdt can" if topology.adopted else "as machine.watchdog_factor says"
+        what = f"{cluster.name} can have two primaries if a watchdog resets after {factor:g} x its timeout, {which}"
+        yield Remark("warning", "timing.stonith_watchdog_timeout_ms", what, f"set at least {late_ms}")
+
+
 def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
     """Every rule of ``timing.rules`` holds for each cluster; what several break is said once."""
     said = set()
     for cluster in clusters:
-        for rule in rules(timing_of(topology, cluster)):
+        yield from _late_watchdogs(topology, cluster)
+        for rule in rules(timing_with_exact_watchdogs(topology, cluster)):
             if not rule.holds and rule not in said:
                 said.add(rule)
                 what = f'the rule "{rule.name}" doesn\'t hold: {rule.text} ({rule.source})'

@@ -1,5 +1,6 @@
 """What a Patroni cluster is told: its profile and single keys, and what Patroni itself would make of them. Pure."""
 
+import math
 from dataclasses import dataclass, fields, replace
 from typing import Annotated, Any
 
@@ -12,7 +13,7 @@ ELECTION_MS = 1000
 SLACK_S = 5
 """What the documentation leaves a primary to end its clients' connections."""
 WATCHDOG_S = 5
-"""Patroni's ``safety_margin``: so long before the end of the lease the watchdog resets the node."""
+"""Patroni's default ``safety_margin``: so long before the end of the lease the watchdog resets the node."""
 # Calibrated on nspawn.
 EXPIRES_S, RACE_S, PROMOTED_S, VIP_S, WRITE_S, RECOVERED_S = 0.5, 2.0, 0.5, 0.2, 0.1, 2.0
 LEAST_TTL_S, LEAST_LOOP_WAIT_S, LEAST_RETRY_TIMEOUT_S = 20, 1, 3
@@ -23,7 +24,7 @@ class Settings:
     """Patroni's dynamic configuration, as far as it decides on reactions and promises; seconds and bytes.
 
     The names are Patroni's own, and the keys of ``[clusters.CLUSTER.patroni]``; the defaults are Patroni's, too.
-    ``profile`` says what they were derived from.
+    ``profile`` says what they were derived from. ``safety_margin`` follows from the cluster's reset factor.
     """
 
     profile: str = "default"
@@ -35,6 +36,12 @@ class Settings:
     failsafe_mode: Annotated[bool, "without etcd the primary goes on as long as every other member agrees"] = False
     synchronous_mode_strict: Annotated[bool, "without a synchronous standby nothing is written"] = False
     watchdog: Annotated[str, "whether a watchdog resets a primary's node whose Patroni hangs"] = "automatic"
+    safety_margin: int = WATCHDOG_S
+
+    @property
+    def watchdog_s(self) -> int:
+        """The timeout that Patroni gives the watchdog."""
+        return self.ttl - self.safety_margin
 
 
 PROFILES = {
@@ -52,18 +59,30 @@ LEAST = {
 }
 """What Patroni accepts of these parameters; below it takes its own default, and says nothing."""
 
-KEYS = tuple(field.name for field in fields(Settings) if field.name != "profile")
+KEYS = tuple(field.name for field in fields(Settings) if field.name not in {"profile", "safety_margin"})
 
 
 def settings_of(cluster: Cluster) -> Settings:
-    """Return what the cluster is told."""
+    """Return what the cluster is told.
+
+    For a watchdog that is late, the lease and the margin grow by the same time: the watchdog's timeout stays, and
+    with it the time that a primary has to ride out a slow DCS.
+    """
     asked = cluster.patroni
     keys: dict[str, Any] = dict(asked.keys)
-    return replace(PROFILES[asked.profile], watchdog=asked.watchdog, **keys)
+    settings = replace(PROFILES[asked.profile], watchdog=asked.watchdog, **keys)
+    if settings.watchdog == "off":
+        return settings
+    late_s = math.ceil(round((cluster.reset_factor - 1) * settings.watchdog_s, 6))
+    return replace(settings, ttl=settings.ttl + late_s, safety_margin=WATCHDOG_S + late_s)
 
 
 def rules(settings: Settings) -> tuple[RuleResult, ...]:
-    """Apply the rules between the values; Patroni itself changes some that break one, and says so in its log only."""
+    """Apply the rules between the values; Patroni itself changes some that break one, and says so in its log only.
+
+    What the lease has more for a late watchdog doesn't count: a measurement can take it away.
+    """
+    settings = replace(settings, ttl=settings.watchdog_s + WATCHDOG_S, safety_margin=WATCHDOG_S)
     loop_wait, retry, ttl = settings.loop_wait, settings.retry_timeout, settings.ttl
     margin, watched = margin_s(settings), settings.watchdog != "off"
     least = SLACK_S + (WATCHDOG_S if watched else 0)

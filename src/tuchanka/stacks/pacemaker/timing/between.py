@@ -5,13 +5,14 @@ and the files of the nodes one node after the other. No rule compares two nodes'
 nodes keeps the rules where the state before and the state after do.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import permutations
 
 from tuchanka.errors import LabError
 from tuchanka.helpers.files import wrapped
 from tuchanka.lab.configuration import PARTS, Part
+from tuchanka.prediction import RuleResult
 from tuchanka.stacks.pacemaker.timing.derive import KEYS
 from tuchanka.stacks.pacemaker.timing.rules import rules
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
@@ -52,18 +53,25 @@ def order(cluster: str, was: Timing, begun: Sequence[Timing], now: Timing) -> tu
 
 
 def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
-    ends = {rule.name for timing in (was, now) for rule in rules(timing) if not rule.holds}
+    """The rules hold all the way for watchdogs that both ends allow for, and as early as possible for slower ones."""
+    factor = min(was.reset_factor, now.reset_factor)
+
+    def broken_rules(states: Iterable[Timing], reset_factor: float) -> list[RuleResult]:
+        results = (rule for state in states for rule in rules(replace(state, reset_factor=reset_factor)))
+        return [rule for rule in results if not rule.holds]
+
+    ends = {rule.name for rule in broken_rules((was, now), factor)}
     broken = {
-        parts: [
-            rule
-            for state in _states(was, now, parts)
-            for rule in rules(state)
-            if not (rule.holds or rule.name in ends)
-        ]
+        parts: [rule for rule in broken_rules(_states(was, now, parts), factor) if rule.name not in ends]
         for parts in permutations(PARTS)
         if _has_its_agent(was, now, parts)
     }
-    best = min(broken, key=lambda parts: len(broken[parts]))
+
+    def count_broken(parts: Sequence[Part]) -> tuple[int, int]:
+        slower = broken_rules(_states(was, now, parts), now.reset_factor) if now.reset_factor > factor else []
+        return len(broken[tuple(parts)]), len(slower)
+
+    best = min(broken, key=count_broken)
     if broken[best]:
         rule = broken[best][0]
         what = f'in every order a rule is broken on the way, at best "{rule.name}": {rule.text}'

@@ -23,7 +23,26 @@ LONGEST_S = 3600
 
 
 def timing_of(topology: Topology, cluster: Cluster) -> Timing:
-    """Return the timeouts of one cluster of the topology.
+    """Return the timeouts of one cluster of the topology, which allow for its ``reset_factor``.
+
+    ``stonith_watchdog_timeout_ms`` grows by the time that the watchdogs are late, so the safety margin stays. A value
+    in the topology that suffices for exact watchdogs is raised on servers, as far as the rules ask; a lab keeps it,
+    so that a trial can show the consequence.
+    Raises TopologyError like ``derive``.
+    """
+    exact = timing_with_exact_watchdogs(topology, cluster)
+    if cluster.reset_factor == 1 or not cluster.fencing.watchdog:
+        return exact
+    late, fencing_ms = replace(exact, reset_factor=cluster.reset_factor), exact.stonith_watchdog_timeout_ms
+    if "stonith_watchdog_timeout_ms" not in topology.overrides:
+        fencing_ms += late.reset_ms - exact.reset_ms
+    elif topology.on_servers and fencing_ms >= least_fencing_ms(exact):
+        fencing_ms = max(fencing_ms, least_fencing_ms(late))
+    return replace(late, stonith_watchdog_timeout_ms=fencing_ms)
+
+
+def timing_with_exact_watchdogs(topology: Topology, cluster: Cluster) -> Timing:
+    """Return the timeouts that the cluster would have if its watchdogs reset exactly at their timeout.
 
     ``stonith_watchdog_timeout_ms`` depends on the cluster, unless the topology says what it is. Without a quorum
     device nothing waits for its vote: it is shorter by the profile's ``qdevice_sync_timeout_ms``, as far as the other

@@ -93,10 +93,10 @@ def safety_margin_s(timing: Timing) -> float:
     """Return the seconds between the last moment a cut-off primary can live and the first moment of a new one.
 
     The cut-off side waits out ``sync_timeout`` until it knows that it has no quorum (not at all without a quorum
-    device), and then the watchdog's timeout; the majority starts to count stonith-watchdog-timeout at the membership
+    device), and then the watchdog's reset; the majority starts to count stonith-watchdog-timeout at the membership
     change. Negative: two primaries are possible. ``SLACK_S`` is the least that the rules accept.
     """
-    last = timing.watchdog_s * 1000 + timing.decision_ms
+    last = timing.reset_ms + timing.decision_ms
     return (timing.stonith_watchdog_timeout_ms - last) / 1000
 
 
@@ -207,8 +207,8 @@ def after_a_reset(delay_s: float, rule: str, timing: Timing) -> tuple[Phase, ...
 
 def unfed(timing: Timing) -> tuple[Phase, ...]:
     """Nobody feeds the watchdog any more."""
-    delay = timing.watchdog_s - SBD_LOOP_S / 2
-    return after_a_reset(delay, f"SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s, half a loop of which was over", timing)
+    delay = timing.reset_ms / 1000 - SBD_LOOP_S / 2
+    return after_a_reset(delay, f"{timing.watchdog_term}, half a loop of which was over", timing)
 
 
 def monitored(timing: Timing) -> Phase:
@@ -305,14 +305,14 @@ def _given_up(timing: Timing, fails_s: float, rule: str) -> tuple[Phase, ...]:
     if timing.fencing.device:
         why = f"half of the monitor's interval of {timing.monitor_primary_s} s, {rule}"
         return (replace(detected, seconds=asked, rule=why), fenced, *rest)
-    silent = asked + timing.watchdog_s - SBD_LOOP_S / 2 + detected.seconds
+    silent = asked + timing.reset_ms / 1000 - SBD_LOOP_S / 2 + detected.seconds
     left = asked + timing.stonith_watchdog_timeout_ms / 1000 - silent - decided.seconds
     return (
         replace(
             detected,
             seconds=silent,
             rule=f"half of the monitor's interval of {timing.monitor_primary_s} s, {rule}, "
-            f"then SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s; then the {detected.rule}",
+            f"then {timing.watchdog_term}; then the {detected.rule}",
         ),
         decided,
         replace(
@@ -343,8 +343,8 @@ def left_late(timing: Timing) -> tuple[Phase, ...]:
 
 def silent_pacemaker(timing: Timing) -> tuple[Phase, ...]:
     """A Pacemaker that hangs is left to sbd, which stops feeding the watchdog when its servant has fallen silent."""
-    delay = timing.sbd_servant_s + SBD_LOOP_S + timing.watchdog_s
-    rule = f"sbd's -I {timing.sbd_servant_s} s, a loop and SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s"
+    delay = timing.sbd_servant_s + SBD_LOOP_S + timing.reset_ms / 1000
+    rule = f"sbd's -I {timing.sbd_servant_s} s, a loop and {timing.watchdog_term}"
     return after_a_reset(delay, rule, timing)
 
 

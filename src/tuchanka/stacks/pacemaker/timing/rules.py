@@ -207,7 +207,7 @@ def asked(timing: Timing) -> tuple[Callable[[Timing], RuleResult], ...]:
 def least_fencing_ms(timing: Timing) -> int:
     """Return the shortest ``stonith_watchdog_timeout_ms`` that the rules allow beside the other timeouts."""
     slack = round(SLACK_S * 1000)
-    last = timing.watchdog_s * 1000 + timing.decision_ms + slack
+    last = timing.reset_ms + timing.decision_ms + slack
     frozen = frozen_lives_ms(timing) + slack - timing.token_ms - timing.consensus_ms
     suse = 2 * timing.watchdog_s * 1000 if timing.profile == "cautious" else 0
     return max(last, frozen, suse)
@@ -220,8 +220,8 @@ def frozen_lives_ms(timing: Timing) -> int:
     Without it sbd's servant has to fall silent first.
     """
     if timing.helpers.pacemaker_watch:
-        return round((timing.watch_patience_s + WATCH_LATE_S) * 1000) + timing.watchdog_s * 1000
-    return (timing.sbd_servant_s + SBD_LOOP_S + timing.watchdog_s) * 1000
+        return round((timing.watch_patience_s + WATCH_LATE_S) * 1000) + timing.reset_ms
+    return (timing.sbd_servant_s + SBD_LOOP_S) * 1000 + timing.reset_ms
 
 
 def consensus_over_token(timing: Timing) -> RuleResult:
@@ -282,12 +282,11 @@ def fencing_outlasts_the_watchdog(timing: Timing) -> RuleResult:
     """
     return RuleResult(
         name="fencing outlasts the watchdog",
-        holds=timing.watchdog_s * 1000 < timing.stonith_watchdog_timeout_ms,
-        text=f"SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s "
-        f"< stonith-watchdog-timeout {timing.stonith_watchdog_timeout_ms} ms",
+        holds=timing.reset_ms < timing.stonith_watchdog_timeout_ms,
+        text=f"{timing.watchdog_term} < stonith-watchdog-timeout {timing.stonith_watchdog_timeout_ms} ms",
         source="Pacemaker Explained: stonith-watchdog-timeout",
         key="stonith_watchdog_timeout_ms",
-        instead=f"write more than {timing.watchdog_s * 1000}",
+        instead=f"write more than {timing.reset_ms}",
     )
 
 
@@ -298,13 +297,13 @@ def safety_margin(timing: Timing) -> RuleResult:
     countdown at once. Without a quorum device there is no ``sync_timeout``.
     Source: measured, see ``safety_margin_s``.
     """
-    least = timing.watchdog_s * 1000 + timing.decision_ms + round(SLACK_S * 1000)
+    least = timing.reset_ms + timing.decision_ms + round(SLACK_S * 1000)
     waits = "sync_timeout" if timing.quorum_device else "noting the loss of quorum"
     return RuleResult(
         name="safety margin of a cut-off primary",
         holds=safety_margin_s(timing) >= SLACK_S,
-        text=f"stonith-watchdog-timeout {timing.stonith_watchdog_timeout_ms} ms - SBD_WATCHDOG_TIMEOUT "
-        f"{timing.watchdog_s} s - {waits} {timing.decision_ms} ms = "
+        text=f"stonith-watchdog-timeout {timing.stonith_watchdog_timeout_ms} ms - {timing.watchdog_term} "
+        f"- {waits} {timing.decision_ms} ms = "
         f"{safety_margin_s(timing):g} s >= {SLACK_S:g} s",
         source="measured: a cut-off primary waits out sync_timeout, then its watchdog",
         key="stonith_watchdog_timeout_ms",
@@ -346,13 +345,13 @@ def frozen_stack_is_reset_in_time(timing: Timing) -> RuleResult:
     return RuleResult(
         name="frozen corosync is reset in time",
         holds=dead + SLACK_S * 1000 <= replaced,
-        text=f"{until} + SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s "
+        text=f"{until} + {timing.watchdog_term} "
         f"+ {SLACK_S:g} s <= token + consensus + stonith-watchdog-timeout = {replaced} ms",
         source="sbd: sbd-inquisitor.c, timeout_io; measured with a frozen corosync",
         key="stonith_watchdog_timeout_ms" if watch else "sbd_servant_s",
         instead=f"write at least {round(dead + SLACK_S * 1000) - timing.token_ms - timing.consensus_ms}"
         if watch
-        else f"write at most {max(1, int(replaced / 1000 - SLACK_S - SBD_LOOP_S - timing.watchdog_s))}",
+        else f"write at most {max(1, int(replaced / 1000 - SLACK_S - SBD_LOOP_S - timing.reset_ms / 1000))}",
     )
 
 

@@ -99,6 +99,19 @@ class Timing:
     synchronous: bool = True
     # on servers: commits wait for a standby that learns of a new primary by nothing but TCP's own attempts
     waits_for_tcp: bool = False
+    # the slowest watchdog resets its node after this multiple of ``watchdog_s``
+    reset_factor: float = 1.0
+
+    @property
+    def reset_ms(self) -> int:
+        """How long after it was fed last the slowest watchdog resets its node."""
+        return round(self.reset_factor * self.watchdog_s * 1000)
+
+    @property
+    def watchdog_term(self) -> str:
+        """That time as a term of a rule."""
+        factor = "" if self.reset_factor == 1 else f"{self.reset_factor:g} x "
+        return f"{factor}SBD_WATCHDOG_TIMEOUT {self.watchdog_s} s"
 
     @property
     def decision_ms(self) -> int:

@@ -1,0 +1,169 @@
+"""How late the watchdogs of servers reset them, and what the state folder records about that.
+
+A watchdog's *reset factor* is the time from its last keepalive to the reset, divided by its timeout.
+"""
+
+import hashlib
+import json
+import math
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+from typing import Literal
+
+from tuchanka.errors import LabError
+from tuchanka.files import write_atomically
+from tuchanka.topology.machines import UNMEASURED_FACTOR
+from tuchanka.topology.types import Topology
+
+RECORD = "watchdogs.json"
+EXACT_IDENTITIES = frozenset({"Software Watchdog", "i6300ESB timer"})
+"""softdog is a kernel timer. The i6300ESB counts twice, too, but its driver gives each stage half of the timeout.
+
+Sources: Linux, drivers/watchdog/softdog.c and i6300esb.c; QEMU, hw/watchdog/wdt_i6300esb.c. iTCO_wdt halves the
+timeout only for version 1 of the chip, and firmware decides for IPMI, WDAT and iLO.
+"""
+TOLERANCE_S = 0.2
+"""A reset this much after the timeout is exact: the rules have more slack than that."""
+PROBE_S = 5
+"""The timeout that is measured, unless the cluster's is shorter. A fixed delay weighs less on longer timeouts."""
+
+Basis = Literal["measured", "exact", "unmeasured", "outdated", "failed"]
+
+
+@dataclass(frozen=True, slots=True)
+class Device:
+    """A server's /dev/watchdog. ``fingerprint`` changes with the hardware, the firmware and the driver.
+
+    ``holders`` are the processes that have it open. ``runtime_setting`` is systemd's ``RuntimeWatchdogSec``, if that
+    makes systemd open it now or at the next boot.
+    """
+
+    identity: str
+    fingerprint: str
+    holders: tuple[str, ...] = ()
+    runtime_setting: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Measurement:
+    """A device with the timeout ``timeout_s`` reset its server after ``reset_s``; ``None`` if it did not."""
+
+    identity: str
+    fingerprint: str
+    timeout_s: int
+    reset_s: float | None
+    date: str
+
+    @property
+    def summary(self) -> str:
+        """The result, for people."""
+        outcome = "no reset" if self.reset_s is None else f"reset after {self.reset_s:.1f} s"
+        return f"{outcome} for a timeout of {self.timeout_s} s"
+
+    @property
+    def factor(self) -> float:
+        """The reset factor, rounded up to a tenth."""
+        if self.reset_s is None:
+            return UNMEASURED_FACTOR
+        if self.reset_s <= self.timeout_s + TOLERANCE_S:
+            return 1.0
+        return math.ceil(round(10 * self.reset_s / self.timeout_s, 6)) / 10
+
+
+def rate_device(device: Device, measurement: Measurement | None, timeout_s: int) -> tuple[float, Basis]:
+    """Return the reset factor to allow for, and its basis; ``timeout_s`` is what would be measured now. Pure.
+
+    An outdated measurement of the same driver never shortens a timeout, but still counts if it was slow.
+    """
+    is_exact = device.identity in EXACT_IDENTITIES
+    assumed = 1.0 if is_exact else UNMEASURED_FACTOR
+    if measurement is None or measurement.identity != device.identity:
+        return assumed, "exact" if is_exact else "unmeasured"
+    if (measurement.fingerprint, measurement.timeout_s) != (device.fingerprint, timeout_s):
+        factor = max(assumed, measurement.factor)
+        return factor, "exact" if factor == 1 else "outdated"
+    return measurement.factor, "failed" if measurement.reset_s is None else "measured"
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """Node → its measurement; cluster → the factor that its timeouts were ``applied`` for.
+
+    ``begun`` has the factors of each change that has not ended, by the hash of its topology's text.
+    """
+
+    measurements: Mapping[str, Measurement] = field(default_factory=dict)
+    applied: Mapping[str, float] = field(default_factory=dict)
+    begun: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
+
+    def factors_for(self, text: str) -> Mapping[str, float]:
+        """Return the factors with which the topology of this text was begun, or else the applied factors."""
+        return self.begun.get(_hash(text), self.applied)
+
+
+def read_record(folder: Path) -> Record:
+    """Return the record in a state folder; an empty record if there is none.
+
+    Raises:
+        LabError: it is damaged.
+    """
+    file = folder / RECORD
+    try:
+        kept = json.loads(file.read_text(encoding="utf-8"))
+        measurements = {node: Measurement(**values) for node, values in kept["measurements"].items()}
+        return Record(measurements, dict(kept["applied"]), dict(kept["begun"]))
+    except FileNotFoundError:
+        return Record()
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        hint = "remove this copy of the state, which the next command fetches from the nodes again"
+        raise LabError("the record of the watchdogs can't be read", where=str(file), hint=hint) from error
+
+
+def record_measurement(folder: Path, node: str, measurement: Measurement) -> None:
+    """Replace a node's measurement; no timeout changes before the next ``apply``."""
+    record = read_record(folder)
+    _write(folder, replace(record, measurements={**record.measurements, node: measurement}))
+
+
+def record_begun(folder: Path, text: str, topology: Topology) -> None:
+    """Record the factors of a change, before it touches a server."""
+    record = read_record(folder)
+    _write(folder, replace(record, begun={**record.begun, _hash(text): factors_of(topology)}))
+
+
+def record_applied(folder: Path, factors: Mapping[str, float]) -> None:
+    """Record that the servers have the timeouts for these factors."""
+    if (record := read_record(folder)).applied != factors:
+        _write(folder, replace(record, applied=factors))
+
+
+def forget_begun(folder: Path) -> None:
+    """Drop the factors of changes, all of which have ended."""
+    if (record := read_record(folder)).begun:
+        _write(folder, replace(record, begun={}))
+
+
+def factors_of(topology: Topology) -> dict[str, float]:
+    """Return cluster → its reset factor. Pure."""
+    return {cluster.name: cluster.reset_factor for cluster in topology.clusters}
+
+
+def with_factors(topology: Topology, factors: Mapping[str, float]) -> Topology:
+    """Return a topology of deployed servers with these factors; a lab's topology has its own. Pure.
+
+    A cluster without a factor was deployed by a version that took every watchdog as exact.
+    """
+    if topology.adopted or not topology.on_servers:
+        return topology
+    clusters = (replace(cluster, reset_factor=factors.get(cluster.name, 1.0)) for cluster in topology.clusters)
+    return replace(topology, clusters=tuple(clusters))
+
+
+def _hash(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def _write(folder: Path, record: Record) -> None:
+    folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+    write_atomically(folder / RECORD, json.dumps(asdict(record)))

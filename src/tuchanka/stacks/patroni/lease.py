@@ -1,0 +1,50 @@
+"""Changes the lease beside the watchdog's ``safety_margin``.
+
+Patroni gives the watchdog ``ttl - safety_margin`` seconds. ``ttl`` is in the DCS, and the margin in each node's file.
+A new margin beside the old ``ttl`` could leave too little, and reset a healthy primary. So a margin grows only after
+every Patroni has the longer lease, and shrinks before the lease does.
+"""
+
+import json
+from collections.abc import Sequence
+
+from tuchanka.errors import LabError
+from tuchanka.lab.configuration import PARTS, Part
+from tuchanka.lab.lab import Deployment
+from tuchanka.stacks.patroni.settings import settings_of
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import together, wait_until
+
+CACHE = "patroni.dynamic.json"
+"""Patroni writes the dynamic configuration that it has taken into this file of the data directory."""
+TAKEN_S = 30.0
+
+
+def order_parts(earlier: Sequence[Cluster], now: Cluster) -> tuple[Part, ...]:
+    """Return the order that never shortens the watchdog's timeout on the way. Pure.
+
+    Raises:
+        LabError: an unfinished change leaves open whether the margin grows or shrinks.
+    """
+    margins, margin = [settings_of(cluster).safety_margin for cluster in earlier], settings_of(now).safety_margin
+    if min(margins) < margin < max(margins):
+        hint = "run that apply again, or take it back"
+        raise LabError("a change of the watchdog's timeout has not ended", where=now.name, hint=hint)
+    return ("shared", "nodes", "quorum") if margin > min(margins) else PARTS
+
+
+async def wait_for_lease(lab: Deployment, cluster: Cluster, instance: Instance) -> None:
+    """Wait until each running Patroni of the instance has the topology's ``ttl``, where a margin depends on it."""
+    settings = settings_of(cluster)
+    show = ["sh", "-c", '! pgrep -x patroni > /dev/null || cat "$0"', f"{instance.paths.data}/{CACHE}"]
+
+    async def has_lease(node: str) -> bool:
+        cached = (await lab.machine(node).run(show, check=False)).stdout
+        return not cached or json.loads(cached).get("ttl") == settings.ttl
+
+    async def all_have_lease() -> bool:
+        return all(await together(*map(has_lease, instance.nodes)))
+
+    if cluster.reset_factor > 1:
+        what = f"the new ttl on all nodes of {instance.name}"
+        await wait_until(all_have_lease, deadline_s=TAKEN_S + 2 * settings.loop_wait, interval_s=0.5, what=what)
