@@ -10,10 +10,10 @@ from types import MappingProxyType
 from typing import Any
 
 from tuchanka.files import File
-from tuchanka.lab.configuration import PARTS, Configuration, Members, Migration, Needs, Part, Port, Usage
+from tuchanka.lab.configuration import Configuration, Members, Migration, Needs, Part, Port, Usage
 from tuchanka.lab.lab import Deployment
+from tuchanka.stacks.patroni import lease, operate, planned_work, render
 from tuchanka.stacks.patroni import members as membership
-from tuchanka.stacks.patroni import operate, planned_work, render
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
     ETCD_CONFIG,
@@ -117,9 +117,9 @@ class PatroniConfiguration:
         return {**DEFAULTS, **render.dcs_parameters(instance), **dict.fromkeys(AT_WILL)}
 
     def order(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
-        """Any is safe: the timeouts are one value in the DCS, which each Patroni takes whole."""
-        del cluster, was, begun, now
-        return PARTS
+        """The timeouts are one value in the DCS, which each Patroni takes whole, but for the watchdog's margin."""
+        earlier = [own for topology in (was, *begun) for own in topology.clusters if own.name == cluster]
+        return lease.order_parts(earlier, now.cluster(cluster))
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> float:
         """Source: docs/how-to/choose.md."""
@@ -166,6 +166,8 @@ class PatroniConfiguration:
                 continue  # a new one: its first Patroni writes it
             words = [f"--set={key.partition(' ')[2]}={_as_yaml(key, wanted.get(key))}" for key in own]
             await patronictl(lab.machine(instance.home), instance, "edit-config", *words, "--force", "--quiet")
+            if f"{instance.name} ttl" in own:
+                await lease.wait_for_lease(lab, cluster, instance)
 
     async def restart_in_place(self, lab: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
         """Use ``patronictl restart``: a primary keeps its lease meanwhile."""
