@@ -65,7 +65,7 @@ def test_both_notice(
     assert tuchanka("--topology", topology, "create", C).err.count("error") == 0
     for name, result in answers.items():
 
-        async def answer(*_: object, result: object = result) -> object:
+        async def answer(*_: object, result: object = result, **__: object) -> object:
             return result
 
         monkeypatch.setattr(f"tuchanka.{name}", answer)

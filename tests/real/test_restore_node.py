@@ -3,7 +3,7 @@
 import pytest
 
 from tests.real.lab import AS_POSTGRES, CLUSTER, DATA, INSTANCE, NODES, RealLab, Running, wait_for
-from tuchanka.instance_paths import PGPASS
+from tuchanka.instance_paths import PGPASS, SPARE_PGPASS
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -53,9 +53,11 @@ def test_a_node_deals_with_an_unfinished_rewind_and_keeps_the_old_data_until_it_
     assert "did not come to its end" in steps
     assert "stays kept" in steps
     # A base backup that comes to nothing changes nothing of it.
-    lab.execute(node, "mv", PGPASS, f"{PGPASS}.away")
+    for file in (PGPASS, SPARE_PGPASS):
+        lab.execute(node, "mv", file, f"{file}.away")
     assert "restore: error: " in lab.execute(node, "restore", status=3)
-    lab.execute(node, "mv", f"{PGPASS}.away", PGPASS)
+    for file in (PGPASS, SPARE_PGPASS):
+        lab.execute(node, "mv", f"{file}.away", file)
     assert lab.execute(node, "ls", f"/{DATA}.old") == "precious"
     command = Running(lab.argv_on(node, "restore"))
     lab.started.append(command)
