@@ -25,12 +25,10 @@ from tuchanka.deploy import words
 from tuchanka.deploy.adopted import plan_adopted
 from tuchanka.deploy.changes import read_changes, successor, unfinished_topologies
 from tuchanka.deploy.model import Plan
-from tuchanka.deploy.plan import plan_lab
 from tuchanka.deploy.steps import Step, decide
+from tuchanka.deploy.watchdogs import survey
 from tuchanka.errors import LabError
 from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.lab import Lab
-from tuchanka.lab.servers import Servers
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Topology
 
@@ -62,8 +60,9 @@ def plan(
         return
     turn_to_deployment(context, topology)
     lab = open_servers(context) if topology.on_servers else open_lab(context)
-    topology = successor(lab, topology)
-    found = look(lab, topology)
+    with TerminalProgress() as progress, progress.step("compare", topology.name):
+        surveyed = run(survey(lab, successor(lab, topology)))
+    topology, found = surveyed.topology, surveyed.plan
     steps: tuple[Step, ...] = ()
     try:
         steps, refusal = decide(found, lab.topology, topology, unfinished_topologies(lab), prune=True).steps, ""
@@ -101,12 +100,6 @@ def turn_to_deployment(context: typer.Context, topology: Topology) -> None:
         refuse_errors(topology, existing=False)
     if ours.topology is not None:
         ours.lab, ours.topology, ours.text = path, None, None
-
-
-def look(lab: Lab | Servers, topology: Topology) -> Plan:
-    """Make the plan, and show that this goes on."""
-    with TerminalProgress() as progress, progress.step("compare", topology.name):
-        return run(plan_lab(lab, topology))
 
 
 def plan_data(found: Plan, steps: tuple[Step, ...], topology: Topology) -> dict[str, Any]:

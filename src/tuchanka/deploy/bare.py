@@ -140,7 +140,7 @@ def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: b
     if address not in shown["addresses"].split():
         yield Obstacle(machine, f"hasn't the address {address}", "write the one that it has")
     if needs.watchdog and not shown["watchdog"]:
-        yield Obstacle(machine, "has no /dev/watchdog", "load its driver (ipmi_watchdog, iTCO_wdt …), also on boot")
+        yield Obstacle(machine, "has no /dev/watchdog", "load the driver of its hardware watchdog, also on boot")
     locales = shown["locales"].replace(".utf8", ".UTF-8").split()
     if topology.is_node(machine) and topology.locale not in locales:
         yield Obstacle(machine, f"hasn't the locale {topology.locale}", "make it with 'dpkg-reconfigure locales'")

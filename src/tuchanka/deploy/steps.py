@@ -148,6 +148,9 @@ def decide(
         parts = _parts(plan, cluster, lasting.cluster(cluster.name), files, taken)
         if cluster in running:
             parts["nodes"] += _sql(now, lasting.cluster(cluster.name), was)
+        if cluster.traits.sets_watchdog and _gets_slower_watchdogs(cluster, earlier):
+            # Updates and migrations write its nodes' files, whose watchdog margin needs the longer lease.
+            steps[:0], parts["shared"] = parts["shared"], []
         if reshape:
             steps += _reshaped(cluster, reshape, parts)
         else:
@@ -157,6 +160,10 @@ def decide(
     witnesses = {other.witness.name for other in earlier if other.witness and not now.witness}
     steps += (Step("retire", name) for name in sorted(witnesses))
     return _work(plan, now, steps, taken, left)
+
+
+def _gets_slower_watchdogs(cluster: Cluster, earlier: Sequence[Topology]) -> bool:
+    return any(before.reset_factor < cluster.reset_factor for before in versions_of(cluster.name, earlier))
 
 
 def _update_steps(
