@@ -48,9 +48,6 @@ END
 chmod 755 /usr/local/bin/audited-session
 printf '%s\n' 'MaxSessions 1' 'ForceCommand /usr/local/bin/audited-session' > /etc/ssh/sshd_config.d/hardening.conf
 
-# Users see only their own processes, until the next boot.
-mount -o remount,hidepid=2 /proc
-
 # Every server but pg1 has tcsh as the login shell.
 if [ "$(hostname --short)" != pg1 ]; then
     command -v tcsh > /dev/null || { apt-get -qq update && apt-get -qq -y install tcsh; } > /dev/null
