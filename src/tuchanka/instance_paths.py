@@ -16,9 +16,25 @@ START_AGREED = f"{HELPERS_RUN}/start-agreed"
 """Newer than corosync where the copies were compared before the start (``wait_for_others`` in ``pgsqlms.pl``)."""
 
 
+def for_version(directory: str | Mapping[str, str], version: int) -> str:
+    """Return the path that ``data_directory`` or ``wal_directory`` gives a major version.
+
+    A table without the version gives its last path, so an upgrade finds that directory in use.
+    """
+    if not isinstance(directory, str):
+        directory = directory.get(str(version)) or [*directory.values()][-1]
+    return directory.replace("{version}", str(version))
+
+
+def overlap(first: str, second: str) -> bool:
+    """Say whether one directory is the other, is inside it, or has a name that the other's copies take."""
+    shorter, longer = sorted((first, second), key=len)
+    return f"{longer}/".startswith((f"{shorter}/", f"{shorter}."))
+
+
 @dataclass(frozen=True, slots=True)
 class InstancePaths:
-    """The folders of one instance; ``found`` has those that are elsewhere on somebody's own servers."""
+    """The folders of one instance; ``found`` has those that the topology puts elsewhere."""
 
     version: int
     instance: str
@@ -43,6 +59,21 @@ class InstancePaths:
     def data(self) -> str:
         """The data directory."""
         return self.found.get("data", f"/var/lib/postgresql/{self.version}/{self.instance}")
+
+    @property
+    def wal(self) -> str:
+        """The directory that ``pg_wal`` is a link to; empty where the topology names none."""
+        return self.found.get("wal", "")
+
+    @property
+    def storage(self) -> tuple[str, ...]:
+        """The data directory, then the WAL directory if there is one."""
+        return (self.data, self.wal) if self.wal else (self.data,)
+
+    def beside(self, suffix: str) -> "InstancePaths":
+        """Return the paths of a temporary server on the same disk, whose WAL is in its own data directory."""
+        found = {"data": f"{self.data}{suffix}"} if "data" in self.found else {}
+        return InstancePaths(self.version, f"{self.instance}{suffix}", found=found)
 
     @property
     def log(self) -> str:

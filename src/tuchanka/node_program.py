@@ -1,9 +1,11 @@
 """The Python program that a node runs by itself: a module of ours and all that it imports, as they are.
 
+The scripts that those modules read from beside themselves come along.
 Only the standard library may be imported besides; a test holds that.
 """
 
 import ast
+import re
 from functools import cache
 from pathlib import Path
 
@@ -11,6 +13,7 @@ import tuchanka
 
 PACKAGE = "tuchanka"
 ROOT = Path(tuchanka.__file__).parents[1]
+SCRIPT_BESIDE = re.compile(r'Path\(__file__\)\.with_name\("([\w.]+)"\)')
 MAIN = '''"""Runs the program from its folder: ``python3 -I FOLDER``."""
 
 from {module} import main
@@ -32,6 +35,8 @@ def program(module: str) -> dict[str, str]:
         if path not in files:
             files[path] = (ROOT / path).read_text(encoding="utf-8")
             waiting += imports(files[path])
+            for script in (Path(path).with_name(name) for name in SCRIPT_BESIDE.findall(files[path])):
+                files[str(script)] = (ROOT / script).read_text(encoding="utf-8")
     return files
 
 

@@ -161,8 +161,8 @@ def test_a_server_aside_touches_nothing_of_the_instance():
 def test_it_can_be_discarded_twice():
     made = machine(("test -e", Completed(1, "", "")))
     assert clock.run(restore.discard_aside(made, ASIDE)) is False
-    assert asked(made, ("systemctl stop", "rm -rf /var/lib/postgresql/17/krogan2.aside")) == [
-        *("systemctl stop", "rm -rf /var/lib/postgresql/17/krogan2.aside")
+    assert asked(made, ("systemctl stop", "rm -rf -- /var/lib/postgresql/17/krogan2.aside")) == [
+        *("systemctl stop", "rm -rf -- /var/lib/postgresql/17/krogan2.aside")
     ]
 
 

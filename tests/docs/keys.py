@@ -79,6 +79,8 @@ def _value(written: Mapping[str, Any]) -> str:
     if items := written.get("items"):
         return f"list: {_value(items)}"
     kind = written.get("type", "object")
+    if isinstance(kind, list):
+        return " or ".join(_value({"type": each}) for each in kind)
     return {"object": "table", "boolean": "`true`, `false`"}.get(kind, kind)
 
 

@@ -93,7 +93,7 @@ def test_an_accident_is_looked_at_and_taken_away(tmp_path: Path, monkeypatch: py
         asyncio.run(fault.heal(target))
         return [step.machine for step in provider.steps if "rm -rf" in step.what or step.stdin == accident.DROP]
 
-    assert taken_away() == ["tuchanka2b", "tuchanka2a"]
+    assert taken_away() == ["tuchanka2b", "tuchanka2b", "tuchanka2a"]  # the configuration, the data, the table
     assert taken_away() == []
 
 

@@ -290,8 +290,12 @@ def test_a_base_backup_that_fails_ends_it_with_everything_as_it_was():
     acted = Acted(Copy(kept=True, half_rewound=True), fails=("pg_basebackup",))
     with pytest.raises(CommandFailed, match="no room"):
         acted.run()
-    changes = [command for command in acted.provider.commands() if command.startswith(("rm", "mv", "sh -s"))]
-    assert changes == [f"sh -s prepare {DATA} 17 postgres"]
+    changes = [
+        command
+        for command in acted.provider.commands()
+        if command.startswith(("rm", "mv")) or "postgres sh -s" in command
+    ]
+    assert [command.partition("postgres sh -s ")[2].split() for command in changes] == [["prepare", DATA, "17"]]
 
 
 def test_a_restart_that_does_not_stream_is_followed_by_a_base_backup(monkeypatch: pytest.MonkeyPatch):

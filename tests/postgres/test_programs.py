@@ -106,5 +106,5 @@ def test_a_base_backup_that_fails_touches_no_data():
     node = machine(failing("pg_basebackup"))
     with pytest.raises(CommandFailed):
         asyncio.run(base_backup(node, PATHS, "192.168.89.12", 5432))
-    assert names(node.provider.commands())[-2:] == ["sh -s", "pg_basebackup -d"]
+    assert names(node.provider.commands())[-2:] == ["sh -c", "pg_basebackup -d"]
     assert "prepare" in node.provider.commands()[-2]

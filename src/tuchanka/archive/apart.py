@@ -11,9 +11,9 @@ kept from there in three ways:
 
 import re
 from collections.abc import Sequence
+from pathlib import Path
 
 from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
-from tuchanka.postgres.psql import AS_POSTGRES
 
 ALONE = {
     "archive_mode": "off",
@@ -82,33 +82,7 @@ update pg_subscription set subenabled = false, subslotname = null;
 
 # --- The replay: a server whose own folders are all that it can write to
 
-# Arguments: the data directory, the configuration's folder, PostgreSQL's programs, and the locations of tablespaces
-# that were made later than the backup.
-REPLAY = f"""\
-set -e
-data=$1 config=$2 programs=$3 own=$1.tablespaces
-shift 3
-install -d -o postgres -g postgres -m 700 "$own"
-for location; do mkdir -p "$location"; done
-there=$(while read -r _ _ _ _ at _; do echo "$at"; done < /proc/self/mountinfo)
-mount --bind "$data" "$data"
-mount --bind "$own" "$own"
-echo "$there" | while IFS= read -r at; do
-    case $at in
-        /proc | /proc/* | /sys | /sys/* | /dev | /dev/* | /run | /run/*) ;;
-        *) mount -o remount,bind,ro "$at" ;;
-    esac
-done
-mount -t tmpfs -o mode=1777 tmpfs /tmp
-number=0
-for location; do
-    number=$((number + 1))
-    install -d -o postgres -g postgres -m 700 "$own/later-$number"
-    mount --bind "$own/later-$number" "$location"
-done
-rm -f "$data/server.log"
-exec {AS_POSTGRES} "$programs/pg_ctl" start -D "$config" -w -s -l "$data/server.log" -o '-c listen_addresses='
-"""
+REPLAY = Path(__file__).with_name("replay.sh").read_text(encoding="utf-8")
 # Links that only the replaying server could follow lead to the folders themselves from now on. Arguments: as above,
 # without the configuration and the programs.
 LEAD_HOME = """\

@@ -10,7 +10,7 @@ from tuchanka.instance_paths import InstancePaths
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note
 from tuchanka.lab.stack import Refill
-from tuchanka.postgres import trial_start
+from tuchanka.postgres import storage, trial_start
 from tuchanka.postgres.controldata import lsn, parse_controldata
 from tuchanka.postgres.data_files import handle
 from tuchanka.postgres.psql import psql
@@ -85,6 +85,7 @@ async def _plan(lab: Deployment, instance: Instance, target: Target, discards: s
     node, paths = instance.home, instance.paths
     start = await must_reach(lab, instance, node, target, now)
     machine = lab.machine(node)
+    await storage.run_as_root(machine, "mount", paths.storage)
     done = await machine.run(["sh", "-c", USABLE, "usable", paths.data], check=False)
     if done.status != 0:
         # Whose files they are isn't known.
@@ -110,7 +111,9 @@ async def _left(lab: Deployment, instance: Instance) -> dict[str, str]:
     """Return node → the position that the copy there vouches for, of those that could be started."""
     paths = instance.paths
     command = ["sh", "-c", CONTROL, "control", paths.rewinding, paths.programs, paths.data]
-    shown = await together(*(lab.machine(node).run(command, check=False) for node in instance.nodes))
+    # A copy on a disk that is not mounted is not lost.
+    await together(*(storage.run_as_root(lab.machine(node), "mount", paths.storage) for node in instance.nodes))
+    shown = await together(*(lab.machine(node).run(command, user="postgres", check=False) for node in instance.nodes))
     return {
         node: parse_controldata(one.stdout, where=node).position
         for node, one in zip(instance.nodes, shown, strict=True)
@@ -126,6 +129,6 @@ async def put_others_aside(lab: Deployment, instance: Instance, filled: str, pat
         if (await node.run(["test", "-e", paths.data], check=False)).status == 0:
             await handle(node, paths, "drop-old")
         await handle(node, paths, "put-aside")
-        await node.run(["rm", "-f", paths.rewinding])
+        await storage.remove(node, paths.rewinding)
 
     await together(*(one(lab.machine(name)) for name in instance.nodes if name != filled))

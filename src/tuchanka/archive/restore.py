@@ -3,8 +3,8 @@
 import contextlib
 import re
 import time
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Literal, Protocol
 from zoneinfo import ZoneInfo
@@ -27,10 +27,11 @@ from tuchanka.errors import CommandFailed, InputError, LabError
 from tuchanka.files import File
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.lab.progress import Note
-from tuchanka.postgres import pg_ctl
+from tuchanka.postgres import pg_ctl, storage
 from tuchanka.postgres.base_backup import BACKUP_S
 from tuchanka.postgres.complaints import last_complaint
 from tuchanka.postgres.controldata import lsn, position_text
+from tuchanka.postgres.data_files import handle
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.wal import SEGMENT_BYTES, Segment, parse_segment, segment_name
 from tuchanka.providers.base import Copier, Runner
@@ -258,6 +259,7 @@ async def _newest(machine: Runner, instance: str) -> list[str]:
 
 async def mark_half_changed(machine: Runner, paths: InstancePaths) -> None:
     """Mark the data as half changed, before anything of it is."""
+    await storage.make_parents(machine, paths)
     await machine.run(["sh", "-c", MARK, "mark", paths.data, paths.rewinding], user="postgres")
 
 
@@ -275,12 +277,18 @@ async def restore(machine: Runner, paths: InstancePaths, options: Sequence[str],
     folder = to or paths.data
     # Beside a server that runs, its tablespaces are its own.
     map_to = [f"--tablespace-map-all={folder}.tablespaces"] if to else []
-    await machine.run(["install", "-d", "-o", "postgres", "-g", "postgres", "-m", "700", folder])
+    has_wal_directory = paths.wal and not to
+    if has_wal_directory:
+        await handle(machine, paths, "prepare")
+    await storage.run_as_root(machine, "give", (folder,))
+    await machine.run(["chmod", "700", folder], user="postgres")
     # Without --delta an empty folder is demanded, and with it one that was a data directory.
     there = await machine.run(["test", "-e", f"{folder}/PG_VERSION"], check=False)
     how = ["--delta"] if there.status == 0 else []
     command = pgbackrest.command(paths.instance, *how, f"--pg1-path={folder}", *map_to, *options, "restore")
     await machine.run(command, user="postgres", timeout=BACKUP_S)
+    if has_wal_directory:
+        await handle(machine, paths, "link-wal")
     if not to:
         forget = ["sh", "-c", FORGET, "forget", paths.data, paths.rewinding, str(paths.version)]
         await machine.run(forget, user="postgres", timeout=BACKUP_S)
@@ -432,8 +440,6 @@ ASIDE_HBA = """\
 local   all   all                 peer
 host    all   all   {subnet}   scram-sha-256
 """
-
-
 # The pattern doesn't match itself.
 END_COPY = 'while pkill -f "[-]-pg1-path=$1 "; do sleep 0.1; done'
 
@@ -450,11 +456,17 @@ class Aside:
     postgresql: int
     node: str
     port: int
+    directories: Mapping[str, str] = field(default_factory=dict, hash=False)
+
+    @property
+    def original(self) -> InstancePaths:
+        """The instance's folders, of which ``directories`` has those that the topology names."""
+        return InstancePaths(self.postgresql, self.instance, found=self.directories)
 
     @property
     def paths(self) -> InstancePaths:
         """Its own folders."""
-        return InstancePaths(self.postgresql, f"{self.instance}.aside")
+        return self.original.beside(".aside")
 
     @property
     def unit(self) -> str:
@@ -507,14 +519,15 @@ async def make_aside(machine: AsideHost, aside: Aside, target: Target, subnet: s
         LabError: the log ends before the target.
         CommandFailed, DeadlineExceeded: it came to nothing.
     """
-    paths, original = aside.paths, InstancePaths(aside.postgresql, aside.instance)
+    paths, original = aside.paths, aside.original
     start = await find_start(machine, aside.node, aside.instance, target, time.time())
     await discard_aside(machine, aside)
-    await machine.run(["touch", aside.making])
+    await storage.make_parents(machine, paths)
+    await machine.run(["touch", aside.making], user="postgres")
     note(f"copying the backup {start.backup.label}")
     await restore(machine, original, [*start.options, *target.options], to=paths.data)
-    await machine.run(["install", "-d", "-o", "postgres", "-g", "postgres", paths.config])
-    await machine.run(["mv", "-T", f"{paths.data}/postgresql.auto.conf", apart.altered(paths)])
+    await storage.run_as_root(machine, "give", (paths.config,))
+    await machine.run(["mv", "-T", f"{paths.data}/postgresql.auto.conf", apart.altered(paths)], user="postgres")
     await machine.put(
         {
             f"{paths.config}/postgresql.conf": _file(apart.conf(original, paths, aside.port)),
@@ -530,7 +543,7 @@ async def make_aside(machine: AsideHost, aside: Aside, target: Target, subnet: s
     await pg_ctl.stop(machine, paths, timeout=BACKUP_S)
     await machine.run(apart.lead_home(paths, later), user="postgres")
     await _serve(machine, aside)
-    await machine.run(["rm", aside.making])
+    await storage.remove(machine, aside.making)
     position, _, last = answer.partition("|")
     return position, last
 
@@ -546,13 +559,14 @@ async def _replay_apart(machine: Runner, aside: Aside, target: Target) -> list[s
         await machine.run(apart.replay(paths, later), timeout=BACKUP_S, check=False)
         if await takes_writes(machine, paths, aside.port):
             return later
-        log = (await machine.run(["cat", f"{paths.data}/server.log"], check=False)).stdout
+        log = (await machine.run(["cat", f"{paths.data}/server.log"], user="postgres", check=False)).stdout
         location = apart.unknown_tablespace(log)
         if location and location not in later:
+            await storage.run_as_root(machine, "tablespace", (location,))
             later.append(location)
         elif TOO_SHORT in log and not shorter:
             shorter = True
-            await machine.run(["sh", "-c", f"{NO_TARGET} {apart.altered(paths)}"])
+            await machine.run(["sh", "-c", f"{NO_TARGET} {apart.altered(paths)}"], user="postgres")
         else:
             raise _not_reached(machine, paths, target, last_complaint(log) or "it doesn't say why")
 
@@ -580,6 +594,6 @@ async def discard_aside(machine: Runner, aside: Aside) -> bool:
         # Of a run that was killed: its copy, or the server that replayed.
         await machine.run(["sh", "-c", END_COPY, "end", paths.data], check=False)
         await pg_ctl.stop(machine, paths, timeout=BACKUP_S, check=False)
-    everything = (paths.data, f"{paths.data}.tablespaces", paths.config, aside.making)
-    await machine.run(["rm", "-rf", *everything], timeout=BACKUP_S)
+    await storage.remove_config(machine, paths)
+    await storage.remove(machine, paths.data, f"{paths.data}.tablespaces", aside.making)
     return there

@@ -177,7 +177,7 @@ def _aside(cluster: Cluster, instance: Instance, words: str) -> Aside:
         raise InputError(f"{words!r} isn't NODE:PORT", hint=f"write it like {instance.home}:5499")
     if node not in instance.nodes:
         raise InputError(f"{instance.name} has no node {node!r}", hint=f"choose from: {', '.join(instance.nodes)}")
-    return Aside(instance.name, instance.postgresql, node, int(port))
+    return Aside(instance.name, instance.postgresql, node, int(port), instance.paths.found)
 
 
 def _restore_aside(

@@ -2,14 +2,14 @@
 
 from collections.abc import Iterable
 
-from tuchanka.deploy import changes
+from tuchanka.deploy import changes, kept
 from tuchanka.errors import LabError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.lab.lab import Deployment
-from tuchanka.postgres import data_files, pg_ctl
+from tuchanka.postgres import data_files, pg_ctl, storage
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.providers.base import Node
-from tuchanka.stacks.common.instance import IS_EMPTY, refuse_data
+from tuchanka.stacks.common.instance import IS_EMPTY, refuse_data, refuse_files
 from tuchanka.topology.types import Instance
 from tuchanka.waiting import together
 
@@ -28,7 +28,11 @@ async def refuse_foreign(lab: Deployment, instance: Instance, node: str, others:
     Raises:
         LabError: it has something else.
     """
-    there = await system_of(lab.machine(node), instance.paths)
+    machine, paths = lab.machine(node), instance.paths
+    await storage.check_layout(machine, paths)
+    there = await system_of(machine, paths)
+    if paths.wal and not there and (await machine.run(["test", "-e", paths.copying], check=False)).status:
+        await refuse_files(machine, paths.wal)
     if there and there not in await together(*(system_of(lab.machine(name), instance.paths) for name in others)):
         what = f"{instance.paths.data} has other data than {instance.name}'s"
         raise LabError(what, where=node, hint="move it away yourself, if nobody needs it")
@@ -70,4 +74,5 @@ async def set_aside(machine: Node, paths: InstancePaths, change: int) -> None:
     if await pg_ctl.port(machine, paths) is not None:
         raise LabError(f"a server still runs on {paths.data}", where=machine.name, hint="stop it, and apply again")
     if await system_of(machine, paths):
+        await kept.record_directories(machine, paths)
         await data_files.set_aside(machine, paths, change)

@@ -1,7 +1,8 @@
 """What ``apply`` has kept aside. This is the only place where it is deleted."""
 
+import json
 import re
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 
 from tuchanka.deploy import changes
 from tuchanka.errors import LabError, TuchankaError
@@ -16,7 +17,11 @@ from tuchanka.providers.paths import DATA
 from tuchanka.stages.pipeline import go_back
 from tuchanka.waiting import apart
 
-KEPT = re.compile(rf"(\d+)\t{DATA}/(\d+)/(\w+){re.escape(data_files.KEPT)}(\d+)(?:\.half)?")
+KEPT = re.compile(rf"(\d+)\t(.+){re.escape(data_files.KEPT)}(\d+)(?:\.half)?")
+USUAL = re.compile(rf"{DATA}/(\d+)/(\w+)")
+RECORD = "/var/lib/tuchanka/kept"
+"""A line of JSON for each instance with directories of its own that was set aside: no topology may name it now."""
+APPEND = 'mkdir -p "${0%/*}"; grep -qsxF "$1" "$0" || echo "$1" >> "$0"; sync "$0"'
 SIZE_S = 600.0
 
 
@@ -52,15 +57,32 @@ def _nodes(lab: Lab | Servers) -> dict[str, Node]:
     return {name: machine for name, machine in own.items() if lab.made(name)} | was
 
 
+async def record_directories(machine: Node, paths: InstancePaths) -> None:
+    """Note where ``find`` has to look for an instance that is about to be set aside."""
+    if paths.found:
+        await machine.run(["sh", "-ec", APPEND, RECORD, json.dumps(asdict(paths))])
+
+
+async def find_on(machine: Node) -> list[Kept]:
+    """Return the copies that are set aside on a machine."""
+    lines = (await machine.run(["sh", "-c", 'test ! -e "$0" || cat "$0"', RECORD])).stdout.splitlines()
+    recorded = {paths.data: paths for paths in (InstancePaths(**json.loads(line)) for line in lines)}
+    patterns = " ".join(f"{data}{data_files.KEPT}*" for data in (f"{DATA}/*/*", *recorded))
+    shown = await machine.run(["sh", "-c", f"du -sB1 {patterns}"], timeout=SIZE_S, check=False)
+    copies = []
+    for match in filter(None, map(KEPT.fullmatch, shown.stdout.splitlines())):
+        size, data, change = match.groups()
+        usual = USUAL.fullmatch(data)
+        paths = recorded.get(data) or (usual and InstancePaths(int(usual[1]), usual[2]))
+        is_wal = any(data == other.wal for other in recorded.values())
+        if paths and not is_wal:
+            copies.append(Kept(machine.name, paths, int(change), int(size)))
+    return copies
+
+
 async def find(lab: Lab | Servers) -> Found:
     """Look everywhere."""
-
-    async def look(machine: Node) -> list[Kept]:
-        shown = await machine.run(["sh", "-c", f"du -sB1 {DATA}/*/*{data_files.KEPT}*"], timeout=SIZE_S, check=False)
-        found = filter(None, map(KEPT.fullmatch, shown.stdout.splitlines()))
-        return [Kept(machine.name, InstancePaths(int(one[2]), one[3]), int(one[4]), int(one[1])) for one in found]
-
-    answers, failed = await apart(*map(look, _nodes(lab).values()))
+    answers, failed = await apart(*map(find_on, _nodes(lab).values()))
     machines = tuple(changes.retired(lab)) if isinstance(lab, Lab) else ()
     return Found(tuple(kept for answer in answers for kept in answer), machines, tuple(failed))
 

@@ -8,6 +8,7 @@ import re
 
 from tuchanka.errors import CommandFailed, LabError
 from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
+from tuchanka.postgres import storage
 from tuchanka.postgres.psql import psql
 from tuchanka.providers.base import Runner
 
@@ -40,7 +41,6 @@ HAS_VERSIONS = "select exists (select from pg_attribute where array_to_string(at
 TAKE_BACK = """\
 if [ -e "$1/global/pg_control.old" ]; then mv "$1/global/pg_control.old" "$1/global/pg_control" || exit; fi
 if [ -e "$2/$4" ]; then rm -rf "$3/$4" && mv "$2/$4" "$3"; fi
-rm -rf "$2"
 """
 
 
@@ -119,8 +119,9 @@ async def check_release(machine: Runner, old: InstancePaths, port: int, new: Ins
 async def make_work_folder(machine: Runner, new: InstancePaths) -> None:
     """Make an empty folder for its files, in place of an earlier call's."""
     folder = work_folder(new)
-    await machine.run(["rm", "-rf", folder])
-    await machine.run(["install", "--directory", "--owner=postgres", "--group=postgres", "--mode=700", folder])
+    await storage.make_parents(machine, new)
+    await storage.remove(machine, folder)
+    await machine.run(["mkdir", "--mode=700", folder], user="postgres")
 
 
 async def check(machine: Runner, old: InstancePaths, new: InstancePaths) -> None:
@@ -139,7 +140,7 @@ async def link(machine: Runner, old: InstancePaths, new: InstancePaths) -> None:
         LabError: it failed; the reason. ``take_back`` makes the old data usable again.
     """
     await _run(machine, old, new, LINK_S)
-    await machine.run(["touch", f"{work_folder(new)}/done"])
+    await machine.run(["touch", f"{work_folder(new)}/done"], user="postgres")
 
 
 async def linked(machine: Runner, new: InstancePaths) -> bool:
@@ -158,7 +159,9 @@ async def take_back(machine: Runner, old: InstancePaths, new: InstancePaths) -> 
     """
     stop = [f"{new.programs}/pg_ctl", "stop", "-D", new.data, "-m", "immediate", "-w", "-s"]
     await machine.run(stop, user="postgres", check=False)
-    await machine.run(["sh", "-c", TAKE_BACK, "sh", old.data, new.data, work_folder(new), REPORTS], timeout=LINK_S)
+    argv = ["sh", "-c", TAKE_BACK, "sh", old.data, new.data, work_folder(new), REPORTS]
+    await machine.run(argv, user="postgres", timeout=LINK_S)
+    await storage.remove(machine, *new.storage)
 
 
 async def _run(machine: Runner, old: InstancePaths, new: InstancePaths, seconds: float, *words: str) -> None:

@@ -6,6 +6,7 @@ library or a certificate that the node lacks.
 
 import re
 import shlex
+from pathlib import Path
 
 from tuchanka.errors import DeadlineExceeded
 from tuchanka.instance_paths import InstancePaths
@@ -15,18 +16,18 @@ from tuchanka.providers.base import Runner
 from tuchanka.sizes import size
 
 TRIAL_S = 60.0
-# Arguments: PostgreSQL's programs, the folder of the configuration, and the folder that is made for the trial. The
+TRIAL_DIRECTORY = Path(__file__).with_name("trial_directory.sh").read_text(encoding="utf-8")
+# Arguments: PostgreSQL's programs, the folder of the configuration, and the name of the trial. The
 # server is reached by nobody, gives nothing to an archive, and takes as little memory as it can.
 SCRIPT = """\
-stop() { "$1/pg_ctl" stop -D "$3" -m immediate -s 2>/dev/null; rm -rf "$3" "$3.log"; }
-stop "$@"
-trap 'stop "$@"' EXIT
+trial=$(make_trial_directory "$1" "$3") && set -- "$1" "$2" "$trial" || exit 0
+trap 'remove_trial_directory "$1" "$3"' EXIT
 "$1/initdb" -D "$3" -A trust --no-sync --no-instructions >/dev/null || exit 0
 options="-c data_directory=$3 -c unix_socket_directories=$3 -c external_pid_file=$3/pid -c listen_addresses="
 options="$options -c log_destination=stderr -c logging_collector=off -c log_line_prefix= -c log_min_messages=warning"
 options="$options -c lc_messages=C -c archive_mode=off -c shared_buffers=16MB -c huge_pages=off"
-"$1/pg_ctl" start -s -w -t 30 -D "$2" -l "$3.log" -o "$options" 2>&1 && exit 0
-cat "$3.log" 2>/dev/null
+"$1/pg_ctl" start -s -w -t 30 -D "$2" -l "$3/log" -o "$options" 2>&1 && exit 0
+cat "$3/log" 2>/dev/null
 exit 1
 """
 # The server reads its settings, the libraries and the certificates, says how much memory it wants, and ends before it
@@ -73,8 +74,8 @@ async def refusal(machine: Runner, paths: InstancePaths) -> str:
 
     Nothing of the instance is touched, whether or not its own server runs.
     """
-    folder = f"/var/tmp/trial-{paths.version}-{paths.instance}"  # noqa: S108 - of PostgreSQL's user, mode 700
-    argv = ["sh", "-c", SCRIPT, "trial", paths.programs, paths.config, folder]
+    name = f"trial-{paths.version}-{paths.instance}"
+    argv = ["sh", "-c", TRIAL_DIRECTORY + SCRIPT, "trial", paths.programs, paths.config, name]
     try:
         done = await machine.run(argv, user="postgres", timeout=TRIAL_S, check=False)
     except DeadlineExceeded:

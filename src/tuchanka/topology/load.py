@@ -20,6 +20,7 @@ from tuchanka.topology.key import key_of
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.model import Table, TopologyInput
 from tuchanka.topology.services import Accounts, Archive, Directory, Realm
+from tuchanka.topology.storage import find_conflicts
 from tuchanka.topology.types import (
     ANYWHERE,
     BMC_USER,
@@ -73,6 +74,10 @@ IN_EVERY_LAB: Words = {
     **DEPLOYED,
     **dict.fromkeys(("network", "host", "primary_vip"), ("this key is missing", "a lab needs it")),
 }
+NOT_ADOPTED: Words = dict.fromkeys(
+    ("data_directory", "wal_directory"), ("isn't for an adopted cluster", "remove it; found.data names its data")
+)
+LARGEST_LAB_DISK = 2**40
 HTTPS = 443
 BMC_AGENT = "fence_ipmilan"
 BMC_PARAMETERS: Mapping[str, str] = {
@@ -133,7 +138,11 @@ def _parsed(text: str, source: str, folder: Path, existing: bool) -> Topology:
     contradictions = tuple(_contradictions(model))
     if contradictions:
         raise _first(source, contradictions)
-    return _topology(model, source, folder)
+    topology = _topology(model, source, folder)
+    conflicts = tuple(Problem(*conflict) for cluster in topology.clusters for conflict in find_conflicts(cluster))
+    if conflicts:
+        raise _first(source, conflicts)
+    return topology
 
 
 def _about_syntax(text: str, reason: str) -> str:
@@ -166,6 +175,9 @@ def _first(source: str, found: tuple[Problem, ...]) -> TopologyError:
 def _contradictions(model: Table) -> Iterator[Problem]:
     """Yield what would leave the topology without a meaning; what merely works badly is for the lint."""
     yield from _of_servers(model) if model.provider == SERVERS else _of_keys(model, NOT_IN_LABS, IN_EVERY_LAB)
+    for key, size in (("root_disk", model.limits.root_disk_bytes), ("data_disk", model.limits.data_disk_bytes)):
+        if model.provider != SERVERS and size > LARGEST_LAB_DISK:
+            yield Problem(f"machine.{key}", "is too big for a machine of a lab", 'set it to "1TiB" or less')
     if model.witness:
         yield from _site(model, model.witness.site, "witness.site")
     if model.helpers.stock:
@@ -198,6 +210,7 @@ def _of_servers(model: Table) -> Iterator[Problem]:
             hint = "it has to outlive all servers: 'openssl rand -hex 24 > FILE' makes one"
             yield Problem("archive.passphrase_file", "this key is missing", hint)
     else:
+        yield from _of_keys(model, NOT_ADOPTED, {})
         for key in sorted(model.model_fields_set & {"archive", "accounts"}):
             yield Problem(key, "isn't for an adopted cluster, which is only read", "remove it")
     nodes = [node for cluster in model.clusters.values() for node in cluster.nodes]

@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, IPv4Network
 from typing import Annotated, Literal, Protocol, TypeAlias, TypeVar
 
 from tuchanka.errors import UnknownName
-from tuchanka.instance_paths import InstancePaths
+from tuchanka.instance_paths import InstancePaths, for_version
 from tuchanka.stacks.traits import DEFAULT, StackName, Traits, traits_of
 from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.key import Key
@@ -203,11 +203,16 @@ class Instance:
         Key("the networks whose clients may log in by password; `subnet` is that of the nodes", "ClientNetwork"),
     ] = ("subnet",)
     data_directory: Annotated[
-        str | None,
-        Key("the data directory on each node; absent: `/var/lib/postgresql/VERSION/INSTANCE`", "ServerPath"),
+        str | Mapping[str, str] | None,
+        Key(
+            "the data directory on each node, in which `{version}` is the major version, or a table with a path for "
+            "each version; absent: `/var/lib/postgresql/VERSION/INSTANCE`",
+            "Directory",
+        ),
     ] = None
     wal_directory: Annotated[
-        str | None, Key("the directory for WAL on each node; absent: `pg_wal` in the data directory", "ServerPath")
+        str | Mapping[str, str] | None,
+        Key("the WAL directory, in the same form; absent: `pg_wal` in the data directory", "Directory"),
     ] = None
     found: Annotated[FoundInstance | None, Key("adopted: its own names and paths")] = None
 
@@ -224,7 +229,9 @@ class Instance:
     @property
     def paths(self) -> InstancePaths:
         """Where it is on each of its nodes."""
-        return InstancePaths(self.postgresql, self.name, found=self.found.folders if self.found else {})
+        named = {"data": self.data_directory, "wal": self.wal_directory}
+        own = {kind: for_version(directory, self.postgresql) for kind, directory in named.items() if directory}
+        return InstancePaths(self.postgresql, self.name, found=self.found.folders if self.found else own)
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,7 +23,9 @@ from pydantic import (
 )
 from pydantic_core.core_schema import CoreSchema, no_info_before_validator_function
 
-UNITS = {"MiB": 2**20, "GiB": 2**30}
+from tuchanka.topology.storage import read_directory
+
+UNITS = {"MiB": 2**20, "GiB": 2**30, "TiB": 2**40}
 
 CONTROLLED = frozenset(
     {
@@ -102,7 +104,7 @@ _TOPOLOGY_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 _INSTANCE = re.compile(r"[a-z_][a-z0-9_]{0,39}")
 _LOCALE = re.compile(r"(C|POSIX|[a-z]{2,3}(_[A-Z]{2})?)(\.[A-Za-z0-9-]{1,16})?(@[a-z]{1,16})?")
 _TIMEZONE = re.compile(r"[A-Za-z][A-Za-z0-9_+-]{0,31}(/[A-Za-z0-9_+-]{1,31}){0,2}")
-_SIZE = re.compile(r"([1-9][0-9]{0,6})(MiB|GiB)")
+_SIZE = re.compile(r"([1-9][0-9]{0,6})(MiB|GiB|TiB)")
 _PARAMETER = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}(\.[A-Za-z_][A-Za-z0-9_]{0,62})?")
 _DESCRIPTION_LONGEST = 100
 _JOINERS = re.compile("[\u200c\u200d]")
@@ -248,8 +250,8 @@ def _size(value: object) -> int:
     if not match:
         raise ValueError("isn't a size", 'write a whole number with its unit, like "512MiB" or "1GiB"')
     size = int(match[1]) * UNITS[match[2]]
-    if not 256 * UNITS["MiB"] <= size <= 1024 * UNITS["GiB"]:
-        raise ValueError("is too small or too big for a machine", 'write "256MiB" to "1024GiB"')
+    if not 256 * UNITS["MiB"] <= size <= 1024 * UNITS["TiB"]:
+        raise ValueError("is too small or too big for a machine", 'write "256MiB" to "1024TiB"')
     return size
 
 
@@ -467,6 +469,9 @@ FilePath = Annotated[
 SshHost = Annotated[str, Matching(SSH_HOST, "isn't a host for ssh", "write NAME or USER@NAME")]
 OwnName = Annotated[str, Matching(_OWN_NAME, "isn't a name", "write letters, digits and _.@:/-")]
 ServerPath = Annotated[str, Matching(_SERVER_PATH, "isn't a path", "write it from /, in letters, digits and _.@+-")]
+Directory = Annotated[
+    str | dict[str, str], BeforeValidator(read_directory), WithJsonSchema({"type": ["string", "object"]})
+]
 Url = Annotated[str, Matching(_URL, "isn't an address", 'write one like "http://10.0.0.1:2379"')]
 Duration = Annotated[int, BeforeValidator(_duration), _like(_DURATION)]
 """Seconds."""

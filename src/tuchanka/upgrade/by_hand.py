@@ -129,7 +129,7 @@ def _system(text: str | None) -> list[str]:
 
 
 async def _read(node: Runner, path: str) -> str | None:
-    done = await node.run(["cat", "--", path], check=False)
+    done = await node.run(["cat", "--", path], user="postgres", check=False)
     return done.stdout if done.status == 0 else None
 
 

@@ -15,14 +15,14 @@ from tuchanka.errors import DeadlineExceeded, InputError, LabError
 from tuchanka.files import write_atomically
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
-from tuchanka.postgres import pg_ctl, pg_upgrade
+from tuchanka.postgres import pg_ctl, pg_upgrade, storage
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.providers.base import Node
 from tuchanka.stacks.common.instance import initdb, refuse_data
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.upgrade.by_hand import take_system_settings
 from tuchanka.upgrade.maintenance import reconfigurer_of, set_maintenance
-from tuchanka.upgrade.new_version import adopt, own_folders, put_files, with_instance
+from tuchanka.upgrade.new_version import adopt, own_folders, put_files, refuse_shared_directories, with_instance
 from tuchanka.waiting import together
 
 ANALYZE_S = 4 * 3600.0
@@ -63,6 +63,7 @@ async def plan(lab: Deployment, cluster: Cluster, instance: Instance, to: int) -
         raise InputError(
             f"has PostgreSQL {instance.postgresql} already", where=instance.name, hint="name a newer major version"
         )
+    refuse_shared_directories(lab.topology, replace(instance, postgresql=to))
     programs = replace(instance, postgresql=to).paths.programs
     for node in instance.nodes:
         if (await lab.machine(node).run(["test", "-x", f"{programs}/pg_upgrade"], check=False)).status != 0:
@@ -178,14 +179,14 @@ async def forget(lab: Deployment, instance: Instance, upgrade: Upgrade) -> None:
     """Take back all of a check that found nothing."""
     await take_back(lab, instance, upgrade)
     _, new = both(instance, upgrade)
-    await lab.machine(upgrade.node).run(["rm", "-rf", pg_upgrade.work_folder(new.paths)])
+    await storage.remove(lab.machine(upgrade.node), pg_upgrade.work_folder(new.paths))
 
 
 async def take_back(lab: Deployment, instance: Instance, upgrade: Upgrade) -> None:
     """Take back what was prepared, but for pg_upgrade's reports; the old version is as it was."""
     old, new = both(instance, upgrade)
     await pg_upgrade.take_back(lab.machine(upgrade.node), old.paths, new.paths)
-    await together(*(lab.machine(name).run(["rm", "-rf", new.paths.config]) for name in instance.nodes))
+    await together(*(storage.remove_config(lab.machine(name), new.paths) for name in instance.nodes))
     _memory(lab, instance).unlink(missing_ok=True)
 
 
@@ -223,8 +224,9 @@ async def clean(lab: Deployment, instance: Instance, upgrade: Upgrade, progress:
     """Remove the old version's data and configuration, and what pg_upgrade has left; the lab knows the new one."""
     old, new = both(instance, upgrade)
     with progress.step("clean", instance.name):
-        gone = ["rm", "-rf", old.paths.data, old.paths.config, pg_upgrade.work_folder(new.paths)]
-        await together(*(lab.machine(name).run(gone, timeout=STOP_S) for name in instance.nodes))
+        gone = (*old.paths.storage, pg_upgrade.work_folder(new.paths))
+        await together(*(storage.remove(lab.machine(name), *gone) for name in instance.nodes))
+        await together(*(storage.remove_config(lab.machine(name), old.paths) for name in instance.nodes))
     _memory(lab, instance).unlink(missing_ok=True)
 
 

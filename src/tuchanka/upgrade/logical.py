@@ -27,7 +27,7 @@ from tuchanka.moves.guards import must_serve
 from tuchanka.moves.plan import Request, begin_move
 from tuchanka.moves.record import Move
 from tuchanka.moves.side import Side, databases_of, in_other_version, let_in, side_of
-from tuchanka.postgres import pg_ctl, pg_upgrade
+from tuchanka.postgres import pg_ctl, pg_upgrade, storage
 from tuchanka.postgres.base_backup import BACKUP_S, base_backup
 from tuchanka.postgres.psql import psql
 from tuchanka.providers.base import Node
@@ -197,7 +197,7 @@ async def copy_data_files(lab: Deployment, move: Move, progress: Progress) -> Mo
     """
     old, new = await engine.sides(lab, move)
     machine, home = old.machine, old.machine.name
-    half = InstancePaths(old.paths.version, f"{move.name}.copy")
+    half = old.paths.beside(".copy")
     with progress.step("base backup", home) as note:
         await _remove_copy(machine, half)
         for database in move.databases:
@@ -216,7 +216,7 @@ async def copy_data_files(lab: Deployment, move: Move, progress: Progress) -> Mo
         await pg_upgrade.link(machine, half, new.paths)
         await servers.start_servers(lab, new.instance, home, (home,))
         await _remove_copy(machine, half)
-        await machine.run(["rm", "-rf", pg_upgrade.work_folder(new.paths)])
+        await storage.remove(machine, pg_upgrade.work_folder(new.paths))
     with progress.step("follow", home):
         await psql(machine, new.port, hand_over.let_jobs_rest(move.databases) + let_follow_others(move.databases))
         for database in move.databases:
@@ -245,7 +245,7 @@ def createsubscriber_command(old: Side, half: InstancePaths, follower: str, data
         *(f"{half.programs}/pg_createsubscriber", f"--pgdata={half.data}"),
         f"--config-file={half.config}/postgresql.conf",
         f"--publisher-server={PUBLISHER.format(port=old.port)}",
-        "--socketdir=/tmp",
+        f"--socketdir={PG_SOCKETS}",
         *(word for words in each for word in words),
     ]
 
@@ -258,4 +258,5 @@ async def _configure_copy(machine: Node, old: Side, half: InstancePaths) -> None
 
 
 async def _remove_copy(machine: Node, half: InstancePaths) -> None:
-    await machine.run(["rm", "-rf", half.data, half.config])
+    await storage.remove(machine, half.data)
+    await storage.remove_config(machine, half)

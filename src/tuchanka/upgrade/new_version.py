@@ -3,11 +3,14 @@
 from dataclasses import replace
 
 from tuchanka.cluster.state import ClusterState
+from tuchanka.directories import parent_of
+from tuchanka.errors import InputError
+from tuchanka.instance_paths import overlap
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note
 from tuchanka.lab.stack import machine_files
 from tuchanka.moves.side import PASSWORD_FILE
-from tuchanka.postgres import pg_ctl
+from tuchanka.postgres import pg_ctl, storage
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.psql import psql
 from tuchanka.providers.base import Node
@@ -71,9 +74,26 @@ async def put_files(lab: Deployment, cluster: Cluster, now: Topology, *, below: 
 
 async def own_folders(node: Node, instance: Instance) -> None:
     """Make the folders that the instance's version has its own in, as Debian's packages do."""
-    paths = instance.paths
-    folders = [path.rpartition("/")[0] for path in (paths.config, paths.data)]
-    await node.run(["install", "--directory", "--owner=postgres", "--group=postgres", *folders])
+    await storage.run_as_root(node, "give", (parent_of(instance.paths.config),))
+    await storage.make_parents(node, instance.paths)
+
+
+def refuse_shared_directories(topology: Topology, new: Instance) -> None:
+    """Go on only where another version of an instance has directories of its own. Pure.
+
+    Raises:
+        InputError: one is in use by the version in the topology, or by another instance.
+    """
+    for key, path in zip(("data_directory", "wal_directory"), new.paths.storage, strict=False):
+        for other in topology.cluster_with_instance(new.name).instances:
+            is_itself = (other.name, other.postgresql) == (new.name, new.postgresql)
+            if is_itself or not set(other.nodes) & set(new.nodes):
+                continue
+            if any(overlap(path, taken) for taken in other.paths.storage):
+                table = f'{other.postgresql} = "{path}", {new.postgresql} = "{path}-{new.postgresql}"'
+                hint = f"set {key} = {{ {table} }}" if other.name == new.name else f"change {key}"
+                what = f"PostgreSQL {new.postgresql} needs a directory of its own, and {path} is in use"
+                raise InputError(what, where=new.name, hint=f"{hint}, and run 'tuchanka apply'")
 
 
 def with_instance(topology: Topology, upgraded: Instance) -> Topology:
@@ -111,6 +131,7 @@ async def make_servers(lab: Deployment, new: Instance, primary: str) -> None:
 
 async def make_empty(lab: Deployment, new: Instance, primary: str) -> None:
     """Stop the version's servers, remove their data, and make an empty data directory on ``primary``."""
+    refuse_shared_directories(lab.topology, new)
     await together(*(_clear(lab.machine(name), new) for name in new.nodes))
     await own_folders(lab.machine(primary), new)
     await initdb(lab.machine(primary), new.paths, lab.topology.locale)
@@ -149,14 +170,15 @@ async def stop_server(machine: Node, instance: Instance) -> None:
 
 async def _clear(machine: Node, new: Instance) -> None:
     await stop_server(machine, new)
-    await machine.run(["rm", "-rf", new.paths.data])
+    await storage.remove(machine, *new.paths.storage)
 
 
 async def remove_servers(lab: Deployment, new: Instance) -> None:
     """Stop the servers, and remove their data and configuration."""
+    refuse_shared_directories(lab.topology, new)
 
     async def on_machine(machine: Node) -> None:
         await _clear(machine, new)
-        await machine.run(["rm", "-rf", new.paths.config])
+        await storage.remove_config(machine, new.paths)
 
     await together(*(on_machine(lab.machine(name)) for name in new.nodes))

@@ -88,7 +88,7 @@ async def _times(machine: Machine, instance: Instance, sql: str) -> list[float]:
 
 
 def _aside(machine: Machine, instance: Instance) -> Aside:
-    return Aside(instance.name, instance.postgresql, machine.name, PORT)
+    return Aside(instance.name, instance.postgresql, machine.name, PORT, instance.paths.found)
 
 
 async def forget(target: Target) -> None:

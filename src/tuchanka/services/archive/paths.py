@@ -41,16 +41,21 @@ class KeptInstance:
     port: int
     full_s: int
     differential_s: int
+    data_directory: str = ""
 
     @property
     def paths(self) -> InstancePaths:
         """Its folders."""
-        return InstancePaths(self.postgresql, self.instance)
+        return InstancePaths(
+            self.postgresql, self.instance, found={"data": self.data_directory} if self.data_directory else {}
+        )
 
 
 def keeper_json(kept: Sequence[KeptInstance]) -> str:
     """Return what the keeper reads: instance → what it has to know."""
-    return json.dumps({one.instance: asdict(one) for one in kept}, indent=2) + "\n"
+    # The keeper of an earlier version takes no key that it doesn't know.
+    told = {one.instance: {key: value for key, value in asdict(one).items() if value != ""} for one in kept}
+    return json.dumps(told, indent=2) + "\n"
 
 
 def read_kept(text: str, instance: str) -> KeptInstance:

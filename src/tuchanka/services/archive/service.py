@@ -207,7 +207,14 @@ class ArchiveService(Service):
         if not instances:
             return {}
         kept = [
-            KeptInstance(one.name, one.postgresql, one.port, archive.full_s, archive.differential_s)
+            KeptInstance(
+                one.name,
+                one.postgresql,
+                one.port,
+                archive.full_s,
+                archive.differential_s,
+                one.paths.found.get("data", ""),
+            )
             for one in instances
         ]
         domain = None if topology.on_servers else topology.domain

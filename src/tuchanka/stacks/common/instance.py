@@ -10,7 +10,7 @@ from tuchanka.files import File
 from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
 from tuchanka.lab.configuration import configuration_of
 from tuchanka.lab.lab import Deployment
-from tuchanka.postgres import pg_ctl
+from tuchanka.postgres import pg_ctl, storage
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.psql import psql
 from tuchanka.providers.base import Runner
@@ -21,7 +21,7 @@ from tuchanka.waiting import together
 INITDB_S = 120.0
 ROUNDS = 4096
 ALTER = "select format('alter role %I password %L', rolname, '{1}') from pg_roles where rolname = '{0}' \\gexec\n"
-IS_EMPTY = '[ ! -e "$1" ] || [ -z "$(ls -A "$1/" 2>&1)" ]'
+IS_EMPTY = '{ [ ! -e "$1" ] || { ! mountpoint -q "$1" && [ -z "$(ls -A "$1/" 2>&1)" ]; }; }'
 
 
 async def setup(lab: Deployment, instance: Instance, roles: str = "") -> None:
@@ -94,14 +94,25 @@ def replicator_files(password: str) -> dict[str, File]:
 
 
 async def refuse_data(machine: Runner, paths: InstancePaths) -> None:
-    """Go on only where the data directory is empty, or not there.
+    """Go on only where the data and WAL directories can be used, and are empty or not there.
+
+    Raises:
+        LabError: one is not empty, is a link or a mount point, or its disk is not mounted.
+    """
+    await storage.check_layout(machine, paths)
+    for directory in paths.storage:
+        await refuse_files(machine, directory)
+
+
+async def refuse_files(machine: Runner, directory: str) -> None:
+    """Go on only where the directory is empty, or not there.
 
     Raises:
         LabError: something is in it.
     """
-    if (await machine.run(["sh", "-c", IS_EMPTY, "look", paths.data], check=False)).status:
-        what = f"{paths.data} is not empty, so no new instance is made there"
-        raise LabError(what, where=machine.name, hint="move it away yourself, if nobody needs it")
+    if (await machine.run(["sh", "-c", IS_EMPTY, "look", directory], check=False)).status:
+        what = f"{directory} is not empty, so no new instance is made there"
+        raise LabError(what, where=machine.name, hint="move it away, or set another directory")
 
 
 async def initdb(machine: Runner, paths: InstancePaths, locale: str) -> None:
@@ -111,10 +122,12 @@ async def initdb(machine: Runner, paths: InstancePaths, locale: str) -> None:
         LabError: the folder isn't empty.
     """
     await refuse_data(machine, paths)
+    await storage.make_parents(machine, paths)
     command = [f"{paths.programs}/initdb", "--pgdata", paths.data, "--data-checksums", "--encoding=UTF8"]
     command += [f"--locale={locale}", "--auth-local=peer", "--auth-host=scram-sha-256", "--no-instructions"]
     # The end of the setup has the disk write everything.
     command += ["--no-sync"]
+    command += [f"--waldir={paths.wal}"] if paths.wal else []
     await machine.run(command, user="postgres", timeout=INITDB_S)
     unused = [f"{paths.data}/{name}" for name in ("postgresql.conf", "pg_hba.conf", "pg_ident.conf")]
-    await machine.run(["rm", "-f", *unused])
+    await storage.remove(machine, *unused)

@@ -1,0 +1,36 @@
+"""Orders a stack's units after the file systems of an instance. Pure."""
+
+from collections.abc import Iterable
+
+from tuchanka import directories
+from tuchanka.directories import OWNER, parent_of
+from tuchanka.files import File
+from tuchanka.topology.types import Instance, Topology
+
+PROGRAM = "/usr/lib/tuchanka/directories"
+DROP_IN = "10-storage-"
+TEXT = """\
+# {name} must never start, or be copied, on the disk below a missing mount.
+[Unit]
+RequiresMountsFor={paths}
+
+# RequiresMountsFor follows no link, and knows only the mounts that systemd makes.
+[Service]
+ExecStartPre=+{program} data {owner} {parents}
+"""
+
+
+def storage_files(topology: Topology, instance: Instance, units: Iterable[str]) -> dict[str, File]:
+    """Return path → file for units that use the instance's data; a lab's own data disk needs none."""
+    if not (topology.on_servers or instance.data_directory or instance.wal_directory):
+        return {}
+    paths = instance.paths.storage
+    parents = " ".join(dict.fromkeys(map(parent_of, paths)))
+    text = TEXT.format(name=instance.name, paths=" ".join(paths), program=PROGRAM, owner=OWNER, parents=parents)
+    drop_ins = {f"/etc/systemd/system/{unit}.d/{DROP_IN}{instance.name}.conf": File(text) for unit in units}
+    return {PROGRAM: File(directories.SCRIPT, mode=0o755), **drop_ins}
+
+
+def is_storage_file(path: str) -> bool:
+    """Say whether ``storage_files`` renders the path; such a file is in force after a reload of systemd."""
+    return path == PROGRAM or f".service.d/{DROP_IN}" in path
