@@ -280,10 +280,22 @@ def test_a_way_to_the_primary_that_a_copy_has_brought_along_is_taken_away(
     before = settings.read_text()
     (tmp_path / "logger").write_text("#!/bin/sh\n")
     (tmp_path / "logger").chmod(0o755)
-    done = perl(server, "tuchanka_follow_address('b', '192.0.2.9')", PATH=f"{tmp_path}:{os.environ['PATH']}")
+    user = pwd.getpwuid(os.geteuid()).pw_name
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "OCF_RESKEY_system_user": user}
+    done = perl(server, "tuchanka_follow_address('b', '192.0.2.9')", **environment)
     assert (done.returncode, done.stderr) == (0, "")
     assert settings.read_text() == (before if kept else "# Do not edit\nwork_mem = '8MB'\n")
     assert kept or settings.stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to act as another user")
+def test_a_link_in_the_data_directory_leads_root_nowhere(tmp_path: Path):
+    server, of_root = Server(tmp_path, Path()), tmp_path / "of-root"
+    server.data.mkdir()
+    of_root.write_text("kept")
+    (server.data / "tuchanka.promoted-by-hand").symlink_to(of_root)
+    assert perl(server, "tuchanka_mark_stray()", OCF_RESKEY_system_user="nobody").returncode == 0
+    assert (of_root.read_text(), of_root.owner()) == ("kept", "root")
 
 
 def test_the_folder_of_the_socket_is_made_again(tmp_path: Path):

@@ -1,11 +1,11 @@
 """Machines that come, change their part, or go; and clusters that are made on those that had none."""
 
-import shlex
 from collections.abc import Collection, Sequence
 
 from tuchanka.deploy import bare, changes, copies
 from tuchanka.deploy.node import REPLACED, write_files
 from tuchanka.deploy.wanted import instances_on
+from tuchanka.directories import line_for
 from tuchanka.errors import LabError, TuchankaError
 from tuchanka.lab.configuration import configuration_of
 from tuchanka.lab.folder import STAGES
@@ -169,7 +169,8 @@ async def retire(lab: Deployment, name: str, change: int) -> None:
         await copies.set_aside(machine, instance.paths, change)
     own = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()
     own |= {*machines.all_secrets(lab, name), RECORD}
-    await machine.run(["sh", "-e"], stdin=f"rm -f {shlex.join(sorted(own))}\nsystemctl daemon-reload\n".encode())
+    removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(own))
+    await machine.run(["sh", "-e"], stdin=f"{removals}systemctl daemon-reload\n".encode())
 
 
 async def let_go(lab: Deployment, name: str, text: str, *, answers: bool) -> None:

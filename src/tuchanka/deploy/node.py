@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from tuchanka.deploy.server import SYSTEM
 from tuchanka.deploy.wanted import usage_of, wanted_on
+from tuchanka.directories import line_for
 from tuchanka.files import File
 from tuchanka.lab.record import RECORD, digest, stamp_line
 from tuchanka.postgres.psql import psql
@@ -50,14 +51,15 @@ async def _stage(machine: Node, topology: Topology, paths: Collection[str], secr
     files = {path: wanted[path] for path in paths if path in wanted}
     prepare, exchange, finish = [f"install -d -m 700 {REPLACED}"], [], []
     for path in paths:
-        new, place = shlex.quote(path + NEW), shlex.quote(usage_of(topology, machine.name, path).new_path or path)
-        prepare.append(f"test ! -e {place} || cp -p --parents --backup=numbered {place} {REPLACED}")
+        new, place = path + NEW, usage_of(topology, machine.name, path).new_path or path
+        quoted = shlex.quote(place)
+        prepare.append(f"test ! -e {quoted} || cp -p --parents --backup=numbered {quoted} {REPLACED}")
         if path in files:
-            prepare += [f"touch {new}", f"sync {new}"]
-            exchange.append(f"mv -T {new} {place}")
+            prepare += [line_for(path, "touch", new), line_for(path, "sync", new)]
+            exchange.append(line_for(path, "mv", "-T", new, place))
             finish.append(f"sync {shlex.quote(path.rpartition('/')[0])}")
         else:
-            exchange.append(f"rm -f {shlex.quote(path)} {place}")
+            exchange.append(line_for(path, "rm", "-f", path, place))
             finish.append("sync --file-system /etc")  # its folder may never have been there
         if path in files and path not in secrets:
             entry = shlex.quote(f"{digest(files[path].content)}  {path}")
@@ -84,6 +86,6 @@ async def reset_and_reload(machine: Node, instance: Instance, resets: Iterable[t
         if file.endswith(SYSTEM):
             statements.append(f"alter system reset {identifier(name)};\n")
         elif file == f"{instance.paths.config}/postgresql.conf":
-            await machine.run(["sed", "-i", rf"/^\s*{name}\b/Id", file])
+            await machine.run(["sed", "-i", rf"/^\s*{name}\b/Id", file], user="postgres")
     statements.append("select pg_reload_conf();\n")
     await psql(machine, instance.port, "".join(statements), programs=instance.paths.programs)

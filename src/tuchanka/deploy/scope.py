@@ -22,6 +22,7 @@ OF_SERVICES = re.compile(
     rf"|{INSTANCE}\.(extensions|jobs.*)"
 )
 STANDBY_VIP = re.compile(rf"{INSTANCE}\.standby_vips.*")
+DIRECTORY = re.compile(rf"{CLUSTER}\.instances\.([^.]+)\.(?:data|wal)_directory.*")
 ANEW = "make a cluster with it beside this one, and copy the data with 'tuchanka move' or pg_dump"
 INSTEAD = {
     rf"{INSTANCE}\.postgresql": "'tuchanka upgrade' changes the version",
@@ -52,7 +53,10 @@ def _instead(key: str, was: Topology, now: Topology) -> str:
         return _against_vips(was, now)
     if key == "helpers.fencing_at_once" and any(cluster.fencing.device for cluster in now.clusters):
         return f"it is the agent of the fencing devices, so keep it, or {ANEW}"
-    if IN_PLACE.fullmatch(key):
+    if named := DIRECTORY.fullmatch(key):
+        is_same = _instances(was)[named[1]].paths.storage == _instances(now)[named[1]].paths.storage
+        return "" if is_same else "add an instance with that directory, and copy the data with 'tuchanka move'"
+    if IN_PLACE.fullmatch(key) or (key == "machine.data_disk" and now.on_servers):
         return ""
     judges: dict[re.Pattern[str], Callable[[str, Topology, Topology], Iterator[str]]]
     judges = {OF_MEMBERS: _against_members, OF_SERVICES: _against_services}

@@ -10,6 +10,7 @@ from tuchanka.lab.stack import machine_files
 from tuchanka.lab.system import CHRONY
 from tuchanka.services.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.services.zabbix.monitored import MONITORED
+from tuchanka.stacks.common.storage import is_storage_file
 from tuchanka.topology.types import Instance, Topology
 from tuchanka.topology.values import SECRET_NAME
 
@@ -64,6 +65,8 @@ def instances_on(topology: Topology, machine: str) -> tuple[Instance, ...]:
 
 def usage_of(topology: Topology, machine: str, path: str) -> Usage:
     """Return what a file is for."""
+    if is_storage_file(path):
+        return Usage("nothing", activation="systemctl daemon-reload")
     for cluster in [topology.cluster_of(machine)] if topology.is_node(machine) else topology.clusters:
         if usage := configuration_of(cluster).usage_of_file(cluster, path):
             return usage
@@ -71,13 +74,12 @@ def usage_of(topology: Topology, machine: str, path: str) -> Usage:
     for instance in instances_on(topology, machine):
         if folder == instance.paths.config:
             return Usage("reload" if name in SERVER_FILES else "nothing", instance.name)
-    if path.startswith(NODE_COMMANDS):  # each run reads them anew
-        return Usage("nothing", activation="")
     if path == CHRONY:
         return Usage("service", activation="systemctl try-restart chrony")
     if path == MONITORED:  # it has whole instances, and the collector reads none of the keys that apply changes
         return Usage("service", activation="")
-    return Usage("nothing", activation="") if path in {HOSTS, ARCHIVE_SETTINGS} else Usage("service")
+    is_read_by_each_run = path.startswith(NODE_COMMANDS) or path in {HOSTS, ARCHIVE_SETTINGS}
+    return Usage("nothing", activation="") if is_read_by_each_run else Usage("service")
 
 
 def settings_file(instance: Instance) -> str:

@@ -27,6 +27,7 @@
 package FirstAid;
 use strict;
 use warnings;
+use Cwd ();
 use Fcntl qw(LOCK_EX LOCK_NB);
 use POSIX qw(ENOSPC WNOHANG _exit);
 use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC sleep);
@@ -56,6 +57,7 @@ my $instance = $ENV{OCF_RESOURCE_INSTANCE} // '';
 my $programs = $ENV{OCF_RESKEY_bindir}     // '';
 my $config   = $ENV{OCF_RESKEY_pgdata}     // '';
 my $data     = $ENV{OCF_RESKEY_datadir}    // '';
+my $resolved = length $data && Cwd::abs_path($data) || $data;    # as the kernel names it
 my @server   = ( '-h', $ENV{OCF_RESKEY_pghost} // '', '-p', $ENV{OCF_RESKEY_pgport} // '' );
 my $stamp    = ( $ENV{OCF_RESKEY_pghost} // '' ) . "/$instance.first-aid";
 my $hung     = "$stamp.hung";
@@ -404,7 +406,7 @@ sub write_to {
 
 sub in_data {
     my ($pid) = @_;
-    return ( readlink("/proc/$pid/cwd") // '' ) =~ m{^\Q$data\E(?: \(deleted\))?$};
+    return ( readlink("/proc/$pid/cwd") // '' ) =~ m{^\Q$resolved\E(?: \(deleted\))?$};
 }
 
 # All processes of the server: each has the data directory as its current one, even when its parent is dead. An update of

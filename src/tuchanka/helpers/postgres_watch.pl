@@ -15,6 +15,7 @@
 # ("at_once"), in a process of its own for each server.
 use strict;
 use warnings;
+use Cwd ();
 use Fcntl ();
 use POSIX qw(WNOHANG);
 use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC sleep);
@@ -75,7 +76,7 @@ sub find_postmaster {
     my ($it) = @_;
     open my $file, '<', "$it->{data}/postmaster.pid" or return;
     my ($pid) = ( readline($file) // '' ) =~ /^(\d+)/ or return;
-    return if ( readlink("$PROC/$pid/cwd") // '' ) ne $it->{data};
+    return if ( readlink("$PROC/$pid/cwd") // '' ) ne ( Cwd::abs_path( $it->{data} ) // $it->{data} );
     return if state($pid) =~ /^[Tt]$/ && ( $it->{helped} // '' ) eq $it->{stamp};    # couldn't be helped
     my $pidfd = syscall $PIDFD_OPEN, $pid + 0, 0;
     @$it{qw(pid pidfd since)} = ( $pid, $pidfd < 0 ? undef : $pidfd, 0 );    # without one, looking has to do

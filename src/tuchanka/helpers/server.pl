@@ -14,6 +14,7 @@
 # What is called here without a definition is PAF's.
 use strict;
 use warnings;
+use Cwd ();
 
 $ENV{LC_ALL} = 'C';    # what PostgreSQL's programs say is read here, before PAF itself asks for that
 
@@ -170,15 +171,15 @@ sub tuchanka_follow_address {
     my ( $node, $address ) = @_;
     my %server = tuchanka_server();
     my $name   = "$server{data}/postgresql.auto.conf";
-    open my $file, '<', $name or return;
+    my $file   = tuchanka_open( '<', $name ) or return;
     my @lines = readline $file;
     my ($way) = map { /^\s*primary_conninfo\s*=?(.*)/i ? $1 : () } reverse @lines;
     return if !defined $way || $way =~ /\bapplication_name=['\\]*\Q$node\E\b/ && $way =~ /\bhost=['\\]*\Q$address\E\b/;
-    open my $new, '>', "$name.new" or return;
-    chown( ( stat $file )[ 4, 5 ], $new );
+    tuchanka_as_user( sub { unlink "$name.new" } );
+    my $new = tuchanka_open( '>', "$name.new" ) or return;
     chmod 0600, $new;
     print {$new} grep { !/^\s*primary_(?:conninfo|slot_name)\b/i } @lines;
-    close $new and rename "$name.new", $name or return;
+    close $new and tuchanka_as_user( sub { rename "$name.new", $name } ) or return;
     return tuchanka_warn("primary_conninfo of $name is taken away: it leads past the address that follows the primary");
 }
 
@@ -187,7 +188,7 @@ sub tuchanka_runs {
     my ($data) = @_;
     open my $file, '<', "$data/postmaster.pid" or return 0;
     my ($pid) = ( readline($file) // '' ) =~ /^(\d+)/;
-    return $pid && ( readlink("/proc/$pid/cwd") // '' ) eq $data;
+    return $pid && ( readlink("/proc/$pid/cwd") // '' ) eq tuchanka_resolved($data);
 }
 
 # What an action takes a server for that has no postmaster; undef leaves it to PAF. A crash is the recurring monitor's matter.
@@ -199,7 +200,8 @@ sub tuchanka_ended {
         my $file = "$data/postmaster.pid";
         my %server = tuchanka_server();
         my $lock   = "$server{at}[0]/.s.PGSQL.$server{at}[1].lock";
-        unlink $file, $lock if -e $file && $action =~ /^(?:start|demote)$/ && !tuchanka_processes($data);
+        tuchanka_as_user( sub { unlink $file, $lock } )
+          if -e $file && $action =~ /^(?:start|demote)$/ && !tuchanka_processes($data);
         return $NOT_RUNNING;
     }
     my $state = tuchanka_state($data);
@@ -301,7 +303,7 @@ sub tuchanka_raise_settings {
     while (<$log>) {
         $least{$1} = $3 if /\b(max_\w+) = (\d+) \D*(\d+)\D*$/ && $3 > $2;
     }
-    open my $file, '>>', "$server->{data}/postgresql.auto.conf" or return;
+    my $file = tuchanka_open( '>>', "$server->{data}/postgresql.auto.conf" ) or return;
     for my $name ( sort keys %least ) {
         print {$file} "$name = $least{$name}\n";
         tuchanka_warn("$name is $least{$name} from now on, as on the primary: with less the log can't be replayed");
@@ -365,6 +367,25 @@ sub tuchanka_server {
     );
 }
 
+# The kernel names a current directory without the links that lead to it.
+sub tuchanka_resolved { return Cwd::abs_path( $_[0] ) // $_[0] }
+
+# What is done in the server's directories is done as its user: root would follow a link there to any file.
+sub tuchanka_as_user {
+    my ($work) = @_;
+    return $work->() if $> != 0;
+    my %server = tuchanka_server();
+    my ( undef, undef, $uid, $gid ) = getpwnam $server{at}[2] or return;
+    local $) = "$gid $gid";
+    local $> = $uid;
+    return $> == $uid && $work->();
+}
+
+sub tuchanka_open {
+    my ( $mode, $name ) = @_;
+    return tuchanka_as_user( sub { open my $file, $mode, $name or return; return $file } );
+}
+
 sub tuchanka_ask {
     my ( $server, $query ) = @_;
     my @rows;
@@ -374,7 +395,7 @@ sub tuchanka_ask {
 
 # All processes of the server: each has the data directory as its current one.
 sub tuchanka_processes {
-    my ($data) = @_;
+    my $data = tuchanka_resolved(@_);
     return grep { ( readlink("$_/cwd") // '' ) eq $data } glob '/proc/[0-9]*';
 }
 
@@ -450,9 +471,7 @@ sub tuchanka_stray_mark { my %server = tuchanka_server(); return "$server{data}/
 sub tuchanka_is_stray { return -e tuchanka_stray_mark() }
 
 sub tuchanka_mark_stray {
-    my $mark = tuchanka_stray_mark();
-    open my $file, '>', $mark or return;
-    return chown( ( stat $mark =~ s{/[^/]+$}{}r )[ 4, 5 ], $mark );
+    return tuchanka_open( '>', tuchanka_stray_mark() );
 }
 
 # --- What is in the way

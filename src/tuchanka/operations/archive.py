@@ -104,7 +104,8 @@ async def restore_aside(
 async def discard_aside(lab: Deployment, instance: Instance, node: str, progress: Progress) -> bool:
     """Delete the server that stands aside on the node, and say whether there was one."""
     with progress.step("discard", node):
-        return await restore.discard_aside(lab.machine(node), Aside(instance.name, instance.postgresql, node, 0))
+        aside = Aside(instance.name, instance.postgresql, node, 0, instance.paths.found)
+        return await restore.discard_aside(lab.machine(node), aside)
 
 
 @dataclass(frozen=True, slots=True)

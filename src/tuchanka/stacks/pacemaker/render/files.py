@@ -17,6 +17,7 @@ from tuchanka.services.archive.paths import SETTINGS
 from tuchanka.services.extensions import CRON
 from tuchanka.services.zabbix.names import SERVICES, jobs_section
 from tuchanka.services.zabbix.service import LOOK_PROGRAM, ZabbixAgents
+from tuchanka.stacks.common.storage import storage_files
 from tuchanka.stacks.pacemaker.observe import readiness
 from tuchanka.stacks.pacemaker.observe.nodes import report_sections
 from tuchanka.stacks.pacemaker.render import pcs
@@ -82,6 +83,7 @@ def node_settings(cluster: Cluster, name: str) -> NodeSettings:
                 instance.port,
                 {other: str(cluster.node(other).address) for other in instance.nodes if other != name},
                 instance.home,
+                dict(instance.paths.found),
             )
             for instance in cluster.instances
             if name in instance.nodes
@@ -165,4 +167,6 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     for instance in cluster.instances:
         if machine in instance.nodes:
             files |= instance_files(topology, cluster, instance, machine, timing)
+            units = ["pacemaker.service", *([on_boot.ON_BOOT] if cluster.start_on_boot else [])]
+            files |= storage_files(topology, instance, units)
     return files

@@ -143,7 +143,7 @@ async def copy_data(machine: Runner, paths: InstancePaths, *, primary: str, port
     """Do a base backup from the primary at this address; what an unfinished pg_rewind left goes with the old data."""
     await base_backup(machine, paths, primary, port)
     await forget_identifier(machine, paths.instance)
-    await machine.run(["rm", "-f", paths.rewinder])
+    await machine.run(["rm", "-f", paths.rewinder], user="postgres")
 
 
 Tried = Mapping[str, frozenset[Method]]

@@ -251,7 +251,7 @@ async def carry_out(lab: Deployment, cluster: Cluster, cold: ColdPlan, progress:
         with progress.step("restore", cold.best[name]) as note:
             note(f"{name}: goes first: {why}")
             # Chosen as the only one, it is the primary's data from now on.
-            await lab.machine(cold.best[name]).run(["rm", "-f", cluster.instance(name).paths.stray])
+            await lab.machine(cold.best[name]).run(["rm", "-f", cluster.instance(name).paths.stray], user="postgres")
             await together(
                 *(
                     recover(lab.machine(node), cluster.instance(name).paths)

@@ -12,6 +12,7 @@ from tuchanka.errors import RestoreRefused
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import Refill
+from tuchanka.postgres import storage
 from tuchanka.postgres.identity import forget_identifier
 from tuchanka.providers.base import Power, make_ready
 from tuchanka.stacks.common.instance import set_passwords
@@ -23,7 +24,6 @@ from tuchanka.waiting import together
 
 # The resource agent starts no server whose data is marked as half changed. A mark that is there already stays.
 HOLD = """
-install -d -o postgres -g postgres "${1%/*}"
 [ -e "$1" ] || { echo held > "$1.new" && mv "$1.new" "$1"; }
 """
 LET_GO = '[ "$(cat "$1" 2>/dev/null)" != held ] || rm "$1"'
@@ -64,12 +64,13 @@ def _held(cluster: Cluster, refills: Sequence[Refill]) -> tuple[tuple[str, str],
 
 async def _mark(lab: Deployment, cluster: Cluster, held: Sequence[tuple[str, str]], script: str) -> None:
     """Run a script for each copy; its argument is the mark of data that is half changed."""
-    await together(
-        *(
-            lab.machine(node).run(["sh", "-ec", script, "hold", cluster.instance(instance).paths.rewinding])
-            for instance, node in held
-        )
-    )
+
+    async def mark(instance: str, node: str) -> None:
+        machine, paths = lab.machine(node), cluster.instance(instance).paths
+        await storage.make_parents(machine, paths)
+        await machine.run(["sh", "-ec", script, "hold", paths.rewinding], user="postgres")
+
+    await together(*(mark(instance, node) for instance, node in held))
 
 
 async def _stop(lab: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:

@@ -11,7 +11,7 @@ Source: PostgreSQL, "Streaming Replication Protocol" (``SHOW``, ``IDENTIFY_SYSTE
 import json
 import shlex
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 from tuchanka.cluster.state import QuorumState
@@ -38,6 +38,7 @@ class KeptInstance:
     """An instance that the node keeps, and the major version of its PostgreSQL.
 
     ``others`` maps the other nodes that keep it to their addresses; ``home`` is the node that it was made on.
+    ``directories`` are those that the topology names.
     """
 
     name: str
@@ -45,11 +46,12 @@ class KeptInstance:
     port: int
     others: dict[str, str]
     home: str = ""
+    directories: dict[str, str] = field(default_factory=dict)
 
     @property
     def paths(self) -> InstancePaths:
         """Its folders."""
-        return InstancePaths(self.postgresql, self.name)
+        return InstancePaths(self.postgresql, self.name, found=self.directories)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +78,11 @@ class NodeSettings:
 
 def write_settings(settings: NodeSettings) -> str:
     """Return the file's text."""
-    return json.dumps(asdict(settings), indent=2) + "\n"
+    fields = asdict(settings)
+    for kept in fields["instances"]:
+        if not kept["directories"]:  # the program of an earlier version takes no key that it doesn't know
+            del kept["directories"]
+    return json.dumps(fields, indent=2) + "\n"
 
 
 def read_settings(text: str) -> NodeSettings:
