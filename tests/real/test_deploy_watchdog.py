@@ -1,0 +1,110 @@
+"""Servers whose watchdogs are late, unmeasured or taken: what the released version made of them, and this one."""
+
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.patience import until
+from tests.real.test_adopt import BED, Bed
+from tests.real.test_deploy_upgrade import APPLY, kill_apply, new_bed, primary, released
+
+__all__ = ["released"]
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
+
+NODES = ("pg1", "pg2")
+FENCING = "crm_attribute --quiet --query --name stonith-watchdog-timeout"
+IN_RECOVERY = "runuser -u postgres -- psql -XAtc 'select pg_is_in_recovery()'"
+BOOT = "cat /proc/sys/kernel/random/boot_id"
+SYSTEMD = "/etc/systemd/system.conf.d"
+TAKE = f"mkdir -p {SYSTEMD}; printf '[Manager]\\nRuntimeWatchdogSec=30s\\n' > {SYSTEMD}/watchdog.conf"
+
+
+def warnings(bed: Bed) -> str:
+    return "\n".join(f"{warning['what']}; {warning['hint']}" for warning in bed.json("plan")["warnings"])
+
+
+def standby(bed: Bed) -> str:
+    return next(node for node in NODES if node != primary(bed))
+
+
+def measure(bed: Bed, node: str) -> Any:
+    shown = bed.json("watchdog", "--measure", node, "--yes")
+    (measured,) = (watchdog for watchdog in shown["nodes"] if watchdog["node"] == node)
+    sys.stdout.write(f"{measured}\n")
+    return measured
+
+
+def outlives_its_lease(bed: Bed) -> bool:
+    """Freeze the primary's Patroni, and say whether its server is still a primary when the other is promoted."""
+    old, new = primary(bed), standby(bed)
+    boot, began = bed.on(old, BOOT), time.monotonic()
+    bed.on(old, "pkill -STOP -x patroni")
+    until(lambda: bed.on(new, f"{IN_RECOVERY}; true") == "f\n", "the promotion")
+    seen = bed.run(*BED, "console", old, "sh", "-c", f"cd /; {BOOT}; {IN_RECOVERY}", check=False).stdout
+    sys.stdout.write(f"promoted after {time.monotonic() - began:.1f} s; the old primary: {seen.split()}\n")
+    until(lambda: bed.run(*BED, "console", old, *BOOT.split(), check=False).stdout not in {"", boot}, "the reset")
+    return seen == f"{boot}f\n"
+
+
+def test_a_late_watchdog_leaves_two_primaries_until_apply(
+    released: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("WATCHDOG_FACTOR", "2")
+    with new_bed("patroni", "late", tmp_path) as bed:
+        bed.run(released, "--topology", bed.file, *APPLY)
+        assert outlives_its_lease(bed)
+        until(lambda: not bed.run(released, "--topology", bed.file, "up", check=False).returncode, "the repair")
+        assert "two primaries are possible; apply lengthens them" in warnings(bed)
+        boots = [bed.on(node, BOOT) for node in NODES]
+        kill_apply(bed, "✓ share")
+        bed.tuchanka(*APPLY)
+        assert [bed.on(node, BOOT) for node in NODES] == boots
+        bed.tuchanka("plan")
+        assert not outlives_its_lease(bed)
+        until(lambda: not bed.tuchanka("up", check=False).returncode, "the repair")
+        assert measure(bed, standby(bed))["factor"] > 1.5
+
+
+def test_unmeasured_watchdogs_count_double_until_each_is_measured(released: Path, tmp_path: Path) -> None:
+    with new_bed("pacemaker", "unmeasured", tmp_path) as bed:
+        bed.run(released, "--topology", bed.file, *APPLY)
+        assert bed.on("pg1", FENCING) == "10000ms\n"
+        assert "a failover then takes 23 s instead of 18 s" in warnings(bed)
+        assert "watchdog --measure" in warnings(bed)
+        kill_apply(bed, "✓ share")
+        bed.tuchanka(*APPLY)
+        assert bed.on("pg1", FENCING) == "15000ms\n"
+        assert "has the primary" in bed.tuchanka("watchdog", "--measure", primary(bed), "--yes", check=False).stderr
+        assert "--yes" in bed.tuchanka("watchdog", "--measure", standby(bed), check=False).stderr
+        first = measure(bed, standby(bed))
+        bed.tuchanka("plan")
+        bed.tuchanka("switchover", "shop")
+        factor = max(first["factor"], measure(bed, standby(bed))["factor"])
+        assert factor < 2
+        assert "apply shortens them" in warnings(bed)
+        bed.tuchanka(*APPLY)
+        assert bed.on("pg1", FENCING) == f"{round(5000 + 5000 * factor)}ms\n"
+        assert (bed.tuchanka("plan").returncode, warnings(bed)) == (0, "")
+        assert bed.json("timing")["timing"]["reset_factor"] == factor
+
+
+def test_the_first_apply_refuses_a_watchdog_that_is_taken_and_measures_on_request(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("WATCHDOG_FACTOR", "3")
+    with new_bed("pacemaker", "first", tmp_path) as bed:
+        with bed.meanwhile("pg2", TAKE, f"rm {SYSTEMD}/watchdog.conf"):
+            assert "pg2: systemd takes /dev/watchdog" in bed.tuchanka(*APPLY, check=False).stderr
+        hold = "systemd-run --quiet --unit=holder sh -c 'exec 3> /dev/watchdog; sleep 50; printf V >&3'"
+        with bed.meanwhile("pg1", hold, "pkill -P $(systemctl show --value -p MainPID holder)"):
+            assert "holds /dev/watchdog" in bed.tuchanka(*APPLY, check=False).stderr
+        assert "apply --measure-watchdogs" in warnings(bed)
+        sys.stdout.write(bed.tuchanka(*APPLY, "--measure-watchdogs").stderr)
+        factor = bed.json("watchdog")["clusters"]["prod"]["applied_factor"]
+        assert factor > 2.5
+        assert bed.on("pg1", FENCING) == f"{round(5000 + 5000 * factor)}ms\n"
+        assert (bed.tuchanka("plan").returncode, warnings(bed)) == (0, "")

@@ -1,0 +1,127 @@
+"""A deployment to real kernels, whose TCO watchdog resets after twice its timeout."""
+
+import asyncio
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.real.conftest import Watched
+from tests.real.lab import Running, new_lab
+from tests.real.vms.lab import EXAMPLE
+from tests.real.vms.servers import boot_servers
+from tuchanka.lab.lab import Lab
+from tuchanka.providers.libvirt.hypervisor import LibvirtPaths, virsh_command
+from tuchanka.providers.libvirt.provider import EMULATED_PACE
+from tuchanka.providers.paths import LabPaths
+from tuchanka.waiting import at_pace, wait_until
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+CLUSTER = "tuchanka2"
+STANDBY_SIGNAL = "/var/lib/postgresql/17/krogan2/standby.signal"
+CHIP_S = 9.6
+"""For 5 s the driver sets 8 ticks of 0.6 s, and the chip counts them twice."""
+STOP_SBD = "sbd=$(pgrep -x sbd); (sleep 4; kill -STOP $sbd) < /dev/null > /dev/null 2>&1 &"
+COMMAND_S = 1800.0
+PATIENT_PROGRAM = f"""\
+import sys
+from tuchanka.cli.main import main
+from tuchanka.waiting import at_pace
+with at_pace({EMULATED_PACE}):
+    sys.exit(main())
+"""
+
+
+@dataclass(frozen=True)
+class Servers:
+    lab: Lab
+    file: Path
+
+    def tuchanka(self, *words: str, may_fail: bool = False) -> Any:
+        command = self.lab.inside([sys.executable, "-c", PATIENT_PROGRAM, "--topology", str(self.file), "--json"])
+        environment = {**os.environ, "XDG_STATE_HOME": str(self.file.parent)}
+        done = subprocess.run(
+            [*command, *words],
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            timeout=COMMAND_S,
+            check=not may_fail,
+        )
+        return json.loads(done.stdout or "null")
+
+
+@pytest.fixture(scope="module")
+def servers(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
+    assert watched
+    text = EXAMPLE.read_text().partition("standby_vips")[0]
+    with new_lab() as place, at_pace(EMULATED_PACE):
+        lab, config = asyncio.run(boot_servers(place.folder, text))
+        made = Servers(lab, tmp_path_factory.mktemp("servers") / "my.toml")
+        made.file.write_text(text.replace('provider = "libvirt"', f'provider = "servers"\nssh.config = "{config}"'))
+        made.tuchanka("apply", "--yes", CLUSTER, "--measure-watchdogs")
+        yield made
+
+
+def test_the_measured_time_is_the_chips(servers: Servers) -> None:
+    shown = servers.tuchanka("watchdog")
+    sys.stdout.write(f"{shown}\n")
+    assert [(node["device"]["identity"], node["basis"]) for node in shown["nodes"]] == [("iTCO_wdt", "measured")] * 2
+    assert [node["measurement"]["reset_s"] for node in shown["nodes"]] == pytest.approx([CHIP_S] * 2, abs=0.4)
+    assert shown["clusters"][CLUSTER]["applied_factor"] == 2
+
+
+async def cut_link(lab: Lab, old: str, new: str, events: Running, *, sbd_hangs: bool) -> float:
+    """Return for how long ``new`` was still seen as a standby after the reset of ``old``; below 0 it was not."""
+    reset = still_standby = 0.0
+
+    async def has_reset() -> bool:
+        return events.says("event", "'reboot'")
+
+    async def time_reset() -> None:
+        nonlocal reset
+        await wait_until(has_reset, deadline_s=60, interval_s=0.01, what="the reset")
+        reset = time.monotonic()
+
+    async def is_promoted() -> bool:
+        nonlocal still_standby
+        asked = time.monotonic()
+        if (await lab.machine(new).run(["test", "-e", STANDBY_SIGNAL], check=False)).status:
+            return True
+        still_standby = asked
+        return False
+
+    assert not await is_promoted()
+    if sbd_hangs:  # just before the loss of quorum, at which sbd itself would reset the node
+        await lab.machine(old).run(["sh", "-c", STOP_SBD])
+    cut = await lab.machine(old).link(up=False)
+    await asyncio.gather(time_reset(), wait_until(is_promoted, deadline_s=150, interval_s=0.1, what="the promotion"))
+    sys.stdout.write(f"after the cut: reset {reset - cut:.1f} s, a standby until {still_standby - cut:.1f} s\n")
+    await lab.machine(old).link(up=True)
+    await lab.machine(old).wait_ready()
+    return still_standby - reset
+
+
+@pytest.mark.parametrize("sbd_hangs", [False, True])
+def test_a_cut_link_gives_no_overlap(servers: Servers, sbd_hangs: bool) -> None:
+    if not (state := servers.tuchanka("status", may_fail=True)[0])["healthy"]:
+        servers.tuchanka("up")
+        state = servers.tuchanka("status")[0]
+    roles = {copy["role"]: copy["node"] for copy in state["instances"][0]["copies"]}
+    socket = LibvirtPaths(LabPaths(servers.lab.path).libvirt).socket
+    events = Running(["stdbuf", "-oL", *virsh_command(socket, "event", roles["primary"], "--all", "--loop")])
+    try:
+        margin_s = asyncio.run(cut_link(servers.lab, roles["primary"], roles["standby"], events, sbd_hangs=sbd_hangs))
+    finally:
+        events.stop()
+    sys.stdout.write(f"{events.output}\n")
+    assert margin_s > 0
+    assert events.says("event", "'watchdog'") or not sbd_hangs
