@@ -46,6 +46,18 @@ async def becomes(armed: bool, watchdog: WatchdogFifo) -> None:
     await wait_until(is_so, deadline_s=100, interval_s=0.005, what=f"armed = {armed}")
 
 
+def test_a_late_watchdog_fires_after_a_multiple_of_its_timeout(tmp_path: Path):
+    async def work(watchdog: WatchdogFifo, fired: list[float]) -> None:
+        watchdog.factor = 2
+        watchdog.arm()
+        await asyncio.sleep(1.9 * LONG_S)
+        assert not fired
+        await asyncio.sleep(0.2 * LONG_S)
+        assert fired == [pytest.approx(2 * LONG_S, abs=1)]
+
+    serve(tmp_path / "watchdog", LONG_S, work)
+
+
 def test_the_first_byte_arms_and_v_disarms(tmp_path: Path):
     path = tmp_path / "watchdog"
 

@@ -101,7 +101,8 @@ def _apply_once(
             with TerminalProgress() as progress:
                 measurement = run(measure_server(lab.at(found.topology), node, progress))
             sys.stderr.write(f"{node}: {measurement.identity}: {measurement.summary}\n")
-        found, work = _agree(context, lab, topology, replace(request, agreed=(*request.agreed, *work.clusters)))
+        measured = replace(request, agreed=(*request.agreed, *work.clusters), measure_watchdogs=False)
+        found, work = _agree(context, lab, topology, measured)
     topology, plan = found.topology, found.plan
     if not (work.steps or plan.keys or unfinished(lab.path)):
         if isinstance(lab, Servers) and not (plan.silent or plan.unseen):  # it has these timeouts already
@@ -121,7 +122,8 @@ def _agree(context: typer.Context, lab: Lab | Servers, topology: Topology, reque
 
     def look() -> Survey:
         with TerminalProgress() as progress, progress.step("compare", topology.name):
-            return run(survey(lab, topology, postpone=bool(request.renew)))
+            postpone, measure = bool(request.renew), request.measure_watchdogs
+            return run(survey(lab, topology, postpone=postpone, take_over=request.take_over, measure=measure))
 
     found = look()
     while True:

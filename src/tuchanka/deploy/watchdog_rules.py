@@ -3,8 +3,10 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from tuchanka.deploy.model import Obstacle
+from tuchanka.deploy.model import Obstacle, Plan
 from tuchanka.deploy.reshape import reshape_of
+from tuchanka.deploy.steps import decide
+from tuchanka.errors import LabError
 from tuchanka.lab.blueprint import blueprint_of, watchdog_s
 from tuchanka.lab.watchdogs import PROBE_S, Basis, Device, Measurement, factors_of, rate_device, with_factors
 from tuchanka.stacks.traits import NAMES
@@ -107,6 +109,17 @@ def next_factors(
     return factors
 
 
+def find_refusal(plan: Plan, earlier: Sequence[Topology], now: Topology, *, take_over: bool) -> Obstacle | None:
+    """Return why ``apply`` would refuse a plan, if something that was changed by hand may be the cause."""
+    if not any(difference.by_hand for difference in plan.differences):
+        return None
+    try:
+        decide(plan, earlier[0], now, earlier[1:], take_over=take_over, prune=True)
+    except LabError as error:
+        return Obstacle(error.where, error.what, error.hint)
+    return None
+
+
 def failover_s(topology: Topology, cluster: str, factor: float) -> float:
     """Return the predicted time of a failover that no fencing device shortens, with timeouts for this factor."""
     adapted = with_factors(topology, {cluster: factor})
@@ -142,7 +155,8 @@ def find_conflicts(topology: Topology, watchdog: NodeWatchdog, *, is_bare: bool)
         return
     yield from find_holders(node, device)
     if watchdog.basis == "failed":
-        hint = "enable it in the firmware, or load another driver; then measure it again"
+        again = "apply --measure-watchdogs" if is_bare else f"watchdog --measure {node}"
+        hint = f"enable it in the firmware, or load another driver; then run 'tuchanka {again}'"
         yield Obstacle(node, f"its watchdog ({device.identity}) did not reset it when it was measured", hint)
 
 

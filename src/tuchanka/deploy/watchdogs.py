@@ -1,7 +1,6 @@
 """The watchdogs' part in ``plan`` and ``apply`` on servers: timeouts for the devices that the nodes have now."""
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 from tuchanka.cluster.health import problems
 from tuchanka.deploy import changes
@@ -22,17 +21,15 @@ from tuchanka.waiting import apart
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """The ``topology`` with the factors for this ``apply``, and its plan. The ``needed`` factors may have to wait."""
+    """The ``topology`` with the factors for this ``apply``, and its plan.
+
+    ``is_postponed``: the timeouts that the watchdogs need take another change after this one.
+    """
 
     topology: Topology
     plan: Plan
     watchdogs: tuple[NodeWatchdog, ...] = ()
-    needed: Mapping[str, float] = field(default_factory=dict)
-
-    @property
-    def is_postponed(self) -> bool:
-        """Whether the needed timeouts take another change after this one."""
-        return bool(self.needed) and self.needed != factors_of(self.topology)
+    is_postponed: bool = False
 
     @property
     def measurable(self) -> tuple[str, ...]:
@@ -51,8 +48,14 @@ async def rate_watchdogs(servers: Deployment) -> tuple[NodeWatchdog, ...]:
     return rules.rate_nodes(servers.topology, dict(devices), read_record(servers.path).measurements)
 
 
-async def survey(lab: Lab | Servers, topology: Topology, *, postpone: bool = False) -> Survey:
-    """Make the plan, on servers with the timeouts that their watchdogs need, unless that is to be postponed."""
+async def survey(
+    lab: Lab | Servers, topology: Topology, *, postpone: bool = False, take_over: bool = False, measure: bool = False
+) -> Survey:
+    """Make the plan, on servers with the timeouts that their watchdogs need.
+
+    The timeouts stay as they are with ``postpone``, and where changing them would block the rest of the plan.
+    ``measure``: new servers are about to be measured, so an earlier failure is no obstacle.
+    """
     if isinstance(lab, Lab):
         return Survey(topology, await plan_lab(lab, topology))
     watchdogs = await rate_watchdogs(lab.at(topology))
@@ -60,20 +63,26 @@ async def survey(lab: Lab | Servers, topology: Topology, *, postpone: bool = Fal
     running = {one.name: one.reset_factor for one in lab.topology.clusters if changes.is_set_up(lab, one)}
     earlier = (lab.topology, *changes.unfinished_topologies(lab))
     wanted = with_factors(topology, rules.next_factors(topology, needed, earlier, running, postpone=postpone))
-    plan = await plan_lab(lab, wanted)
-    if any(lab.topology.has_machine(name) for name in plan.bare):  # a server is replaced, with no other change
-        held = with_factors(topology, rules.next_factors(topology, needed, earlier, running, postpone=True))
-        if held != wanted:
+    held = with_factors(topology, rules.next_factors(topology, needed, earlier, running, postpone=True))
+    plan, refusal = await plan_lab(lab, wanted), None
+    if wanted != held:
+        refusal = rules.find_refusal(plan, earlier, wanted, take_over=take_over)
+        if refusal or any(
+            lab.topology.has_machine(name) for name in plan.bare
+        ):  # a replacement is a change by itself
             wanted, plan = held, await plan_lab(lab, held)
     obstacles, warnings = list[Obstacle](), list[Obstacle]()
     for rated in watchdogs:
         is_bare = rated.node in plan.bare
         blocks = is_bare and rules.requires_watchdogs(topology.cluster(rated.cluster))
-        (obstacles if blocks else warnings).extend(rules.find_conflicts(topology, rated, is_bare=is_bare))
+        judged = replace(rated, basis="unmeasured") if is_bare and measure else rated
+        (obstacles if blocks else warnings).extend(rules.find_conflicts(topology, judged, is_bare=is_bare))
     postponed = needed != factors_of(wanted)
     warnings += rules.explain_factors(wanted, watchdogs, running, needed, bare=plan.bare, postponed=postponed)
+    if refusal:
+        warnings.append(replace(refusal, what=f"the timeouts for the watchdogs have to wait: {refusal.what}"))
     plan = replace(plan, obstacles=(*plan.obstacles, *obstacles), warnings=(*plan.warnings, *warnings))
-    return Survey(wanted, plan, watchdogs, needed)
+    return Survey(wanted, plan, watchdogs, is_postponed=postponed and not refusal)
 
 
 async def measure_server(servers: Deployment, node: str, progress: Progress) -> Measurement:

@@ -98,7 +98,9 @@ def reset_after_s(*reports: str) -> float:
 async def _arm(server: Node, timeout_s: int) -> tuple[str, str]:
     """Return what the program wrote until its end, or the server's; ``run`` would drop that with the connection."""
     limit_s = LIMIT_FACTOR * timeout_s
-    program = ["perl", "-e", read_script("watchdog_reset.pl"), DEVICE, str(timeout_s), str(limit_s), REPORT]
+    # Without our mark in its environment it outlives a lost connection: an early end would look like an early reset.
+    perl = ["env", "-i", "PATH=/usr/bin:/bin", "perl", "-e", read_script("watchdog_reset.pl")]
+    program = [*perl, DEVICE, str(timeout_s), str(limit_s), REPORT]
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(
         *await server.command(program), stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe

@@ -13,7 +13,7 @@ my ( $device, $timeout, $limit, $path ) = @ARGV;
 my $WDIOC_SETTIMEOUT = 0xC0045706;    # linux/watchdog.h
 my $INTERVAL_S       = 0.02;
 $| = 1;
-$SIG{PIPE} = 'IGNORE';
+$SIG{PIPE} = $SIG{HUP} = 'IGNORE';
 
 sub uptime {
     open my $file, '<', '/proc/uptime' or die "/proc/uptime: $!\n";
