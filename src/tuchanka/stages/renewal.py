@@ -4,7 +4,6 @@ They are the deployment's at once, and each machine is marked as owing them unti
 brings a cluster up ends that: after a kill, and after a rollback to a time when the machines had the old ones.
 """
 
-import shlex
 from collections.abc import Collection, Mapping
 from enum import StrEnum
 from pathlib import Path
@@ -13,7 +12,7 @@ from tuchanka.errors import LabError, TuchankaError
 from tuchanka.files import File, write_atomically
 from tuchanka.lab.configuration import configuration_of
 from tuchanka.lab.lab import Deployment, needed_by
-from tuchanka.lab.progress import Progress, Silent
+from tuchanka.lab.progress import Progress
 from tuchanka.lab.secrets import OF_ALL, certificate_files, ensure_secrets, forget_certificates
 from tuchanka.lab.stack import stacks_of
 from tuchanka.providers.base import Node, make_ready
@@ -72,7 +71,7 @@ async def catch_up(
     """Put in force what the cluster's machines owe, and return why some go on owing it: they may be lost for good.
 
     Each is shown as a failed step. Those to ``wake`` are switched on for it. A cluster that lacks a primary gets
-    nothing yet.
+    nothing yet, and no node gets new passwords until every running node can take them.
     """
     nodes = _owing(lab, Renewable.PASSWORDS, [node.name for node in cluster.nodes])
     certified = _owing(lab, Renewable.CERTIFICATES, needed_by(lab.topology, [cluster]))
@@ -84,8 +83,14 @@ async def catch_up(
         return [LabError("lacks a primary", where=cluster.name)]
     await together(*(make_ready(lab.machine(name)) for name in {*nodes, *certified} if name in wake))
     _, failed = await apart(*(_certify(lab, name, progress) for name in certified))
-    given, silent = await apart(*(_give_passwords(lab, name, progress) for name in nodes))
-    if given:
+    # A running node that keeps the old key while the others load the new key is cut off from them.
+    members = {node.name for node in state.nodes if node.online or node.stack_running} & {*nodes}
+    staged, silent = await apart(*(_stage_passwords(lab, name, progress) for name in nodes))
+    if not members <= {*staged}:
+        return [*failed, *silent]
+    given, refused = await apart(*(_switch_passwords(lab, name) for name in staged))
+    silent += refused
+    if given and members <= {*given}:
         with progress.step("passwords", cluster.name):
             for instance in cluster.instances:
                 await set_passwords(lab, instance, primaries[instance.name])
@@ -114,10 +119,16 @@ async def _certify(lab: Deployment, name: str, progress: Progress) -> None:
     (_owed(lab, Renewable.CERTIFICATES) / name).unlink(missing_ok=True)
 
 
-async def _give_passwords(lab: Deployment, node: str, progress: Progress) -> str:
-    """Replace a node's files, and return its name."""
+async def _stage_passwords(lab: Deployment, node: str, progress: Progress) -> str:
+    """Put a node's new files beside its old files, and return its name."""
     with progress.step("passwords", node):
-        await _replace(lab.machine(node), password_files(lab, node))
+        await _stage(lab.machine(node), password_files(lab, node))
+    return node
+
+
+async def _switch_passwords(lab: Deployment, node: str) -> str:
+    """Replace a node's files by the staged files, and return its name."""
+    await _switch(lab.machine(node), password_files(lab, node))
     return node
 
 
@@ -125,11 +136,20 @@ async def before_setup(lab: Deployment, cluster: Cluster) -> None:
     """Give nodes that were installed with older passwords those that their instances are about to be made with."""
     for name in _owing(lab, Renewable.PASSWORDS, [node.name for node in cluster.nodes]):
         await make_ready(lab.machine(name))
-        await _give_passwords(lab, name, Silent())
+        await _replace(lab.machine(name), password_files(lab, name))
 
 
 async def _replace(machine: Node, files: Mapping[str, File]) -> None:
     """Replace files that belong together by one command, and so that it outlives a loss of power."""
+    await _stage(machine, files)
+    await _switch(machine, files)
+
+
+async def _stage(machine: Node, files: Mapping[str, File]) -> None:
     await machine.put({path + NEW: file for path, file in files.items()})
-    script = f'set -- {shlex.join(files)}; for it; do sync "$it{NEW}"; done; for it; do mv -T "$it{NEW}" "$it"; done'
-    await machine.run(["sh", "-ec", f'{script}; for it; do sync "${{it%/*}}"; done', "replace"])
+    await machine.run(["sync", "--", *(path + NEW for path in files)])
+
+
+async def _switch(machine: Node, paths: Collection[str]) -> None:
+    script = f'for file; do mv -T "$file{NEW}" "$file"; done; for file; do sync "${{file%/*}}"; done'
+    await machine.run(["sh", "-ec", script, "replace", *paths])
