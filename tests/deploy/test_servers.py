@@ -8,10 +8,9 @@ import pytest
 
 from tests.conftest import ROOT
 from tuchanka.deploy.bare import judge, needs_of, ports_to_try
-from tuchanka.errors import InputError, LabError, TopologyError
+from tuchanka.errors import InputError, TopologyError
 from tuchanka.faults.catalogue import CATALOGUE
 from tuchanka.faults.drills import DRILLS, is_in_window, refuse_forbidden
-from tuchanka.lab.hold import Version, to_fetch, version_in
 from tuchanka.lab.stack import machine_files
 from tuchanka.stacks.common.instance import verifier
 from tuchanka.stacks.pacemaker.render.pcs_scripts import for_older
@@ -82,29 +81,6 @@ def test_an_older_pcs_gets_its_own_words():
         *("a", "promotable", "notify=true")
     ]
     assert for_older(["no-quorum-policy=fence", "meta"]) == ["no-quorum-policy=suicide", "meta"]
-
-
-OWN = Version(5, "ours", "a")
-
-
-@pytest.mark.parametrize(
-    ("first", "second", "fetched"),
-    [
-        (OWN, Version(4, "ours", "b"), None),
-        (Version(4, "ours", "b"), Version(), None),
-        (OWN, Version(6, "ours", "b"), "pg2"),
-        (Version(5, "ours", "of a colleague"), Version(), "pg1"),
-        (Version(1, "another", "b"), Version(), "pg1"),
-    ],
-)
-def test_the_newest_state_counts(first: Version, second: Version, fetched: str | None):
-    assert to_fetch(OWN, {"pg1": first, "pg2": second}) == fetched
-    assert version_in(str(OWN)) == OWN
-
-
-def test_the_nodes_of_two_deployments_are_not_mixed():
-    with pytest.raises(LabError, match="weren't deployed together"):
-        to_fetch(OWN, {"pg1": OWN, "pg2": Version(1, "another", "b")})
 
 
 @pytest.mark.parametrize(

@@ -23,6 +23,7 @@ class Sshd:
 
     folder: Path
     way: str
+    port: int
     process: subprocess.Popen[bytes]
 
     def console(self, script: str) -> str:
@@ -37,7 +38,7 @@ class Sshd:
 
 
 @contextmanager
-def sshd(folder: Path, name: str, setup: str = "") -> Iterator[Sshd]:
+def sshd(folder: Path, name: str, setup: str = "", port: int = 0) -> Iterator[Sshd]:
     """Give a server; ``setup`` is a bash script that runs on it before sshd starts."""
     own = folder / name
     (own / "var-lib").mkdir(parents=True, exist_ok=True)
@@ -48,13 +49,13 @@ def sshd(folder: Path, name: str, setup: str = "") -> Iterator[Sshd]:
     (own / "setup").write_text(setup)
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
+        port = port or probe.getsockname()[1]
     way = f"  HostName 127.0.0.1\n  Port {port}\n  User admin\n  IdentityFile {own}/user\n  IdentitiesOnly yes\n"
     spaces = ["unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]
     argv = ["setpriv", "--pdeathsig", "KILL", *spaces, "sh", START, own, name, str(port)]
     with (own / "log").open("w") as log:
         process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-    server = Sshd(own, f"{way}  UserKnownHostsFile {own}/known_hosts\n", process)
+    server = Sshd(own, f"{way}  UserKnownHostsFile {own}/known_hosts\n", port, process)
     try:
         until(lambda: process.poll() is not None or "Server listening" in (own / "log").read_text(), "sshd")
         assert process.poll() is None, (own / "log").read_text()

@@ -6,7 +6,8 @@ import shutil
 import signal
 import sys
 from collections.abc import Coroutine, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, TypeVar
@@ -19,16 +20,19 @@ from tuchanka.errors import DeadlineExceeded, HostError, LabError, MachineError,
 from tuchanka.lab.blueprint import profile_timeouts, read_timeouts, watchdog_s
 from tuchanka.lab.causes import log_causes
 from tuchanka.lab.folder import LabFolder, labs_root
-from tuchanka.lab.hold import Hold, fetch_state, server_of
+from tuchanka.lab.hold import Hold
 from tuchanka.lab.lab import Lab
 from tuchanka.lab.recorded import as_applied
 from tuchanka.lab.revision import read_stamp, refuse_newer
 from tuchanka.lab.secrets import hide_secrets
 from tuchanka.lab.servers import Servers, folder_of
+from tuchanka.lab.shared_state import fetch_state, node_names, reach_like, server_of
 from tuchanka.lint.instances import outdated
 from tuchanka.lint.topology import usable
 from tuchanka.providers import registry
 from tuchanka.providers.paths import folders_of
+from tuchanka.stages.borrowed_files import borrow_missing
+from tuchanka.stages.own_files import missing_files
 from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.load import default_text, load, parse, read
 from tuchanka.topology.types import Cluster, Topology
@@ -45,6 +49,8 @@ DEPLOYED = ADOPTED | {
     *("archive", "roles", "reboot"),
 }
 """Those that take servers which ``apply`` has deployed. Any other is refused as soon as it reads such a topology."""
+HOLD: ContextVar[Hold | None] = ContextVar("hold", default=None)
+"""The lock on servers under which ``run`` works."""
 T = TypeVar("T")
 Clusters = Annotated[list[str] | None, typer.Argument(help="Clusters.", show_default="all")]
 Targets = Annotated[list[str] | None, typer.Argument(help="Clusters or nodes.", show_default="all")]
@@ -186,7 +192,7 @@ def tell(failed: Sequence[TuchankaError]) -> None:
 def open_deployment(context: typer.Context) -> Lab | Servers:
     """Return the topology's servers, or else the lab."""
     topology, _ = read_topology(context)
-    return Servers(topology) if topology.on_servers else open_lab(context)
+    return Servers(topology, copy=folder_of(topology)) if topology.on_servers else open_lab(context)
 
 
 def open_made(context: typer.Context) -> Lab | Servers:
@@ -220,34 +226,57 @@ def open_servers(context: typer.Context, hold: Hold | None = None) -> Servers:
         LabError: they are another deployment's.
     """
     wanted, _ = read_topology(context)
-    folder, nodes = folder_of(wanted), [machine.name for machine in wanted.machines if wanted.is_node(machine.name)]
-    run(hold.take(nodes) if hold else fetch_state(folder, [server_of(wanted, name) for name in nodes]))
+    if hold:
+        run(hold.take(node_names(wanted)))
+        folder = hold.folder
+    else:
+        folder = run(fetch_state(folder_of(wanted), [server_of(wanted, name) for name in node_names(wanted)]))
     hide_secrets(folder)
-    if not Servers(wanted).is_deployed:
-        return Servers(wanted, hold=hold)
+    servers = Servers(wanted, hold=hold, copy=folder)
+    if not servers.is_deployed:
+        return servers
     folder.keep_beside(settings(context).topology_folder)
     kept = built_from(folder)
     if kept.name != wanted.name:
         what = f"these servers were deployed as {kept.name!r}"
         raise LabError(what, where=f"{wanted.source}: name", hint="write that name, or name other servers")
-    ssh = replace(wanted.ssh, hosts={**kept.ssh.hosts, **wanted.ssh.hosts})
-    return Servers(replace(kept, ssh=ssh, source=wanted.source), hold=hold)
+    servers = servers.at(reach_like(kept, wanted))
+    if missing_files(servers.topology):
+        run(borrow_missing(replace(servers, hold=None)))
+    return servers
+
+
+def borrow_files(context: typer.Context) -> None:
+    """If the topology of deployed servers names files that are missing here, read them from the nodes.
+
+    Raises:
+        LabError: the servers are another deployment's.
+    """
+    topology, _ = read_topology(context)
+    if topology.on_servers and not topology.adopted and missing_files(topology):
+        with suppress(MachineError):  # the files are then reported as missing
+            open_servers(context)
 
 
 @contextmanager
 def held_servers(context: typer.Context) -> Iterator[Servers]:
     """Open the servers for one command alone, of all administrators."""
     wanted, _ = read_topology(context)
-    hold = Hold(folder_of(wanted), wanted, context.info_name or "")
-    servers = open_servers(context, hold)
-    hold.topology = servers.topology
-    refuse_newer(read_stamp(servers.path), wanted.name)
-    try:
-        with log_causes(servers):
-            yield servers
-    finally:
-        with suppress(MachineError, DeadlineExceeded):  # then the next command of this user gives it to them
-            asyncio.run(hold.publish())
+    hold = Hold(folder_of(wanted), wanted, context.info_name or "", override=settings(context).without_majority)
+    with closing(hold):
+        servers = open_servers(context, hold)
+        hold.topology = servers.topology
+        refuse_newer(read_stamp(servers.path), wanted.name)
+        if hold.overridden:
+            sys.stderr.write(f"tuchanka: warning: {wanted.name}: {hold.overridden}; continuing as requested\n")
+        outer = HOLD.set(hold)
+        try:
+            with log_causes(servers):
+                yield servers
+        finally:
+            HOLD.reset(outer)
+            with suppress(MachineError, DeadlineExceeded):  # then the next command of this user gives it to them
+                asyncio.run(hold.publish())
 
 
 def open_lab(context: typer.Context, *, make: bool = False) -> Lab:
@@ -309,13 +338,19 @@ def choose(topology: Topology, names: list[str] | None) -> tuple[Cluster, ...]:
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
-    """Do the work to its end; Ctrl-C or SIGTERM cancels it, and it cleans up after itself."""
+    """Do the work to its end; Ctrl-C or SIGTERM cancels it, and it cleans up after itself.
+
+    Raises:
+        LockLost: the lock on the servers is lost, which cancels it too.
+    """
 
     async def cancellable() -> T:
         task = asyncio.current_task()
         if task:
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-        return await work
+        if (hold := HOLD.get()) is None:
+            return await work
+        return await hold.supervise(work)
 
     before = signal.getsignal(signal.SIGTERM)
     try:

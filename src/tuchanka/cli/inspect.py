@@ -14,7 +14,7 @@ from rich.text import Text
 from tuchanka import __version__
 from tuchanka.adopt import survey
 from tuchanka.cli import refuse
-from tuchanka.cli.context import built_from, lab_path, read_topology, run
+from tuchanka.cli.context import borrow_files, built_from, lab_path, read_topology, run
 from tuchanka.cli.options import settings, worded
 from tuchanka.cli.output import show, show_json, write_files
 from tuchanka.doctor import console as doctor_console
@@ -27,9 +27,11 @@ from tuchanka.lint.formats import as_github, as_sarif
 from tuchanka.prediction import Prediction, RuleResult, TimingSheet
 from tuchanka.stages.machines import tree
 from tuchanka.topology.differ import differences
+from tuchanka.topology.load import parse
 from tuchanka.topology.remarks import counted
 from tuchanka.topology.schema import schema as make_schema
 from tuchanka.topology.types import Topology
+from tuchanka.topology.values import SSH_HOST
 
 
 def timing(context: typer.Context) -> None:
@@ -143,12 +145,22 @@ def topology(
     context: typer.Context,
     diff: Annotated[bool, typer.Option("--diff", help="Show only the differences from the lab's own copy.")] = False,
     schema: Annotated[bool, typer.Option("--schema", help="Its keys as a JSON Schema, for editors.")] = False,
+    host: Annotated[
+        str | None, typer.Option("--from", metavar="HOST", help="Read the applied topology from this node by SSH.")
+    ] = None,
+    ssh_config: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="For --from, as for ssh -F.", show_default="~/.ssh/config")
+    ] = None,
 ) -> None:
     """Print the topology with its comments, to be edited: [bold]tuchanka topology > my.toml[/]."""
     if schema:
         show_json(make_schema())
         return
-    read, text = read_topology(context)
+    if ssh_config and host is None:
+        raise InputError("--ssh-config needs --from", hint="add --from HOST")
+    if diff and host is not None:
+        raise InputError("--diff can't be used with --from", hint="'tuchanka plan' shows what differs")
+    read, text = read_topology(context) if host is None else _download(context, host, ssh_config)
     if diff:
         _differ(context, read)
         return
@@ -163,6 +175,20 @@ def topology(
         show_json(asdict(read) | then)
     else:
         typer.echo(text, nl=False)
+
+
+def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tuple[Topology, str]:
+    """Return the applied topology and its text; a file of ``--topology`` only says how to reach the host."""
+    from tuchanka.lab.download import download_topology  # noqa: PLC0415 - the other commands don't need tomlkit
+
+    if not SSH_HOST.fullmatch(host):
+        raise InputError(f"{host!r} is no host", hint="pass NAME or USER@NAME; a port belongs in ~/.ssh/config")
+    config = str(ssh_config.absolute()) if ssh_config else None
+    if settings(context).topology is not None:
+        ssh = read_topology(context)[0].ssh
+        host, config = ssh.hosts.get(host, host), config or ssh.config
+    text = run(download_topology(host, config))
+    return parse(text, host, Path(), existing=True), text
 
 
 def _differ(context: typer.Context, read: Topology) -> None:
@@ -192,7 +218,7 @@ def check(
         _check_for(context, form, offline=offline)
         return
     read, _ = read_topology(context)
-    findings = _findings(read, offline=offline)
+    findings = _findings(context, read, offline=offline)
     errors = [finding for finding in findings if finding.severity == "error"]
     if settings(context).json:
         show_json([asdict(finding) for finding in findings])
@@ -205,8 +231,10 @@ def check(
         raise typer.Exit(1)
 
 
-def _findings(read: Topology, *, offline: bool) -> tuple[Finding, ...]:
+def _findings(context: typer.Context, read: Topology, *, offline: bool) -> tuple[Finding, ...]:
     """Return those of the file, and of its servers."""
+    if not offline:
+        borrow_files(context)
     return (*refuse.findings(read), *(run(survey.findings(read)) if read.adopted and not offline else ()))
 
 
@@ -214,7 +242,7 @@ def _check_for(context: typer.Context, form: Literal["github", "sarif"], *, offl
     """Print the findings for a program; a file without a meaning is one, too."""
     try:
         read, text = read_topology(context)
-        findings = _findings(read, offline=offline)
+        findings = _findings(context, read, offline=offline)
     except TopologyError as error:
         text = settings(context).text or ""
         where, _, key = error.where.partition(": ")

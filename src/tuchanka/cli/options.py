@@ -31,6 +31,7 @@ class Globals:
     text: str | None = None
     command: str = ""
     adopted: bool = False
+    without_majority: bool = False
 
     @property
     def topology_folder(self) -> Path | None:

@@ -1,264 +1,349 @@
-"""What a lab has in its folder, servers have on their nodes: the lock, and the state, which all administrators share.
+"""One command's lock on the servers of a deployment, under which it changes the state that all administrators share.
 
-A command works on a copy of the state. What it has written there goes to the nodes before its next command on any
-server, so the state is never behind what was done. The lock lasts as long as its holder's login.
+A command works on a local copy of the state. What it has written there goes to the servers before its next command on
+any server, so the state is never behind what was done. The lock on a machine lasts as long as its holder's login.
+``majority`` says how many locks a command needs.
 """
 
 import asyncio
-import fcntl
 import getpass
-import hashlib
-import io
 import os
 import platform
 import shutil
-import tarfile
-import uuid
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass
-from pathlib import Path
+from collections.abc import Collection, Coroutine, Iterable, Sequence
+from typing import IO, Any, NoReturn, TypeVar
 from weakref import WeakKeyDictionary
 
-from tuchanka.errors import DeadlineExceeded, LabBusy, LabError, MachineError, TuchankaError
-from tuchanka.files import printable, write_atomically
+from tuchanka.errors import CommandFailed, DeadlineExceeded, LabBusy, LabError, MachineError, TuchankaError
+from tuchanka.files import printable
+from tuchanka.lab import state_copy
 from tuchanka.lab.folder import LabFolder, read_stages
+from tuchanka.lab.lab import needed_by
+from tuchanka.lab.majority import OVERRIDE, OVERRIDE_STEP, Version, may_continue, may_start, newest_of, version_in
+from tuchanka.lab.shared_state import (
+    COMPARE_AND_SET,
+    CONFLICT,
+    LOCK,
+    STATE,
+    choose_copy,
+    fetch_state,
+    node_names,
+    reach_like,
+    read_kept,
+    server_of,
+    show_version,
+    update_copy,
+)
 from tuchanka.providers.base import Completed
 from tuchanka.providers.machine import Executor
-from tuchanka.providers.servers import Server, server
-from tuchanka.providers.ssh import ENDED
+from tuchanka.providers.servers import Server
 from tuchanka.topology.types import Topology
 from tuchanka.waiting import apart, wait_until
 
-STATE = "/var/lib/tuchanka/state.tar"
-"""For root alone: it has the passwords."""
-VERSION = "version"
-OWN = frozenset({VERSION, "cibs", "logs"})
-"""What a copy has beside the state."""
-UNTOUCHED = 9
-SHOW = f"test -d {Path(STATE).parent} || exit {UNTOUCHED}; tar --extract --to-stdout --file={STATE} {VERSION}"
-KEEP = f"""\
-umask 077
-mkdir -p {Path(STATE).parent}
-cat > {STATE}.new
-test "$(stat --format=%s {STATE}.new)" = "$1"
-sync {STATE}.new
-mv {STATE}.new {STATE}
-sync {Path(STATE).parent}
-"""
-# Arguments: the mark of the login, and who has it. It prints who holds the lock, if that is another process.
-LOCK = f"""\
-cd {ENDED}
-exec 9>> lock
-flock 9
-touch holder
-if read -r mark who < holder && [ "${{mark%.*}}" != "${{1%.*}}" ] &&
-    echo "$mark" | grep -qszxF -f - /proc/[0-9]*/cmdline
-then echo "$who"
-else echo "$1 $2" > holder
-fi
-"""
+__all__ = ["STATE", "GuardedServer", "Hold", "LockLost", "NoMajority", "fetch_state", "server_of"]
+
+T = TypeVar("T")
 LET_GO_S = 3.0
 """A command that was killed has lost its logins by then."""
+WATCH_S, RELOCK_S = 0.25, 10.0
+ONLY_IF = f"if no other administrator is working on the cluster, repeat the command with {OVERRIDE}"
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class Version:
-    """The ``serial`` number of a state, which ``deployment`` it is of, and the hash of its ``content``."""
-
-    serial: int = 0
-    deployment: str = ""
-    content: str = ""
-
-    def __str__(self) -> str:
-        return f"{self.serial} {self.deployment} {self.content}"
+class NoMajority(LabError):
+    """Too few machines answer to exclude another command, or to know the newest state."""
 
 
-def version_in(text: str) -> Version:
-    """Read a version; where there is none, that of no state. Pure."""
-    words = text.split()
-    return Version(int(words[0]), *words[1:]) if len(words) == 3 and words[0].isdecimal() else Version()
-
-
-def to_fetch(own: Version, theirs: Mapping[str, Version]) -> str | None:
-    """Return the node whose state replaces the copy; none where the copy is as new, or newer. Pure.
-
-    Raises:
-        LabError: the nodes are of several deployments.
-    """
-    having = {node: version for node, version in theirs.items() if version.serial}
-    if len({version.deployment for version in having.values()}) > 1:
-        hint = "name the servers of one deployment"
-        raise LabError("weren't deployed together", where=", ".join(having), hint=hint)
-    newest = max(having, key=having.__getitem__, default=None)
-    if newest is None or having[newest] == own:
-        return None
-    return newest if having[newest].deployment != own.deployment or having[newest].serial >= own.serial else None
-
-
-def server_of(topology: Topology, name: str) -> Server:
-    """Return the server of this name, which need not be in the topology any more."""
-    return server(name, topology.ssh.hosts.get(name, name), topology.ssh.config)
-
-
-def _own_version(folder: LabFolder) -> Version:
-    file = folder.path / VERSION
-    return version_in(file.read_text(encoding="utf-8") if file.exists() else "")
-
-
-def _files(folder: LabFolder) -> dict[str, Path]:
-    """Return the files of the state, without locks and what is half written."""
-    tops = (entry for entry in folder.path.iterdir() if entry.name not in OWN)
-    every = (file for top in tops for file in (top, *top.rglob("*")) if file.is_file())
-    kept = (file for file in every if file.suffix != ".lock" and not file.name.startswith("."))
-    return {str(file.relative_to(folder.path)): file for file in sorted(kept)}
-
-
-@contextmanager
-def _alone(folder: LabFolder) -> Iterator[None]:
-    """Keep other commands of this user from replacing the copy, which takes milliseconds."""
-    folder.path.mkdir(parents=True, exist_ok=True, mode=0o700)
-    with (folder.path / "copy.lock").open("a") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
-
-
-def _clear(folder: LabFolder) -> None:
-    (folder.path / VERSION).unlink(missing_ok=True)
-    for entry in folder.path.iterdir():
-        if entry.name not in OWN and entry.suffix != ".lock":
-            shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
-
-
-async def fetch_state(folder: LabFolder, nodes: Sequence[Server]) -> dict[str, Version]:
-    """Bring the copy up to date, and return node → the version that it has, of those that answer.
-
-    Raises:
-        MachineError: none does.
-        LabError: see ``to_fetch``.
-    """
-
-    async def ask(node: Server) -> tuple[str, Completed]:
-        return node.name, await node.run(["sh", "-c", SHOW, "state"], check=False)
-
-    answers, failed = await apart(*map(ask, nodes))
-    if not (theirs := {name: version_in(shown.stdout) for name, shown in answers}):
-        raise failed[0]
-    if newest := to_fetch(_own_version(folder), theirs):
-        packed = await next(node for node in nodes if node.name == newest).get(STATE)
-        with _alone(folder), tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-            if to_fetch(_own_version(folder), theirs):
-                _clear(folder)
-                archive.extractall(folder.path, filter="data")
-    elif folder.exists and not failed and all(shown.status == UNTOUCHED for _, shown in answers):
-        with _alone(folder):  # all of them were installed anew
-            _clear(folder)
-    return theirs
+class LockLost(LabError):
+    """Another command may have worked on the cluster since this command took the lock."""
 
 
 class Hold:
-    """One command's lock on the nodes of a deployment, and what takes its state there.
+    """One command's lock on the nodes and the witness of a deployment, and what takes its state there.
 
-    The ``topology`` says how they are reached. A witness gets neither: it may serve other deployments, too.
+    ``folder`` is the copy of the state: before ``take``, the copy that was last used with these servers. The
+    ``topology`` says how they are reached.
     """
 
-    def __init__(self, folder: LabFolder, topology: Topology, command: str) -> None:
-        self._folder, self.topology, self._nodes = folder, topology, set[str]()
+    def __init__(self, folder: LabFolder, topology: Topology, command: str, *, override: bool = False) -> None:
+        self.folder, self.topology = folder, topology
+        self.overridden = ""
+        """What ``override`` has permitted, if it was needed."""
+        self._override = override
         self._who = f"'tuchanka {command}' of {getpass.getuser()} on {platform.node()} (PID {os.getpid()})"
-        self._logins: dict[str, str] = {}
-        self._given: dict[str, Version] = {}
+        self._deployment, self._serial = "", 0
+        self._step = 1  # what the next change adds to the serial number
+        self._nodes, self._witnesses = set[str](), set[str]()
+        self._voters = set[str]()  # empty until ``take`` has ended
+        self._logins: dict[str, tuple[Server, str]] = {}
+        self._versions: dict[str, Version] = {}  # what each locked machine has
+        self._refused: dict[str, Version] = {}  # what a machine has failed to store
+        self._reservation: IO[str] | None = None
+        self._lost: LockLost | None = None
         self._turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = WeakKeyDictionary()
 
     async def take(self, names: Iterable[str]) -> None:
-        """Lock the nodes that answer, in the order that everybody takes, and fetch their state.
+        """Lock these nodes and the deployment's other machines, as far as they answer, and fetch the state.
 
         Raises:
-            LabBusy: somebody else has one of them.
-            MachineError: none answers.
+            LabBusy: another command has one of them.
+            MachineError: no node answers.
+            NoMajority: too few machines answer, or the newest state is on a node that doesn't.
         """
-        nodes = [server_of(self.topology, name) for name in sorted(names)]
-        self._nodes = {node.name for node in nodes}
-        _, failed = await apart(*(node.log_in() for node in nodes))
-        for node in nodes:
-            if node.name not in {error.where for error in failed}:
-                await self.lock(node)
-        self._given = await fetch_state(self._folder, nodes)
+        try:
+            await self._take(names)
+        except TuchankaError:
+            for machine, _ in self._logins.values():
+                await machine.disconnect()
+            self.close()
+            raise
 
-    async def lock(self, node: Server) -> None:
-        """Log in, and have the lock for this login.
+    async def _take(self, names: Iterable[str]) -> None:
+        self._nodes, self._witnesses = {*names}, _witnesses_of(self.topology)
+        _, failed = await apart(*(machine.log_in() for machine in self._servers(self._nodes | self._witnesses)))
+        shown = await self._lock_all(self._nodes, failed)
+        if not shown:
+            raise next(error for error in failed if error.where in self._nodes)
+        self.folder, self._deployment = choose_copy(self.folder, self._servers(self._nodes), shown)
+        self._reservation = state_copy.reserve(self.folder, self._who)
+        await self._lock_all(self._witnesses, failed)
+        await self._fetch()
+        # The file may be outdated, or name machines that are yet to come: the applied topology says which vote.
+        while (applied := self._applied()) and (more := _voters_of(applied) - self._nodes - self._witnesses):
+            self.topology = applied
+            self._nodes |= {*node_names(applied)}
+            self._witnesses = (self._witnesses | _witnesses_of(applied)) - self._nodes
+            failed += (await apart(*(machine.log_in() for machine in self._servers(more))))[1]
+            await self._lock_all(more, failed)
+            await self._fetch()
+        self._serial = state_copy.read_version(self.folder).serial
+        # Before a first deployment there is nothing to protect, and ``apply`` names each machine that is missing.
+        self._voters = self._admit(_voters_of(applied), failed) if applied else {*self._logins}
+
+    def _servers(self, names: Iterable[str]) -> list[Server]:
+        return [server_of(self.topology, name) for name in sorted(names)]
+
+    def _applied(self) -> Topology | None:
+        if any("setup" in stages for stages in (read_stages(self.folder.record_file) or {}).values()):
+            kept = read_kept(self.folder)
+            return kept and reach_like(kept, self.topology)
+        return None
+
+    async def _lock_all(self, names: Collection[str], failed: list[TuchankaError]) -> dict[str, Completed]:
+        """Lock the machines that haven't ``failed``, in the order that every command takes; add new failures."""
+        shown = {}
+        for machine in self._servers({*names} - {error.where for error in failed}):
+            try:
+                shown[machine.name] = await self._lock(machine)
+            except (MachineError, DeadlineExceeded) as error:
+                error.where = machine.name
+                failed.append(error)
+        return shown
+
+    def _split_versions(self) -> tuple[dict[str, Version], list[Version]]:
+        nodes = {name: version for name, version in self._versions.items() if name in self._nodes}
+        return nodes, [version for name, version in self._versions.items() if name not in self._nodes]
+
+    async def _fetch(self) -> None:
+        nodes, witnessed = self._split_versions()
+        for name, version in nodes.items():
+            if version.serial and version.deployment != self._deployment:
+                raise LabError("belongs to another deployment", where=name, hint="correct its Host for ssh")
+        await update_copy(self.folder, self._servers(self._nodes), nodes, witnessed, reserved=True)
+
+    def _admit(self, voters: set[str], failed: Sequence[TuchankaError]) -> set[str]:
+        """Return the machines whose locks count from now on.
 
         Raises:
-            LabBusy: somebody else has it.
-            MachineError: the node doesn't answer.
+            NoMajority: see ``take``.
         """
-        await node.log_in()
-        if self._logins.get(node.name) == (login := node.login):
+        locked, missing = voters & self._logins.keys(), ", ".join(sorted(voters - self._logins.keys()))
+        newest, own = newest_of(*self._split_versions()), state_copy.read_version(self.folder)
+        is_stale = newest != own and newest.serial >= own.serial
+        if not may_start(voters, locked):
+            why = "; ".join(f"{error.where}: {error.what}" for error in failed if error.where in voters)
+            what = f"only {len(locked)} of {len(voters)} machines can be locked, which is no majority ({why})"
+        elif is_stale:
+            what = f"the witness knows state {newest.serial}, but the nodes that answer have state {own.serial}"
+        else:
+            return locked if self._override else voters
+        if not self._override:
+            hint = f"make {missing} reachable; or, {ONLY_IF}" if missing else ONLY_IF
+            raise NoMajority(what, where=self.topology.name, hint=hint)
+        self.overridden, self._step = what, OVERRIDE_STEP
+        if is_stale:
+            self._serial = newest.serial + 1
+        return {*self._logins}
+
+    def _held(self) -> set[str]:
+        return {name for name, (machine, login) in self._logins.items() if machine.has_login(login)}
+
+    def _lose(self, why: str) -> NoReturn:
+        hint = "another command may have run since; see 'tuchanka status', then repeat this command"
+        self._lost = LockLost(f"stopped, because the lock is lost: {why}", where=self.topology.name, hint=hint)
+        raise self._lost
+
+    def check(self) -> None:
+        """Raise ``LockLost`` if the lock has been lost at any time; it is never taken again."""
+        if self._lost:
+            raise self._lost
+        if not may_continue(self._voters, held := self._held()):
+            self._lose(f"the connection to {', '.join(sorted(self._voters - held))} has ended")
+
+    async def supervise(self, work: Coroutine[Any, Any, T]) -> T:
+        """Do the work, and meanwhile lock the machines that come back.
+
+        Raises:
+            LockLost: the lock is lost; the work is cancelled, even where it tolerates failures.
+        """
+
+        async def watch() -> NoReturn:
+            while True:
+                self.check()
+                await asyncio.sleep(WATCH_S)
+
+        async def lock_again() -> NoReturn:
+            while True:
+                await asyncio.sleep(RELOCK_S)
+                # A failure is no loss yet; ``check`` judges that.
+                await apart(*map(self.lock, self._servers(self._logins.keys() - self._held())))
+
+        working = asyncio.create_task(work)
+        tasks = [working, asyncio.create_task(watch()), asyncio.create_task(lock_again())]
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+        return working.result() if working in done else done.pop().result()
+
+    async def lock(self, machine: Server) -> None:
+        """Log in, and have the lock for this login, if the machine is a node or a witness.
+
+        Raises:
+            LockLost: too few of the other machines have stayed locked, or this machine has a newer state.
+            LabBusy: another command has it.
+            MachineError: the machine doesn't answer.
+        """
+        self.check()
+        await machine.log_in()
+        self.check()
+        if machine.name in self._held() or machine.name not in self._nodes | self._witnesses:
             return
-        holder = ""
+        await self._lock(machine)
+
+    async def _lock(self, machine: Server) -> Completed:
+        """Lock a machine to which a login exists, and return its answer to ``show_version``."""
+        login, holder = machine.login, ""
 
         async def is_ours() -> bool:
             nonlocal holder
-            holder = (await node.run(["sh", "-ec", LOCK, "lock", login, self._who])).stdout.strip()
+            done = await machine.run(["sh", "-ec", LOCK, "lock", self._scope(machine.name), login, self._who])
+            holder = done.stdout.strip()
             return not holder
 
-        with suppress(DeadlineExceeded):
+        try:
             await wait_until(is_ours, deadline_s=LET_GO_S, interval_s=0.5, what="the lock")
-            self._logins[node.name] = login
-            return
-        if not holder:
-            raise MachineError("doesn't say who holds its lock", where=node.name, hint="try again")
-        raise LabBusy(f"{printable(holder)} is working on this cluster", where=node.name, hint="wait for it to end")
+        except DeadlineExceeded as error:
+            if not holder:
+                raise MachineError("doesn't say who holds its lock", where=machine.name, hint="try again") from error
+            what = f"{printable(holder)} is working on this cluster"
+            raise LabBusy(what, where=machine.name, hint="wait for it to end") from error
+        shown = await show_version(machine, self._scope(machine.name))
+        version = version_in(shown.stdout)
+        self.check()  # the new lock must not hide that too few locks were left meanwhile
+        if self._voters and version.serial and version.deployment != self._deployment:
+            self._lose(f"{machine.name} belongs to another deployment")
+        if self._voters and version.serial > self._serial:
+            self._lose(f"{machine.name} has a newer state")
+        if machine.name not in self._held():  # or a concurrent call has locked it, and may have written since
+            self._logins[machine.name], self._versions[machine.name] = (machine, login), version
+            self._refused.pop(machine.name, None)
+        return shown
+
+    def _scope(self, name: str) -> str:
+        return "" if name in self._nodes else self._deployment
 
     async def publish(self) -> None:
-        """Give the state to each node that hasn't got it; one that doesn't answer gets the next.
+        """Give the state to each locked node that lacks it, and then its version to the witness.
 
         Raises:
-            MachineError: no node takes it.
+            LockLost: the lock is lost, or a machine's state isn't the one that this command has left there.
+            MachineError: too few machines can store it.
         """
         async with self._turns.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
-            ours = read_stages(self._folder.record_file) or {}
-            if not (names := [name for name, stages in ours.items() if stages and name in self._nodes]):
+            self.check()
+            ours = {name for name, stages in (read_stages(self.folder.record_file) or {}).items() if stages}
+            if not (nodes := ours & self._nodes):
                 return
-            version, files = self._version()
-            if not (lacking := [name for name in names if self._given.get(name) != version]):
-                return
-            packed = io.BytesIO()
-            with tarfile.open(fileobj=packed, mode="w") as archive:
-                for name, file in {**files, VERSION: self._folder.path / VERSION}.items():
-                    archive.add(file, name)
-            _, failed = await apart(*(self._give(name, packed.getvalue()) for name in lacking))
-            _raise_unless_some_took(failed, len(names))
-            self._given |= dict.fromkeys(lacking, version)
+            content, files = state_copy.read_state(self.folder)
+            version = own = state_copy.read_version(self.folder)
+            if content != own.content or self._serial != own.serial:
+                version = Version(self._serial + self._step, self._deployment, content)
+            failed = list[TuchankaError]()
+            if lacking := self._lacking(nodes, version):
+                self._serial, packed = version.serial, state_copy.pack(files, version)
+                failed += (await apart(*(self._give(name, version, packed) for name in lacking)))[1]
+            stored = any(self._versions.get(name) == version for name in nodes)
+            if stored:
+                if version != own:
+                    self._step = 1
+                    state_copy.write_version(self.folder, version)
+                    state_copy.write_routes(self.folder, [node.route for node in self._servers(self._nodes)])
+                witnesses = self._lacking(ours & self._witnesses, version)
+                failed += (await apart(*(self._give(name, version, str(version).encode()) for name in witnesses)))[1]
+            self.check()
+            behind = {name for name in ours if self._versions.get(name) != version}
+            if not (stored and may_continue(self._voters, self._voters - behind)):
+                self._refused.clear()
+                raise next(iter(failed), MachineError("too few machines store the state", where=self.topology.name))
 
-    def _version(self) -> tuple[Version, dict[str, Path]]:
-        """Return the version of the copy, a new one if that has changed, and its files."""
-        version, files = _own_version(self._folder), _files(self._folder)
-        content = hashlib.sha256(repr([(name, file.read_bytes()) for name, file in files.items()]).encode())
-        if content.hexdigest() != version.content:
-            version = Version(version.serial + 1, version.deployment or uuid.uuid4().hex, content.hexdigest())
-            write_atomically(self._folder.path / VERSION, str(version))
-        return version, files
+    def _lacking(self, names: set[str], version: Version) -> list[str]:
+        return [
+            name for name in names & self._held() if version not in {self._versions[name], self._refused.get(name)}
+        ]
 
-    async def _give(self, name: str, packed: bytes) -> None:
-        await self.lock(node := server_of(self.topology, name))
-        await node.run(["sh", "-ec", KEEP, "keep-state", str(len(packed))], stdin=packed)
+    async def _give(self, name: str, version: Version, content: bytes) -> None:
+        machine, login = self._logins[name]
+        words = [self._scope(name), login, str(self._versions[name]), str(version), str(len(content))]
+        try:
+            await machine.run(["sh", "-ec", COMPARE_AND_SET, "keep-state", *words], stdin=content)
+        except TuchankaError as error:
+            if isinstance(error, CommandFailed) and error.status == CONFLICT:
+                self._lose(f"another command has changed the lock or the state on {name}")
+            self._refused[name] = version
+            # The write may have succeeded without an answer. A new login reads the version again.
+            if not isinstance(error, CommandFailed):
+                await machine.disconnect()
+            raise
+        self._versions[name] = version
+
+    def close(self) -> None:
+        """Release the copy, and remove it if no deployment was begun in it. The locks end with this process."""
+        if self._reservation:
+            if not self.folder.exists:
+                shutil.rmtree(self.folder.path)
+            self._reservation.close()
+            self._reservation = None
 
 
-def _raise_unless_some_took(failed: Sequence[TuchankaError], nodes: int) -> None:
-    for error in failed:
-        if isinstance(error, LabBusy) or len(failed) == nodes:
-            raise error
+def _witnesses_of(topology: Topology) -> set[str]:
+    return {name for name in needed_by(topology, topology.clusters) if not topology.is_node(name)}
+
+
+def _voters_of(topology: Topology) -> set[str]:
+    return {*needed_by(topology, topology.clusters)}
 
 
 class GuardedServer(Executor):
     """A ``base.Node`` with a ``Login``, on which nothing is run without the lock, or ahead of the state."""
 
-    def __init__(self, plain: Server, hold: Hold, *, is_node: bool) -> None:
-        self.name, self._server, self._hold, self._is_node = plain.name, plain, hold, is_node
+    def __init__(self, plain: Server, hold: Hold) -> None:
+        self.name, self._server, self._hold = plain.name, plain, hold
 
     async def log_in(self) -> None:
         """Log in, and lock."""
-        await (self._hold.lock(self._server) if self._is_node else self._server.log_in())
+        await self._hold.lock(self._server)
 
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
@@ -271,6 +356,7 @@ class GuardedServer(Executor):
     async def command(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` on the server."""
         await self.log_in()
+        await self._hold.publish()
         return await self._server.command(argv)
 
     async def wait_ready(self) -> None:

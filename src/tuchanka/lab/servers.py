@@ -8,9 +8,10 @@ from typing import Self
 
 from tuchanka.errors import LabError
 from tuchanka.lab.folder import USERS_ROOT, LabFolder, Stages, read_stages, write_stages
-from tuchanka.lab.hold import GuardedServer, Hold, server_of
+from tuchanka.lab.hold import GuardedServer, Hold
 from tuchanka.lab.lab import Deployment, Way, needed_by, secrets_of
 from tuchanka.lab.secrets import Secrets
+from tuchanka.lab.shared_state import find_last_copy, server_of
 from tuchanka.lab.stack import Stack, stack_of
 from tuchanka.providers.base import Node
 from tuchanka.topology.found import SERVERS
@@ -18,22 +19,26 @@ from tuchanka.topology.types import Cluster, Topology
 
 
 def folder_of(topology: Topology) -> LabFolder:
-    """Return this user's copy of the state that the nodes keep; reading an adopted cluster doesn't make it."""
-    return LabFolder(USERS_ROOT / "on.servers" / topology.name)
+    """Return this user's last copy of the state that these nodes keep; it need not exist."""
+    return find_last_copy(USERS_ROOT / "on.servers", topology)
 
 
 @dataclass(frozen=True, slots=True)
 class Servers:
-    """The servers of a topology; a command that changes something has a ``hold`` on them."""
+    """The servers of a topology; a command that changes something has a ``hold`` on them.
+
+    Other commands know the ``copy`` of their state.
+    """
 
     topology: Topology
     stack_of: Callable[[Cluster], Stack] = stack_of
     hold: Hold | None = None
+    copy: LabFolder | None = None
 
     @property
     def folder(self) -> LabFolder:
         """The copy of their state."""
-        return folder_of(self.topology)
+        return self.hold.folder if self.hold else self.copy or folder_of(self.topology)
 
     @property
     def path(self) -> Path:
@@ -58,7 +63,7 @@ class Servers:
     def machine(self, name: str) -> Node:
         """Return the server called ``name``, if the topology has it."""
         found = server_of(self.topology, self.topology.machine(name).name)
-        return GuardedServer(found, self.hold, is_node=self.topology.is_node(name)) if self.hold else found
+        return GuardedServer(found, self.hold) if self.hold else found
 
     def nodes(self, cluster: Cluster) -> tuple[Node, ...]:
         """Return the servers of a cluster."""

@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from tuchanka.errors import Finding, InputError
-from tuchanka.files import as_text, read_bytes, read_text
+from tuchanka.files import as_text, read_bytes
+from tuchanka.logbook import hide
 from tuchanka.topology.types import Topology
 
 KEYTAB_BEGINS = b"\x05\x02"
@@ -23,6 +24,18 @@ ASSIGNED = re.compile(r"(?:export +|set +)?([A-Za-z][\w.-]*) *= *(.*)")
 """A line of a .env file, of an AWS credentials file, or of a configuration."""
 NAMES = ((re.compile(r"secret", re.IGNORECASE), 1), (re.compile(r"access.?key|key.?id|s3.key", re.IGNORECASE), 0))
 """What the name of a key has in it → which of the two it is."""
+_BORROWED: dict[Path, bytes] = {}
+
+
+def lend(file: Path, content: bytes) -> None:
+    """Have this process read ``content`` in place of a missing file; see ``borrowed_files``."""
+    _BORROWED[file] = content
+    if content.isascii() and not PEM_BEGINS.search(content.decode()):
+        hide(content.decode().splitlines())
+
+
+def _read(file: Path, hint: str) -> bytes:
+    return _BORROWED[file] if file in _BORROWED else read_bytes(file, hint=hint)
 
 
 def password_in(file: Path) -> str:
@@ -32,7 +45,7 @@ def password_in(file: Path) -> str:
         InputError: it can't be read, or isn't one line.
     """
     hint = "write the password into it, in one line"
-    lines = [line for line in read_text(file, hint=hint).split("\n") if line.strip()]
+    lines = [line for line in as_text(_read(file, hint), file).split("\n") if line.strip()]
     if len(lines) != 1 or not lines[0].isprintable():
         raise InputError("isn't a password in one line", where=str(file), hint=hint)
     if lines[0] != lines[0].strip():
@@ -47,7 +60,7 @@ def certificates_in(file: Path) -> str:
         InputError: it can't be read, has none, or one that isn't whole; or it has a private key, too.
     """
     hint = "name the PEM file of the authority that signed the service's certificate"
-    content = read_bytes(file, hint=hint)
+    content = _read(file, hint)
     if content.startswith(DER_BEGINS):
         block = ssl.DER_cert_to_PEM_cert(content)
         if not _is_certificate(block):
@@ -84,7 +97,7 @@ def keys_in(file: Path) -> tuple[str, str]:
         InputError: it can't be read, or it isn't clear which two they are.
     """
     hint = "write the access key into its first line, the secret key into the second"
-    lines = [line.strip() for line in read_text(file, hint=hint).splitlines() if line.strip()]
+    lines = [line.strip() for line in as_text(_read(file, hint), file).splitlines() if line.strip()]
     named = [*_named(lines)]
     if named and sorted(which for which, _ in named) != [0, 1]:
         what = "names more than one access key and one secret key" if len(named) > 1 else "names only one of two keys"
@@ -115,7 +128,7 @@ def keytab_in(file: Path) -> bytes:
         InputError: it can't be read, or is no keytab.
     """
     hint = "'klist -k FILE' has to show its keys"
-    found = read_bytes(file, hint=hint)
+    found = _read(file, hint)
     if not found.startswith(KEYTAB_BEGINS):
         raise InputError("is no keytab", where=str(file), hint=hint)
     return found
@@ -139,6 +152,12 @@ def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path],
         files.append(("archive.passphrase_file", archive.passphrase_file, password_in))
         files.append(("archive.ca_file", archive.ca_file, certificates_in))
     yield from ((key, path, read) for key, path, read in files if path is not None)
+
+
+def missing_files(topology: Topology) -> set[str]:
+    """Return the paths of the named files that this user can't read, and that aren't borrowed."""
+    paths = (path for _, path, _ in named_files(topology))
+    return {path for path in paths if Path(path) not in _BORROWED and not os.access(path, os.R_OK)}
 
 
 def must_have_own_files(topology: Topology) -> None:

@@ -1,0 +1,62 @@
+"""A command that holds the servers as tuchanka's commands do, and does what its standard input says.
+
+``python -m tests.real.administrator TOPOLOGY [--without-majority]``; each line is answered by ``done``.
+"""
+
+# ruff: noqa: T201
+import asyncio
+import sys
+from pathlib import Path
+
+import typer
+from typer.core import TyperCommand
+
+from tuchanka.cli.context import held_servers, run
+from tuchanka.cli.options import Globals
+from tuchanka.deploy import changes
+from tuchanka.errors import TuchankaError
+from tuchanka.lab.folder import STAGES, keep_topology
+from tuchanka.lab.servers import Servers
+from tuchanka.stages import machines, renewal
+
+
+def obey(lab: Servers, file: Path, verb: str, *words: str) -> None:
+    text = file.read_text()
+    if verb == "deploy":
+        lab.begin_with(text, file.parent, {})
+        lab.secrets()
+        for machine in lab.topology.machines:
+            lab.keep_stages(machine.name, STAGES)
+    elif verb == "install":
+        for node in lab.nodes(lab.topology.clusters[0]):
+            run(node.put(machines.given_secrets(lab, node.name)))
+            run(node.run(["sh", "-c", "cd /etc/tuchanka; ! test -e keytabs || base64 -d keytabs > postgres.keytab"]))
+    elif verb == "secrets":
+        print(sorted(machines.given_secrets(lab, words[0]).items()), end=" ")
+    elif verb == "renew":
+        renewal.renew(lab, renewal.Renewable.PASSWORDS)
+    elif verb == "change":
+        changes.keep(lab.path, changes.begin(lab.path, words, text), changes.DONE)
+        keep_topology(lab.folder, text, ())
+    elif verb == "run":
+        run(lab.machine(words[0]).run(words[1:], timeout=600))
+    elif verb == "wait":
+        run(asyncio.sleep(600))
+
+
+def main(file: str, *options: str) -> int:
+    ours = Globals(topology=Path(file), command="apply", without_majority=bool(options))
+    try:
+        with held_servers(typer.Context(TyperCommand("apply"), info_name="apply", obj=ours)) as lab:
+            print("locked", flush=True)
+            for line in sys.stdin:
+                obey(lab, Path(file), *line.split())
+                print("done", flush=True)
+    except TuchankaError as error:
+        print(error, file=sys.stderr)
+        return error.exit_status
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
