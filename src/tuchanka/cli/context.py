@@ -46,7 +46,7 @@ ADOPTED = frozenset(
 DEPLOYED = ADOPTED | {
     *("apply", "forget", "up", "restore", "cluster", "switchover", "standby", "unstandby", "maintenance", "fence"),
     *("update", "upgrade", "move", "jobs", "test", "heartbeat", "exec", "logs", "psql", "uri", "render"),
-    *("archive", "roles", "reboot"),
+    *("archive", "roles", "watchdog", "reboot"),
 }
 """Those that take servers which ``apply`` has deployed. Any other is refused as soon as it reads such a topology."""
 HOLD: ContextVar[Hold | None] = ContextVar("hold", default=None)

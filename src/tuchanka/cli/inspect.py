@@ -23,6 +23,7 @@ from tuchanka.errors import Finding, InputError, TopologyError
 from tuchanka.faults.catalogue import reactions
 from tuchanka.lab.blueprint import blueprint_of, clusters_by_stack
 from tuchanka.lab.folder import LabFolder
+from tuchanka.lab.recorded import with_recorded_factors
 from tuchanka.lint.formats import as_github, as_sarif
 from tuchanka.prediction import Prediction, RuleResult, TimingSheet
 from tuchanka.stages.machines import tree
@@ -36,7 +37,7 @@ from tuchanka.topology.values import SSH_HOST
 
 def timing(context: typer.Context) -> None:
     """Print every timeout, the rules they keep, and the reactions to faults that follow from them."""
-    read, _ = read_topology(context)
+    read = with_recorded_factors(read_topology(context)[0])
     folder = LabFolder(lab_path(context))
     if settings(context).topology is None and folder.exists and folder.profile_was is None:
         sys.stderr.write(
