@@ -414,8 +414,8 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
         for one, instance in cluster.instances.items()
     )
     asked = cluster.patroni
-    keys = asked.model_dump(exclude={"profile", "watchdog"}, exclude_none=True)
-    patroni = Patroni(asked.profile, asked.watchdog, keys)
+    keys = asked.model_dump(exclude={"profile", "watchdog", "plain_api"}, exclude_none=True)
+    patroni = Patroni(asked.profile, asked.watchdog, keys, asked.plain_api)
     nodes: tuple[Node, ...] = tuple(
         _build(cluster.nodes[node], name=node, number=number) for node, number in _numbers(cluster).items()
     )

@@ -310,6 +310,9 @@ class Patroni:
         ),
     ] = "automatic"
     keys: Mapping[str, int] = field(default_factory=dict)
+    plain_api: Annotated[
+        bool, Key("the REST API answers plain HTTP beside HTTPS on its port, as for the checks of a load balancer")
+    ] = True
 
 
 @dataclass(frozen=True, slots=True)
