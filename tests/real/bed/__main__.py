@@ -13,6 +13,7 @@ bed inside COMMAND…        run it on this machine, in the servers' network: a 
 bed status                 power, watchdog and address of each
 bed down                   remove all of it
 
+A server that is switched on with WATCHDOG_FACTOR=2 is reset after twice its watchdog's timeout.
 Another word in $BED makes another bed. What the next one starts from is kept in /var/tmp/tuchanka-servers/kept.
 """
 
@@ -82,7 +83,13 @@ OTHERS = ("up", "console", "inside", "status", "down", "bmcs")
 
 
 PATHS = LabPaths(BED)
-LIMITS = Limits(memory_bytes=2 << 30, processes=4000, root_disk_bytes=8 << 30, data_disk_bytes=4 << 30)
+LIMITS = Limits(
+    memory_bytes=2 << 30,
+    processes=4000,
+    root_disk_bytes=8 << 30,
+    data_disk_bytes=4 << 30,
+    watchdog_factor=float(os.environ.get("WATCHDOG_FACTOR", "1")),
+)
 SUITES = {"12": "bookworm", "13": "trixie"}
 NET, GATE = "10.77.0", "10.77.0.254"
 APT_PORT = 3142
