@@ -202,6 +202,10 @@ class Instance:
         tuple[str, ...],
         Key("the networks whose clients may log in by password; `subnet` is that of the nodes", "ClientNetwork"),
     ] = ("subnet",)
+    max_lag_bytes: Annotated[
+        int | None,
+        Key("a standby that lacks more WAL is not promoted, like `16MiB`; absent: no limit", "Lag", called="max_lag"),
+    ] = None
     data_directory: Annotated[
         str | Mapping[str, str] | None,
         Key(

@@ -255,6 +255,13 @@ def _size(value: object) -> int:
     return size
 
 
+def _lag(value: object) -> int:
+    match = _SIZE.fullmatch(_text(value))
+    if not match:
+        raise ValueError("isn't a size", 'use a whole number with its unit, like "16MiB" or "1GiB"')
+    return int(match[1]) * UNITS[match[2]]
+
+
 def _duration(value: object) -> int:
     match = _DURATION.fullmatch(_text(value))
     if not match:
@@ -440,6 +447,7 @@ ListenAddress = Annotated[
     str, Matching(re.compile(rf"\*|{_IPV4.pattern}"), "isn't an address to listen on", 'use "*" or an IPv4 address')
 ]
 Size = Annotated[int, BeforeValidator(_size), _like(_SIZE)]
+Lag = Annotated[int, BeforeValidator(_lag), _like(_SIZE)]
 Locale = Annotated[str, Matching(_LOCALE, "isn't a locale", 'write one like "C.UTF-8" or "en_US.UTF-8"')]
 TimeZone = Annotated[str, Matching(_TIMEZONE, "isn't a time zone", 'write one like "Etc/UTC" or "Europe/Berlin"')]
 Description = Annotated[str, BeforeValidator(_description), WithJsonSchema({"type": "string"})]
