@@ -383,10 +383,14 @@ def _value(value: Any, kind: Any) -> Any:
 
 def _topology(model: Table, source: str, folder: Path) -> Topology:
     """Return the topology; files are looked for from ``folder``."""
+    is_measured = (
+        model.provider == SERVERS and model.network and "data_disk_bytes" not in model.limits.model_fields_set
+    )
     made: Topology = _build(
         model,
         source=source,
         profile_was={},
+        disk_sizes={} if is_measured else None,
         network=_build(model.network, host=model.network.host or ANYWHERE.host) if model.network else ANYWHERE,
         ssh=_build(model.ssh, config=_file(folder, model.ssh.config)),
         clusters=tuple(_cluster(name, cluster, model, folder) for name, cluster in model.clusters.items()),
