@@ -139,6 +139,7 @@ def test_a_corosync_conf_that_was_edited_by_hand_does_not_keep_fencing_short():
     edited = Difference("pg1", "file", "/etc/corosync/corosync.conf", "hand", "qdevice")
     longer = Difference("prod", "shared", "property stonith-watchdog-timeout", "topology", "nothing", asked=True)
     assert rules.find_refusal(Plan(differences=(edited, longer)), [was], now, take_over=False) is None
+    assert rules.find_refusal(Plan(differences=(edited, longer)), [was], now, take_over=False) is None
     assert rules.find_refusal(Plan(differences=(edited, longer)), [now], was, take_over=False)
     assert rules.find_refusal(Plan(differences=(replace(longer, origin="hand"),)), [was], now, take_over=False)
 

@@ -143,7 +143,8 @@ def decide(
         *(step for machine in files if not now.is_node(machine) for step in _write(machine, files[machine])),
     ]
     for cluster in (cluster for cluster in now.clusters if cluster.name not in plan.new):
-        _refuse_unknown_timeouts(plan, now, cluster)
+        if keys or not _gets_slower_watchdogs(cluster, earlier):  # a longer wait alone is safe beside any timeouts
+            _refuse_unknown_timeouts(plan, now, cluster)
         reshape = reshape_of(cluster, earlier) if cluster in running else Reshape()
         parts = _parts(plan, cluster, lasting.cluster(cluster.name), files, taken)
         if cluster in running:
