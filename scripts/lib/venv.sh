@@ -90,3 +90,23 @@ fill_venv() {
     timeout 300 .venv/bin/python -m pip install --quiet --no-deps --editable . </dev/null >&2 ||
         die "the checkout itself could not be installed into .venv: see above"
 }
+
+# Prints the Python for the quick tests of scripts/test: the host's own, with the packages of .venv, if that is another
+# patch release. pipx takes it, and Debian 12's 3.11.2 lacks what later 3.11 have.
+host_python() {
+    twin=.venv/host-python
+    version='import sys; print(*sys.version_info[:3], sep=".")'
+    ours=$(.venv/bin/python -c "$version")
+    hosts=$(/usr/bin/python3 -c "$version" 2>/dev/null) || hosts=$ours
+    if [ "$hosts" = "$ours" ] || [ "${hosts%.*}" != "${ours%.*}" ]; then
+        echo .venv/bin/python
+        return
+    fi
+    /usr/bin/python3 -m venv --clear --without-pip "$twin" >&2 || die "/usr/bin/python3 could not make $twin"
+    packages=lib/python${ours%.*}/site-packages
+    echo "import site, sys; site.addsitedir(sys.prefix + '/../$packages')" >"$twin/$packages/venv.pth"
+    printf '#!%s\n%s\n' "$root/$twin/bin/python" \
+        'import sys; from tuchanka.cli.entry import main; sys.exit(main())' >"$twin/bin/tuchanka"
+    chmod +x "$twin/bin/tuchanka"
+    echo "$twin/bin/python"
+}
