@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from tuchanka import directories
 from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, MachineError, TuchankaError, in_words
 from tuchanka.files import File
 from tuchanka.logbook import log
@@ -57,7 +58,14 @@ class Executor(ABC):
         return completed
 
     async def put(self, files: Mapping[str, File]) -> None:
-        """Write the files as one archive that tar unpacks on the machine."""
+        """Write the files as archives that tar unpacks on the machine: as postgres in the directories of postgres."""
+        of_postgres = {path: file for path, file in files.items() if directories.belongs_to_postgres(path)}
+        files = {path: file for path, file in files.items() if path not in of_postgres}
+        if of_postgres:
+            give = directories.command("give", map(directories.parent_of, of_postgres))
+            await self.run(give, stdin=directories.SCRIPT.encode())
+            unpack = ["tar", "--extract", "--preserve-permissions", "--directory=/"]
+            await self.run(unpack, stdin=as_tar(of_postgres), user=directories.OWNER)
         await self.run(["tar", "--extract", "--no-overwrite-dir", "--directory=/"], stdin=as_tar(files))
 
     async def get(self, path: str) -> bytes:
