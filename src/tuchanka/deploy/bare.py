@@ -31,6 +31,9 @@ AT_LEAST = {"pgbackrest": f"pgbackrest>={LEAST_VERSION}"}
 OF_EXTENSIONS = {CRON: "postgresql-{}-cron", AUDIT: "postgresql-{}-pgaudit"}
 # One corosync-qnetd serves the clusters of several deployments.
 LISTENING = "ss --no-header --listening --tcp --numeric --processes | awk '!/\"corosync-qnetd\"/ { print $4 }'"
+HIDES_PROCESSES = """\
+findmnt --noheadings --output OPTIONS /proc | grep -q hidepid= &&
+    ! setpriv --reuid=hacluster --regid=haclient --init-groups test -r /proc/1/status && echo hidden"""
 # Arguments: paths. It prints those that are there, and aren't as a package has brought them.
 OWNERS = """\
 for it; do
@@ -99,6 +102,7 @@ def sections(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[st
         "system": "test -d /run/systemd/system && command -v apt-get",
         "addresses": "ip -4 -oneline address show | awk '{ print $4 }' | cut -d / -f 1",
         "watchdog": "ls /dev/watchdog",
+        "hidepid": HIDES_PROCESSES,
         "locales": "locale -a",
         "listening": LISTENING,
         "claims": claims_command(port.number for port in needs_of(topology, machine).ports),
@@ -141,6 +145,9 @@ def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: b
         yield Obstacle(machine, f"hasn't the address {address}", "write the one that it has")
     if needs.watchdog and not shown["watchdog"]:
         yield Obstacle(machine, "has no /dev/watchdog", "load the driver of its hardware watchdog, also on boot")
+    if topology.is_node(machine) and topology.cluster_of(machine).fencing.watchdog and shown.get("hidepid"):
+        what = "/proc is mounted with hidepid, so Pacemaker would not see sbd, and the watchdog would reset the node"
+        yield Obstacle(machine, what, "mount it without hidepid, or with gid= a group of hacluster's")
     locales = shown["locales"].replace(".utf8", ".UTF-8").split()
     if topology.is_node(machine) and topology.locale not in locales:
         yield Obstacle(machine, f"hasn't the locale {topology.locale}", "make it with 'dpkg-reconfigure locales'")

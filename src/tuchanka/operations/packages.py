@@ -50,6 +50,8 @@ printf '%s\\n' '#!/bin/sh' 'for word; do case $word in {patterns}) exit 101 ;; e
 chmod 755 "$policy"
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 apt="apt-get --yes -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold"
+# While another apt runs, its packages look half configured: "check" waits for its end.
+[ -z "$(dpkg --audit)" ] || $apt check > /dev/null 2>&1 || true
 [ -z "$(dpkg --audit)" ] || dpkg --force-confdef --force-confold --configure -a
 """
 OF_STACKS = "corosync*|pacemaker*|sbd*|pcsd*|postgresql*|patroni*|vip-manager*"
@@ -65,13 +67,20 @@ $apt --quiet=2 --no-install-recommends --no-upgrade install "$@"
 """
 # Arguments: packages, or choices like "a|b", or "a>=2". It prints each that is lacking, with what apt has for it.
 LACKING = """\
+update_lists() {  # DPkg::Lock::Timeout doesn't cover the lock of the lists, which apt's daily job holds
+    for _ in $(seq 300); do
+        said=$(LC_ALL=C apt-get --quiet=2 update 2>&1)
+        case $said in *"Could not get lock"*) sleep 2 ;; *) break ;; esac
+    done
+    echo "$said" >&2
+}
 for choices; do
     names=$(echo "${choices%>=*}" | tr '|' ' ') least=${choices#*>=} there=
     [ "$least" != "$choices" ] || least=0
     has=$(dpkg-query --show --showformat='${db:Status-Status} ${Version}\\n' $names 2>/dev/null |
         awk '$1 == "installed" { print $2; exit }')
     [ -z "$has" ] || { dpkg --compare-versions "$has" ge "$least" || echo "$choices "; continue; }
-    [ -n "$listed" ] || apt-get --quiet=2 update >&2
+    [ -n "$listed" ] || update_lists
     listed=yes
     for name in $names; do
         newest=$(apt-cache madison "$name" | awk '{ print $3; exit }')
