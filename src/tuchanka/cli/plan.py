@@ -8,6 +8,7 @@ import typer
 from rich.text import Text
 
 from tuchanka.cli.context import (
+    borrow_files,
     built_from,
     lab_path,
     need_root,
@@ -92,6 +93,7 @@ def turn_to_deployment(context: typer.Context, topology: Topology) -> None:
         TopologyError: the topology is a new one, and ``check`` finds an error.
     """
     if topology.on_servers:  # the file is the only way to them
+        borrow_files(context)
         refuse_errors(topology, existing=False)
         return
     ours, path = settings(context), lab_path(context)

@@ -7,8 +7,10 @@ from functools import partial
 from tuchanka.deploy import bare as bare_servers
 from tuchanka.deploy import changes
 from tuchanka.deploy.compare import WantedSettings, file_differences, setting_differences, shared_differences
+from tuchanka.deploy.directories import find_migrations
 from tuchanka.deploy.model import Difference, Obstacle, Origin, Plan
 from tuchanka.deploy.observe import Observed, observe
+from tuchanka.deploy.outdated import find_reverts
 from tuchanka.deploy.pending import read_pending
 from tuchanka.deploy.reshape import versions_of, what_lasts
 from tuchanka.deploy.wanted import Wanted, instances_on, settings_file, settings_in, wanted_on
@@ -52,6 +54,9 @@ async def plan_lab(lab: Lab | Servers, topology: Topology) -> Plan:
     for blocking, risky in await together(*looks):
         in_the_way += (*blocking,)
         warnings += risky
+    if topology.on_servers:
+        history = changes.read_changes(lab.path)
+        warnings += find_reverts(history, partial(changes.topology_in, lab), lab.topology, topology)
     migrations, unknown = await _find_migrations(lab, seen, skipped={*new, *idle})
     return replace(
         found,
@@ -77,9 +82,7 @@ async def _find_migrations(
     for cluster in lab.topology.clusters:
         if cluster.name not in skipped and all(node.name in seen for node in cluster.nodes):
             try:
-                found += (
-                    (cluster.name, one) for one in await configuration_of(cluster).find_migrations(lab, cluster)
-                )
+                found += ((cluster.name, one) for one in await find_migrations(lab, cluster))
             except (MachineError, DeadlineExceeded) as error:
                 unknown.append((cluster.name, f"the migrations of {cluster.name}: {error}"))
     return tuple(found), unknown

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from tuchanka.deploy import bare, pending
 from tuchanka.deploy.course import Course
+from tuchanka.deploy.directories import find_migrations
 from tuchanka.deploy.model import Plan
 from tuchanka.deploy.node import activate, replace_in_force, write_files
 from tuchanka.deploy.steps import Step
@@ -43,7 +44,7 @@ async def _migrate(course: Course, step: Step, progress: Progress) -> None:
     async def write(machine: str, paths: Collection[str]) -> None:
         await write_files(lab.machine(machine), lab.topology, paths)
 
-    for migration in await configuration_of(cluster).find_migrations(lab, cluster):
+    for migration in await find_migrations(lab, cluster):
         if migration.title in step.subjects:
             await migration.run(lab, write, progress)
 
