@@ -2,21 +2,25 @@
 
 import re
 
+from tuchanka.directories import parent_of
 from tuchanka.errors import DeadlineExceeded
 from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
+from tuchanka.postgres import storage
 from tuchanka.postgres.complaints import said
 from tuchanka.postgres.controldata import position_text
+from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.wal import Segment, segment_name
 from tuchanka.providers.base import Runner
 
 ASK_S = 15.0
 COMPARE_S = 30.0
 GIVE_BACK = f"""\
-if [ -s {PGPASS} ]; then
-    cmp -s {PGPASS} {SPARE_PGPASS} || install -D -m 600 {PGPASS} {SPARE_PGPASS}
+umask 077
+own() {{ {AS_POSTGRES} cat {PGPASS}; }}
+if [ -n "$(own)" ]; then
+    own | cmp -s - {SPARE_PGPASS} || {{ install -D -m 600 /dev/null {SPARE_PGPASS} && own > {SPARE_PGPASS}; }}
 elif [ -s {SPARE_PGPASS} ]; then
-    install -d -o postgres -g postgres {PGPASS.rpartition("/")[0]}
-    install -o postgres -g postgres -m 600 {SPARE_PGPASS} {PGPASS}
+    {AS_POSTGRES} sh -c 'rm -f "$0"; cat > "$0"' {PGPASS} < {SPARE_PGPASS}
 fi
 """
 # The file has a line for replication alone, and the password is never an argument.
@@ -40,6 +44,7 @@ COMPARED_BYTES = 8192
 
 async def has_password(machine: Runner) -> bool:
     """Say whether the node has its password; a new data disk gets it from root's copy, which is kept right here."""
+    await storage.run_as_root(machine, "give", (parent_of(PGPASS),))
     await machine.run(["sh", "-c", GIVE_BACK, "pgpass"], check=False)
     return (await machine.run(["test", "-s", PGPASS], check=False)).status == 0
 

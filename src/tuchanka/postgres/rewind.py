@@ -11,7 +11,6 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from tuchanka.errors import TuchankaError
-from tuchanka.files import File
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.postgres.data_files import handle
 from tuchanka.postgres.psql import psql
@@ -77,7 +76,8 @@ async def rewind(
     server = f"host={address} port={port} dbname=postgres connect_timeout=10 user={name} passfile={paths.rewinder}"
     try:
         await psql(source, port, make_sql(machine.name, password))
-        await machine.put({paths.rewinder: File(line, mode=0o600, owner="postgres", group="postgres")})
+        write = ["sh", "-c", 'umask 077; rm -f "$0"; cat > "$0"', paths.rewinder]
+        await machine.run(write, stdin=line.encode(), user="postgres")
         locations = (await psql(source, port, LOCATIONS)).stdout.splitlines()
         await _rewind(machine, paths, server, filter(None, locations), archived=archived)
     finally:
@@ -87,7 +87,7 @@ async def rewind(
 async def tidy(machine: Runner, source: Runner, paths: InstancePaths, port: int) -> None:
     """Take role and password away, as far as they can be reached; also those of a run that was killed."""
     with contextlib.suppress(TuchankaError):
-        await machine.run(["rm", "-f", paths.rewinder])
+        await machine.run(["rm", "-f", paths.rewinder], user="postgres")
     with contextlib.suppress(TuchankaError):
         await psql(source, port, drop_sql(machine.name))
 

@@ -3,6 +3,7 @@
 import base64
 from pathlib import Path
 
+from tuchanka import directories
 from tuchanka.files import File
 from tuchanka.lab.blueprint import blueprint_of
 from tuchanka.lab.lab import Deployment, Lab
@@ -117,9 +118,9 @@ def finish(topology: Topology, name: str) -> str:
     units = [*registry.units(topology, name)]
     if topology.is_node(name):
         cluster = topology.cluster_of(name)
-        for paths in (instance.paths for instance in cluster.instances if name in instance.nodes):
-            folders = f"{Path(paths.config).parent} {paths.config} {Path(paths.data).parent}"
-            lines += [f"mkdir -p {folders}", f"chown postgres:postgres {folders}"]
+        if copies := [instance.paths for instance in cluster.instances if name in instance.nodes]:
+            parents = [directories.parent_of(path) for paths in copies for path in (paths.config, *paths.storage)]
+            lines.append(directories.script_lines("data", [*parents, *(paths.config for paths in copies)]))
         units += blueprint_of(cluster.stack).units_on_boot(cluster)
     if units:
         lines.append(f"{ENABLE} {' '.join(units)}")

@@ -32,7 +32,6 @@ DEAD_S = 15.0
 # Patroni writes the same when it takes a server over.
 INCLUDE = """
 echo "include 'postgresql.base.conf'" > "$1/postgresql.conf"
-chown postgres:postgres "$1/postgresql.conf"
 """
 # Arguments: the endpoint of a member that goes, and the id of one that stays. Only the leader takes that order.
 GIVE_UP_THE_LEAD = """
@@ -50,7 +49,7 @@ def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
 async def make_instance(lab: Deployment, instance: Instance) -> None:
     """Make it as in a new cluster. What etcd has of an earlier one of its name goes."""
     for node in map(lab.machine, instance.nodes):
-        await node.run(["sh", "-ec", INCLUDE, "include", instance.paths.config])
+        await node.run(["sh", "-ec", INCLUDE, "include", instance.paths.config], user="postgres")
     await operate.make_instance(lab, instance)
     cluster = lab.topology.cluster_with_instance(instance.name)
     by, _ = await _known(lab, cluster)

@@ -7,6 +7,7 @@ from tuchanka.files import File
 from tuchanka.postgres.config import instance_files
 from tuchanka.services.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.services.archive.service import PUSH_S, archived_here, programs_conf
+from tuchanka.stacks.common.storage import storage_files
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
     ETCD_CONFIG,
@@ -79,6 +80,7 @@ def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, Fil
         plain = replace(instance, synchronous=None)
         files |= instance_files(topology, cluster, plain, name, Timeouts(), manager="Patroni")
         files |= _instance(topology, cluster, instance, here)
+        files |= storage_files(topology, instance, [InstanceNames(instance).patroni])
     return files
 
 
