@@ -7,6 +7,7 @@ from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import ColdStart, PlannedStep, Restore, require
 from tuchanka.operations.up import prepare_boot
+from tuchanka.postgres import storage
 from tuchanka.postgres.discarded_wal import find_discarded, save_wal
 from tuchanka.postgres.identity import refuse_other_server
 from tuchanka.providers.base import make_ready
@@ -94,6 +95,7 @@ async def _save_discarded_wal(lab: Deployment, wish: RestoreWish, progress: Prog
         for node in (node for node in instance.nodes if wish.node in {None, node} and not state.node(node).silent):
             machine = lab.machine(node)
             await make_ready(machine)
+            await storage.run_as_root(machine, "mount", instance.paths.storage)
             await refuse_other_server(machine, instance.paths, instance.port)
             if primary is None or primary.in_recovery is not False:
                 continue

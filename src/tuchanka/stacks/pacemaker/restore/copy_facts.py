@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from tuchanka.errors import DeadlineExceeded
 from tuchanka.instance_paths import InstancePaths
-from tuchanka.postgres import replicator
+from tuchanka.postgres import replicator, storage
 from tuchanka.postgres.controldata import ControlData, lsn, parse_controldata, parse_history, position_text
 from tuchanka.postgres.pg_ctl import runs
 from tuchanka.postgres.wal import NO_LOG, Log, Segment, end_of_run, newest_run, parse_waldump, segment_name, segments
@@ -86,7 +86,12 @@ def _history(text: str, data: ControlData | None) -> dict[int, str]:
 
 
 async def look_at_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
-    """Look at the files of a copy, whether or not its server runs."""
+    """Look at the files of a copy, whether or not its server runs.
+
+    Raises:
+        LabError: its disk is not mounted; the copy would pass for lost, and an older one could be promoted.
+    """
+    await storage.run_as_root(machine, "mount", paths.storage)
     done = await machine.run(["sh"], stdin=script(paths).encode(), timeout=LOOK_S, check=False)
     seen = read_copy(done.stdout, where=machine.name)
     return replace(seen, log=await read_log(machine, paths, seen))
