@@ -36,6 +36,7 @@ def provider() -> FakeProvider:
     made = FakeProvider(
         [
             ("echo healed", Completed(0, "healed\n", "")),
+            ("python3 - freeze", Completed(0, "3 0.01\n", "")),
             ("python3 - wake", Completed(NOT_FOUND, "", "")),
         ]
     )
@@ -153,7 +154,7 @@ def test_only_what_is_fenced_so_can_fail_so():
     plain = load(None)
     unfitting = {fault.name: unfit(fault, plain, plain.cluster("tuchanka2")) for fault in FAMILY}
     fitting = {name for name, why in unfitting.items() if not why}
-    assert fitting == {"watchdog-dead", "watchdog-dead-then-primary"}
+    assert fitting == {"watchdog-dead", "watchdog-dead-then-primary", "sbd-hangs-then-primary"}
     assert unfitting["bmc-off"] == "tuchanka2 is not fenced by BMCs of the lab"
     assert {unfit(fault, TOPOLOGY, cluster) for fault in FAMILY for cluster in TOPOLOGY.clusters} == {""}
 

@@ -67,9 +67,8 @@ async def survey(
     plan, refusal = await plan_lab(lab, wanted), None
     if wanted != held:
         refusal = rules.find_refusal(plan, earlier, wanted, take_over=take_over)
-        if refusal or any(
-            lab.topology.has_machine(name) for name in plan.bare
-        ):  # a replacement is a change by itself
+        replaces_a_server = any(lab.topology.has_machine(name) for name in plan.bare)
+        if refusal or replaces_a_server:
             wanted, plan = held, await plan_lab(lab, held)
     obstacles, warnings = list[Obstacle](), list[Obstacle]()
     for rated in watchdogs:

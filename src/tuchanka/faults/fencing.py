@@ -27,9 +27,10 @@ from tuchanka.faults.network import (
     unlink,
 )
 from tuchanka.faults.power import power_off, power_on, restore_bmcs
+from tuchanka.faults.processes import PROGRAMS, send_signal, wake
 from tuchanka.postgres.config import standbys_in_order
 from tuchanka.prediction import Reaction
-from tuchanka.providers.base import Bmc, BmcBehaviour, Cut, Link, Power, Traffic, WatchdogFailure, bmc_of
+from tuchanka.providers.base import Bmc, BmcBehaviour, Cut, Link, Power, Runner, Traffic, WatchdogFailure, bmc_of
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
 
@@ -112,6 +113,19 @@ NEIGHBOURS = Loss(
     "by vote",
 )
 """The loss in which a primary that should be off does the most harm: clients still find it."""
+
+
+async def cut_off_with_frozen_sbd(target: Target) -> float:
+    """Freeze sbd, which would reset its node at the loss of quorum, and then cut the node off."""
+    sbd = next(program for program in PROGRAMS if program.name == "sbd")
+    await send_signal("freeze", sbd)(target)
+    return await NEIGHBOURS.apply(target)
+
+
+async def reconnect_and_wake(target: Target) -> None:
+    """End the cut, and let sbd go on where the node was not reset."""
+    await reconnect(target)
+    await wake(target)
 
 
 def device_fault(
@@ -287,5 +301,23 @@ FAULTS = (
         needs=WatchdogFailure,
         unfit=fenced_by_watchdogs,
         heal=restore_watchdogs,
+    ),
+    Fault(
+        name="sbd-hangs-then-primary",
+        family="fencing",
+        stack="pacemaker",
+        scope="node",
+        needs=(Runner, *NEIGHBOURS.needs),
+        does=f"sends SIGSTOP to sbd; then {NEIGHBOURS.does}",
+        expect="the primary serves until its watchdog resets the node; the others wait for that, and promote",
+        proves="that the wait for a lost node outlasts its watchdog, also a watchdog that resets late",
+        apply=cut_off_with_frozen_sbd,
+        heal=reconnect_and_wake,
+        heal_rank=None,
+        returns=survives,
+        unfit=fenced_by_watchdogs,
+        role="primary",
+        predicts="failover",
+        gives_up=NEIGHBOURS.gives_up,
     ),
 )
