@@ -24,6 +24,7 @@ from tuchanka.deploy.rehearsal import rehearse
 from tuchanka.deploy.steps import Work, decide, is_taken
 from tuchanka.deploy.watchdogs import Survey, measure_server, survey
 from tuchanka.lab.blueprint import profile_timeouts
+from tuchanka.lab.disk_sizes import record_sizes
 from tuchanka.lab.lab import Lab
 from tuchanka.lab.servers import Servers
 from tuchanka.lab.watchdogs import factors_of, record_applied, record_begun
@@ -113,6 +114,7 @@ def _apply_once(
             lab.begin_with(request.text, settings(context).topology_folder, profile_timeouts(topology))
             record_applied(lab.path, factors_of(topology))
         record_begun(lab.path, request.text, topology)
+        record_sizes(lab.path, topology)
     with TerminalProgress() as progress:
         return found, work, run(apply_to_lab(lab, topology, request.text, plan, work, progress))
 

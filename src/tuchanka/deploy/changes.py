@@ -18,6 +18,7 @@ from tuchanka.errors import LabError
 from tuchanka.files import write_atomically
 from tuchanka.lab import watchdogs
 from tuchanka.lab.blueprint import profile_timeouts
+from tuchanka.lab.disk_sizes import with_recorded_sizes
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.servers import Servers
 from tuchanka.topology.load import parse
@@ -106,7 +107,7 @@ def successor(lab: Deployment, topology: Topology) -> Topology:
     The way to servers is each administrator's own, and no matter for a change.
     """
     kept = lab.folder.profiles(lab.topology.profile).get(topology.profile, {})
-    ssh = lab.topology.ssh
+    topology, ssh = with_recorded_sizes(lab.path, topology), lab.topology.ssh
     ssh = replace(ssh, hosts={**topology.ssh.hosts, **ssh.hosts}) if topology.on_servers else topology.ssh
     return watchdogs.with_factors(replace(topology, profile_was=kept, ssh=ssh), watchdogs.factors_of(lab.topology))
 

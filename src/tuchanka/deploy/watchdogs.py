@@ -9,6 +9,7 @@ from tuchanka.deploy.model import Obstacle, Plan
 from tuchanka.deploy.plan import plan_lab
 from tuchanka.deploy.watchdog_rules import NodeWatchdog
 from tuchanka.errors import LabError
+from tuchanka.lab.disk_sizes import with_measured_sizes
 from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.servers import Servers
@@ -58,6 +59,7 @@ async def survey(
     """
     if isinstance(lab, Lab):
         return Survey(topology, await plan_lab(lab, topology))
+    topology = await with_measured_sizes(lab.at(topology))
     watchdogs = await rate_watchdogs(lab.at(topology))
     needed = rules.needed_factors(topology, watchdogs, read_record(lab.path).applied)
     running = {one.name: one.reset_factor for one in lab.topology.clusters if changes.is_set_up(lab, one)}

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from tuchanka.lab.disk_sizes import with_recorded_sizes
 from tuchanka.lab.folder import LabFolder
 from tuchanka.lab.servers import folder_of
 from tuchanka.lab.watchdogs import factors_of, read_record, with_factors
@@ -11,6 +12,7 @@ from tuchanka.topology.types import Topology
 def as_applied(folder: LabFolder, topology: Topology) -> Topology:
     """Return the topology that was applied last, with its profile's timeouts and its reset factors of then."""
     profile_was = folder.profiles(topology.profile).get(topology.profile, {})
+    topology = with_recorded_sizes(folder.path, topology)
     return with_factors(replace(topology, profile_was=profile_was), read_record(folder.path).applied)
 
 

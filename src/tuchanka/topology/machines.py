@@ -34,7 +34,7 @@ class Limits:
         int,
         Key(
             "the same for the data of all its instances, `/var/lib/postgresql`; plan at least 512 MiB for each "
-            "instance",
+            "instance. On servers: the size of the WAL disk, which is read from them where the key is absent",
             "Size",
             called="data_disk",
             default=2**31,
