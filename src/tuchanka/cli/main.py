@@ -80,11 +80,14 @@ def options(
     debug: Annotated[
         bool, typer.Option("--debug", help="Show each program that is run, and what it writes.")
     ] = False,
+    without_majority: Annotated[
+        bool, typer.Option("--without-majority", help="Change servers although most of them can't be locked.")
+    ] = False,
     version: Annotated[bool, typer.Option("--version", callback=_version, is_eager=True, help="Print it.")] = False,
 ) -> None:
     """Take in the program's own options."""
     ours = settings(context)
-    ours.command = context.invoked_subcommand or ""
+    ours.command, ours.without_majority = context.invoked_subcommand or "", without_majority
     if debug:
         logbook.show()
     ours.lab, ours.topology, ours.json = lab, Path("/dev/stdin") if topology == Path("-") else topology, json
@@ -152,7 +155,7 @@ WORDS: Mapping[tuple[str, ...], tuple[str, ...]] = {
 }
 # Options of the whole program, which people also write after the command.
 WITH_VALUE = ("--lab", "--topology")
-FLAGS = ("--json", "--debug")
+FLAGS = ("--json", "--debug", "--without-majority")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
