@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -22,8 +23,18 @@ KINDS = {
     "patroni": ("pg1 pg2 qw", "", 'stack = "patroni"\npatroni.profile = "tight"\n'),
 }
 """The servers, and what is added to the topology and to its cluster."""
+KINDS |= {
+    f"lived-in-{stack}": (f"--lived-in {KINDS[stack][0]}", *KINDS[stack][1:]) for stack in ("pacemaker", "patroni")
+}
+DATA, WAL = "/data/{version}/shop", "/srv/pgwal/{version}/shop"
+LIVED_IN = f'data_directory = "{DATA}"\nwal_directory = "{WAL}"\nsettings.huge_pages = "on"\n'
+HOLD_APT = """systemd-run --quiet --unit=unattended python3 -c 'import fcntl, time
+locks = [open(f"/var/lib/{name}", "w") for name in ("dpkg/lock-frontend", "apt/lists/lock")]
+for lock in locks: fcntl.lockf(lock, fcntl.LOCK_EX)
+time.sleep(20)'"""
 OWNERS = (
-    "hostname; cat /etc/hosts /etc/network/interfaces /etc/ssh/sshd_config /etc/locale.gen; readlink /etc/localtime"
+    "hostname; cat /etc/hosts /etc/network/interfaces /etc/ssh/sshd_config /etc/locale.gen; readlink /etc/localtime;"
+    "cat /usr/sbin/policy-rc.d /etc/fstab /etc/postgresql/*/main/postgresql.conf; apt-mark showhold"
 )
 APPLY = ("apply", "--yes", "prod")
 
@@ -32,6 +43,27 @@ def start(bed: Bed, *words: str) -> subprocess.Popen[str]:
     command = [Path(sys.executable).with_name("tuchanka"), "--topology", bed.file, *words]
     environment = {**os.environ, "XDG_STATE_HOME": str(bed.file.parent / "colleague")}
     return subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+
+
+def is_lived_in(bed: Bed) -> bool:
+    return bed.name.startswith("lived-in")
+
+
+def data_of(bed: Bed) -> str:
+    if is_lived_in(bed):
+        return DATA.format(version=17)
+    return f"/var/lib/postgresql/{15 if bed.name == 'older' else 17}/shop"
+
+
+def node_with(bed: Bed, role: str) -> str:
+    (node,) = (node for node, has in roles(bed).items() if has == role)
+    return node
+
+
+def assert_data_is_on_its_disks(bed: Bed) -> None:
+    shown = "readlink -f /data/17/shop /data/17/shop/pg_wal; ls /var/disks/pgdata/17/shop/PG_VERSION"
+    wanted = ["/srv/pgdata/17/shop", "/srv/pgwal/17/shop", "/var/disks/pgdata/17/shop/PG_VERSION"]
+    assert [bed.on(node, shown).split() for node in ("pg1", "pg2")] == [wanted, wanted]
 
 
 @pytest.fixture(scope="module", params=KINDS)
@@ -44,6 +76,7 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
     )
     text = (ROOT / "examples/servers.toml").read_text().replace("witness = true\n", f"witness = true\n{cluster}")
     text = text.partition("standby_vips")[0] if cluster else text
+    text += LIVED_IN if is_lived_in(made) else ""
     made.file.write_text(text.replace("[network]", f'{top}ssh.config = "{made.config}"\n[network]'))
     try:
         made.run(*BED, "up", *servers.split())
@@ -53,19 +86,36 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
         made.run(*BED, "down")
 
 
+@pytest.mark.parametrize(("directory", "what"), [("/srv/pgdata", "is a mount point"), ("/srv/link", "is a link")])
+def test_a_data_directory_that_cannot_be_renamed_is_refused(bed: Bed, directory: str, what: str) -> None:
+    if not is_lived_in(bed):
+        pytest.skip("needs disks")
+    other = replace(bed, file=bed.file.with_name("other.toml"))
+    other.file.write_text(bed.file.read_text().replace(DATA, directory))
+    with bed.meanwhile("pg1", "ln -s /srv/pgdata /srv/link", "rm /srv/link"):
+        assert f"{directory} {what}" in other.tuchanka(*APPLY, check=False).stderr
+    assert bed.on("pg1", "ls -d /var/lib/tuchanka /srv/pgdata/*; true") == "/srv/pgdata/lost+found\n"
+
+
 def test_bare_servers_get_a_cluster_and_keep_what_is_their_owners(bed: Bed) -> None:
-    data, before = f"/var/lib/postgresql/{15 if bed.name == 'older' else 17}/shop", bed.on("pg2", OWNERS)
+    data, before = data_of(bed), bed.on("pg2", OWNERS)
     with bed.meanwhile("pg2", f"mkdir -p {data}; echo 17 > {data}/PG_VERSION", f"rm -r {data}"):
         assert f"{data} is not empty" in bed.tuchanka(*APPLY, check=False).stderr
         assert bed.on("pg2", f"cat {data}/*; ls /var/lib/tuchanka; true") == "17\n"
     with bed.meanwhile("pg2", BAR % (5432, ""), UNBAR):
         assert "can't reach TCP port 5432 of pg2" in bed.tuchanka(*APPLY, check=False).stderr
+    if is_lived_in(bed):
+        bed.on("qw", HOLD_APT)
     with start(bed, *APPLY) as first:
-        until(lambda: bed.on("pg1", "ls /var/lib/postgresql/*/shop/PG_VERSION; true"), "half a setup")
+        until(lambda: first.poll() is not None or bed.on("pg1", f"ls {data}/PG_VERSION; true"), "half a setup")
+        assert first.poll() is None, first.communicate()[1]
         first.kill()
     bed.tuchanka(*APPLY)
     assert roles(bed) == {"pg1": "primary", "pg2": "standby"}
     assert bed.on("pg2", OWNERS) == before
+    if is_lived_in(bed):
+        assert_data_is_on_its_disks(bed)
+        assert bed.on("pg2", "systemctl is-active postgresql@17-main") == "active\n"
     assert (bed.json(*APPLY)["applied"], bed.json("plan")["differences"]) == (False, [])
     assert [copy["machine"] for copy in bed.json("forget", "--yes")["copies"]][:1] == ["pg1"]
 
@@ -74,6 +124,7 @@ def test_a_colleague_waits_and_then_changes_a_setting(bed: Bed) -> None:
     with start(bed, "heartbeat", "shop", "--duration", "1s") as looking:
         assert looking.wait() == 0
     bed.file.write_text(bed.file.read_text() + "settings.max_connections = 120\n")
+    bed.file.write_text(bed.file.read_text().replace("[network]", 'machine.data_disk = "4TiB"\n[network]'))
     with start(bed, *APPLY) as colleague:
         assert colleague.stderr is not None
         assert any(line.startswith("✓ heartbeat") for line in colleague.stderr)
@@ -83,6 +134,43 @@ def test_a_colleague_waits_and_then_changes_a_setting(bed: Bed) -> None:
     gap = bed.json(*APPLY)["instances"]["shop"]
     assert gap["acknowledged"] > 0 == gap["lost"]
     assert bed.tuchanka("psql", "shop", "--", "-Atc", "show max_connections").stdout == "120\n"
+    assert bed.tuchanka("psql", "shop", "--", "-Atc", "show max_slot_wal_keep_size").stdout == "2TB\n"
+
+
+def test_a_lived_in_standby_comes_back_after_a_power_loss(bed: Bed) -> None:
+    if not is_lived_in(bed):
+        pytest.skip("needs a late network and late disks")
+    standby = node_with(bed, "standby")
+    bed.run(*BED, "cycle", standby)
+    until(lambda: not bed.run("ssh", "-F", bed.config, standby, "true", check=False).returncode, "the boot")
+    if "patroni" in bed.name:
+        until(lambda: bed.json("status")[0]["healthy"], "Patroni's own start")
+    bed.tuchanka("restore", standby)
+    assert bed.json("status")[0]["healthy"]
+
+
+def test_no_copy_is_made_below_a_missing_mount(bed: Bed) -> None:
+    if not is_lived_in(bed):
+        pytest.skip("needs disks")
+    standby = node_with(bed, "standby")
+    lose = "systemctl stop pacemaker patroni@17-shop; umount /srv/pgdata; chown postgres /srv/pgdata"
+    with bed.meanwhile(standby, f"{lose}; systemctl mask srv-pgdata.mount", "systemctl unmask srv-pgdata.mount"):
+        assert "/srv/pgdata is not mounted" in bed.tuchanka("restore", standby, check=False).stderr
+        assert bed.on(standby, "ls -A /srv/pgdata") == ""
+    # The disk comes back empty, and the WAL disk is as it was.
+    bed.on(standby, "rm -r /var/disks/pgdata/17")
+    bed.tuchanka("restore", standby)
+    assert bed.json("status")[0]["healthy"]
+    assert_data_is_on_its_disks(bed)
+
+
+def test_a_reload_of_the_firewall_leaves_the_rules_for_vips(bed: Bed) -> None:
+    if not is_lived_in(bed):
+        pytest.skip("needs a firewall")
+    tables = "nft list tables | sort"
+    before = bed.on("pg1", tables)
+    bed.on("pg1", "systemctl reload nftables")
+    until(lambda: bed.on("pg1", tables) == before, "the same tables")
 
 
 def test_a_drill_is_measured(bed: Bed, tmp_path: Path) -> None:
@@ -100,8 +188,8 @@ def test_an_empty_machine_replaces_the_witness(bed: Bed) -> None:
 def test_an_empty_machine_replaces_the_primary(bed: Bed) -> None:
     bed.tuchanka("psql", "shop", "--", "-c", "create table kept as select 42 as n")
     until(lambda: not any(copy["lag_bytes"] for copy in bed.json("status")[0]["instances"][0]["copies"]), "the row")
-    (lost,) = (node for node, role in roles(bed).items() if role == "primary")
+    lost = node_with(bed, "primary")
     bed.run(*BED, "wipe", lost)
     bed.tuchanka(*APPLY)
     assert roles(bed)[lost] == "standby"
-    assert bed.on(lost, "runuser -u postgres -- psql -Atc 'select n from kept'") == "42\n"
+    assert bed.on(lost, "runuser -u postgres -- psql -p 5432 -Atc 'select n from kept'") == "42\n"
