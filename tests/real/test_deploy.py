@@ -14,6 +14,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.patience import until
 from tests.real.test_adopt import BAR, BED, UNBAR, Bed, roles
+from tuchanka.lab.disk_sizes import round_down
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -97,6 +98,13 @@ def test_a_data_directory_that_cannot_be_renamed_is_refused(bed: Bed, directory:
     assert bed.on("pg1", "ls -d /var/lib/tuchanka /srv/pgdata/*; true") == "/srv/pgdata/lost+found\n"
 
 
+def test_hidden_processes_are_refused_under_sbd(bed: Bed) -> None:
+    if bed.name != "lived-in-pacemaker":
+        pytest.skip("one bed is enough")
+    with bed.meanwhile("pg2", "mount -o remount,hidepid=2 /proc", "mount -o remount,hidepid=0 /proc"):
+        assert "/proc is mounted with hidepid" in bed.tuchanka(*APPLY, check=False).stderr
+
+
 def test_bare_servers_get_a_cluster_and_keep_what_is_their_owners(bed: Bed) -> None:
     data, before = data_of(bed), bed.on("pg2", OWNERS)
     with bed.meanwhile("pg2", f"mkdir -p {data}; echo 17 > {data}/PG_VERSION", f"rm -r {data}"):
@@ -116,6 +124,9 @@ def test_bare_servers_get_a_cluster_and_keep_what_is_their_owners(bed: Bed) -> N
     if is_lived_in(bed):
         assert_data_is_on_its_disks(bed)
         assert bed.on("pg2", "systemctl is-active postgresql@17-main") == "active\n"
+    limit = bed.tuchanka("psql", "shop", "--", "-Atc", "show max_slot_wal_keep_size").stdout
+    disk = int(bed.on("pg1", f"df -B1 --output=size {data}/pg_wal/").split()[-1])
+    assert limit == f"{round_down(disk) >> 31}GB\n"
     assert (bed.json(*APPLY)["applied"], bed.json("plan")["differences"]) == (False, [])
     assert [copy["machine"] for copy in bed.json("forget", "--yes")["copies"]][:1] == ["pg1"]
 
@@ -142,7 +153,7 @@ def test_a_lived_in_standby_comes_back_after_a_power_loss(bed: Bed) -> None:
         pytest.skip("needs a late network and late disks")
     standby = node_with(bed, "standby")
     bed.run(*BED, "cycle", standby)
-    until(lambda: not bed.run("ssh", "-F", bed.config, standby, "true", check=False).returncode, "the boot")
+    until(lambda: not bed.tuchanka("exec", standby, "--", "true", check=False).returncode, "the boot")
     if "patroni" in bed.name:
         until(lambda: bed.json("status")[0]["healthy"], "Patroni's own start")
     bed.tuchanka("restore", standby)
