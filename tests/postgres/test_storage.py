@@ -202,7 +202,7 @@ def test_wal_that_was_moved_below_a_directory_of_root_stays_there(node: Namespac
     assert node.sh(f"find /srv -type f; cat {USUAL.data}/pg_wal/segment") == "/srv/wal/shop/segment\nnew\n"
 
 
-def test_wal_that_outlives_its_data_is_kept_until_the_copy_streams(node: Namespace) -> None:
+def test_wal_that_outlives_its_data_is_kept_until_old_data_is_dropped(node: Namespace) -> None:
     asyncio.run(storage.make_parents(node, NAMED))
     make_data(node, NAMED.data, NAMED.wal, "old")
     node.sh("rm -r /srv/data")

@@ -41,7 +41,7 @@ APPLY = ("apply", "--yes", "prod")
 
 
 def start(bed: Bed, *words: str) -> subprocess.Popen[str]:
-    command = [Path(sys.executable).with_name("tuchanka"), "--topology", bed.file, *words]
+    command = [str(Path(sys.executable).with_name("tuchanka")), "--topology", str(bed.file), *words]
     environment = {**os.environ, "XDG_STATE_HOME": str(bed.file.parent / "colleague")}
     return subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
 
