@@ -123,9 +123,10 @@ for directory; do
     case $verb in
         check) check "$directory" ;;
         replace)
-            [ ! -L "$directory" ] && ! mountpoint -q "$directory" ||
+            if [ -L "$directory" ] || mountpoint -q "$directory"; then
                 fail "$directory is a link or a mount point, and has to be renamed" \
                     "link or mount ${directory%/*} instead, with the data one level down"
+            fi
             ;;
         mount) ;;
         give | tablespace) give "$directory" ;;

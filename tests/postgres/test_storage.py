@@ -13,6 +13,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tuchanka import directories
+from tuchanka.archive import apart
 from tuchanka.deploy import copies, kept
 from tuchanka.deploy.node import write_files
 from tuchanka.deploy.trial import try_configuration
@@ -272,3 +273,15 @@ def test_a_trial_refuses_huge_pages_that_the_pool_cannot_give_a_running_server(n
     node.sh("mount -t tmpfs tmpfs /sys/kernel/mm")
     with pytest.raises(InputError, match=r"needs \d+ huge pages, and vm.nr_hugepages allows 0"):
         try_settings(node, 'settings = { huge_pages = "on" }')
+
+
+def test_a_replay_covers_only_a_tablespace_that_postgres_owns(node: Namespace) -> None:
+    aside = InstancePaths(17, "shop.aside", found={"programs": "/srv/bin"})
+    node.sh("install -d -o postgres /srv/bin /srv/later; ln -s /var/lib/of-root /var/lib/postgresql/link")
+    server = 'touch /srv/later/made "$7"; ! touch /var/lib/postgresql/live'
+    node.sh(f"mkdir -p {aside.data}; echo '#!/bin/sh\n{server}' > /srv/bin/pg_ctl; chmod +x /srv/bin/*", "postgres")
+    with pytest.raises(CommandFailed, match="postgres doesn't own"):
+        asyncio.run(node.run(apart.replay(aside, ["/var/lib/postgresql/link"])))
+    asyncio.run(node.run(apart.replay(aside, ["/srv/later"])))
+    made = node.sh("find /srv/later /var/lib/postgresql -type f | sort").split()
+    assert made == [f"{aside.data}.tablespaces/later-1/made", f"{aside.data}/server.log"]

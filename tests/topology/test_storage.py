@@ -1,7 +1,10 @@
 """The keys data_directory and wal_directory, and what follows from them."""
 
 import json
+import shutil
+import subprocess
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -9,6 +12,7 @@ from tests.conftest import ROOT
 from tuchanka.deploy.scope import obstacles
 from tuchanka.deploy.wanted import usage_of
 from tuchanka.errors import InputError, TopologyError
+from tuchanka.lab.disk_sizes import record_sizes, round_down, with_recorded_sizes
 from tuchanka.lab.stack import machine_files
 from tuchanka.stacks.pacemaker.restore.node_command import SETTINGS
 from tuchanka.stacks.pacemaker.restore.node_state import read_settings
@@ -90,3 +94,17 @@ def test_the_size_of_the_data_disk_changes_in_place_on_servers_and_has_a_limit_i
     assert obstacles(topology(""), sized) == []
     with pytest.raises(TopologyError, match=r"machine\.data_disk: is too big"):
         parse(default_text().replace('data_disk = "2GiB"', 'data_disk = "2TiB"'), "lab.toml")
+
+
+def test_slots_keep_half_of_the_disk_that_was_read_unless_the_topology_names_a_size(tmp_path: Path) -> None:
+    record_sizes(tmp_path, replace(topology(""), disk_sizes={"shop": round_down(5 * 2**40)}))
+    sized = SERVERS.replace("[network]", 'machine.data_disk = "4GiB"\n[network]')
+    for text, limit in ((SERVERS, 2 * 2**20), (sized, 2048)):
+        files = machine_files(with_recorded_sizes(tmp_path, topology("", text)), "pg1")
+        assert f"max_slot_wal_keep_size = '{limit}MB'" in files["/etc/postgresql/17/shop/postgresql.conf"].content
+
+
+@pytest.mark.skipif(shutil.which("shellcheck") is None, reason="shellcheck isn't installed")
+def test_shellcheck_accepts_the_scripts_for_directories() -> None:
+    names = ("directories", "postgres/data_files", "postgres/trial_directory", "deploy/trial", "archive/replay")
+    subprocess.run(["shellcheck", *(f"{ROOT}/src/tuchanka/{name}.sh" for name in names)], check=True)

@@ -15,13 +15,13 @@ bind() (
     mount --no-canonicalize --bind /proc/self/fd/3 /proc/self/fd/4
 )
 as_postgres install -d -m 700 "$own"
-there=$(while read -r _ _ _ _ at _; do echo "$at"; done < /proc/self/mountinfo)
+there=$(findmnt --list --noheadings --notruncate --output TARGET)
 bind "$data" "$data"
 bind "$own" "$own"
 echo "$there" | while IFS= read -r at; do
     case $at in
         /proc | /proc/* | /sys | /sys/* | /dev | /dev/* | /run | /run/*) ;;
-        *) mount -o remount,bind,ro "$at" ;;
+        *) ! mountpoint -q "$at" || mount -o remount,bind,ro "$at" ;;  # another mount may hide it
     esac
 done
 mount -t tmpfs -o mode=1777 tmpfs /tmp
