@@ -172,7 +172,6 @@ def test_new_passwords_come_by_themselves_and_to_every_machine():
     refused = [
         (Plan(keys=("profile: fast",)), "passwords", "no other change"),
         (Plan(silent={"n2": "is off"}), "passwords", "n2: has to get them"),
-        (Plan(), "certificates", "no machine has a certificate"),
     ]
     for plan, what, words in refused:
         with pytest.raises(LabError, match=words):

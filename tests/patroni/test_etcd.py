@@ -62,7 +62,7 @@ def room(tmp_path: Path, size: int, quota: str) -> FakeProvider:
 def test_a_store_that_is_full_of_old_revisions_stays_as_it_may_be(tmp_path: Path) -> None:
     commands = room(tmp_path, 1 << 20, "").commands()
     assert not any("restart etcd" in one for one in commands)
-    assert commands[-1] == "etcdctl alarm disarm"
+    assert commands[-1].endswith("etcdctl alarm disarm")
 
 
 def test_a_store_that_is_full_of_keys_may_grow_and_no_further_than_etcd_can(tmp_path: Path) -> None:

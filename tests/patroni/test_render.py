@@ -16,7 +16,9 @@ def test_nothing_of_pacemaker_or_its_helpers_is_on_the_machines() -> None:
     for machine in example().machines:
         files = machine_files(example(), machine.name)
         assert not [
-            path for path in files if any(word in path for word in ("corosync", "sbd", "ocf", "/lib/tuchanka"))
+            path
+            for path in files
+            if any(word in path for word in ("corosync", "sbd", "ocf", "/lib/tuchanka/restore"))
         ]
 
 
@@ -25,7 +27,7 @@ def test_every_node_knows_all_members_of_etcd() -> None:
         files = machine_files(example(), node)
         for address in ("192.168.98.11", "192.168.98.12", "192.168.98.251"):
             assert f"- {address}:2379" in files[YML].content
-            assert f"http://{address}:2380" in files["/etc/default/etcd"].content
+            assert f"https://{address}:2380" in files["/etc/default/etcd"].content
         assert f'VIP_TRIGGER_VALUE="{node}"' in files["/etc/patroni/17-krogan2.vip"].content
     assert YML not in machine_files(example(), "witness")
 

@@ -53,4 +53,4 @@ def test_vip_manager_looks_again_where_the_address_is_not_with_the_primary(
 
 def test_vip_manager_that_asks_patroni_all_the_time_needs_none() -> None:
     files = machine_files(changed(('profile = "default"', 'watchdog = "required"')), "tuchanka2a")
-    assert not [path for path in files if "vip-check" in path or "vip-manager@" in path]
+    assert not [path for path in files if "vip-check" in path or "check.conf" in path]

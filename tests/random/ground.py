@@ -6,6 +6,7 @@ second. All of it ends with this process, however that ends.
 
 import asyncio
 import os
+import re
 import shutil
 import subprocess
 import tempfile
@@ -31,12 +32,13 @@ TOPOLOGY = (HERE / "servers.toml").read_text(encoding="utf-8")
 UNITS = (HERE / "units.sh").read_text(encoding="utf-8")
 OURS = ("/etc/postgresql/", "/etc/pgbackrest/", "/etc/tuchanka/", "/usr/lib/tuchanka/")
 # No commit waits for the disk: all of it is in memory, and outlives a server that is killed.
-ALSO = "\nfsync = off\nshared_preload_libraries = 'pg_cron'\ncron.use_background_workers = on\n"
+ALSO = "\nssl = off\nfsync = off\nshared_preload_libraries = 'pg_cron'\ncron.use_background_workers = on\n"
 # From here their sockets can be reached as files: by root as the superuser, and by passwords.
 LOCAL = "local all postgres peer map=search\nlocal all all scram-sha-256\n"
 IDENTITIES = "search root postgres\nsearch postgres postgres\n"
 # What the servers write goes to a file.
 SYSLOG = """\
+import re
 import os, socket
 log = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM); log.bind("/dev/log"); os.chmod("/dev/log", 0o666)
 with open("/run/log.txt", "ab", buffering=0) as file:
@@ -164,7 +166,12 @@ async def make_all(node: Container, password: str) -> None:
     files = {path: one for path, one in machine_files(wanted, NODE).items() if path.startswith(OURS)}
     for path, one in files.items():
         if path.endswith("/postgresql.conf"):
-            files[path] = File(one.content + ALSO, mode=one.mode, owner=one.owner, group=one.group)
+            files[path] = File(
+                re.sub(r" sslmode=\S+ sslrootcert=[^']+", "", one.content) + ALSO,
+                mode=one.mode,
+                owner=one.owner,
+                group=one.group,
+            )
         if path.endswith("/pg_hba.conf"):
             files[path] = File(LOCAL + one.content, mode=one.mode, owner=one.owner, group=one.group)
         if path.endswith("/pg_ident.conf"):

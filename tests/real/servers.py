@@ -17,6 +17,7 @@ from typing import Any, cast
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.lab.folder import LabFolder
 from tuchanka.lab.lab import Lab
+from tuchanka.lab.secrets import authority_files, certificate_files
 from tuchanka.lab.stack import Stack, machine_files
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.psql import AS_POSTGRES, psql
@@ -173,6 +174,8 @@ async def serve(lab: Lab, instance: Instance, *, settings: str = "") -> None:
     node, paths = lab.machine(NODE), instance.paths
     files = machine_files(lab.topology, NODE)
     await node.put({path: file for path, file in files.items() if path.startswith(paths.config)})
+    await node.put(certificate_files(lab.folder, lab.topology, lab.topology.machine(NODE)))
+    await node.put(authority_files(lab.folder, lab.topology))
     for path in (paths.config, paths.data):
         await node.run(["install", "--directory", "--owner=postgres", "--group=postgres", str(Path(path).parent)])
     await node.run(["install", "--directory", "--owner=postgres", "--group=postgres", "/run/postgresql"])

@@ -141,7 +141,7 @@ def test_the_first_kdc_copies_to_the_others():
 
 def test_without_them_nothing_is_there():
     every = "".join(tree(parse(default_text(), "t.toml")).values())
-    for word in ("gss", "ldap", "ssl = ", "+people", "krb"):
+    for word in ("gss", "ldap", "ssl_ca_file", "+people", "krb"):
         assert word not in every
 
 

@@ -82,8 +82,11 @@ class Target:
 
     @classmethod
     def plain(cls, address: str, port: int, **account: str) -> "Target":
-        """Return the way to an IP address, in the fewest round trips; ``account`` is in libpq's words."""
-        return cls.of(make_conninfo("sslmode=disable gssencmode=disable", host=address, port=port, **account))
+        """Return the way to an IP address, in the fewest round trips; ``account`` is in libpq's words.
+
+        TLS is used only where the server refuses a connection without it.
+        """
+        return cls.of(make_conninfo("sslmode=allow gssencmode=disable", host=address, port=port, **account))
 
     @property
     def hosts(self) -> tuple[str, ...]:

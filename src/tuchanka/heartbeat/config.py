@@ -47,6 +47,7 @@ class InstanceConfig:
     readers: tuple[Reader, ...] = ()
     probes: tuple[Probe, ...] = ()
     vip: str = ""
+    sslmode: str = "allow"
 
 
 @dataclass(frozen=True, slots=True)

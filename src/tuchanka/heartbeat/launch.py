@@ -124,6 +124,7 @@ def configure(
                 readers=tuple(Reader(vip.name, str(vip.address)) for vip in instance.standby_vips),
                 probes=tuple(Probe(name, str(cluster.node(name).address)) for name in instance.nodes),
                 vip=instance.primary_vip.name,
+                sslmode="prefer" if instance.ssl == "required" else "allow",
             )
             for cluster, instance in instances
         ),

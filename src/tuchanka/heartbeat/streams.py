@@ -19,7 +19,9 @@ def streams(run: str, instance: InstanceConfig) -> Iterator[Stream]:
 
     def pool(address: str, statement: str) -> Pool:
         account = {"dbname": instance.database, "user": instance.user, "password": instance.password}
-        target = Target.plain(address, instance.port, application_name=APPLICATION_NAME, **account)
+        target = Target.plain(
+            address, instance.port, application_name=APPLICATION_NAME, sslmode=instance.sslmode, **account
+        )
         return Pool(target, prepare=f"PREPARE beat AS {statement}")
 
     name = instance.name

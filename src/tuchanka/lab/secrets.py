@@ -3,6 +3,7 @@
 import json
 import secrets
 import sys
+import tempfile
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -12,8 +13,17 @@ from tuchanka.files import File, write_atomically
 from tuchanka.lab.folder import LabFolder
 from tuchanka.logbook import hide
 from tuchanka.providers import programs
-from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
-from tuchanka.topology.types import AnyMachine, Topology
+from tuchanka.services.base import (
+    ETCD_KEY,
+    LAB_CA,
+    PATRONI_CA,
+    PATRONI_CERTIFICATE,
+    PATRONI_KEY,
+    TLS_CERTIFICATE,
+    TLS_KEY,
+)
+from tuchanka.services.tls import patroni_cluster_of
+from tuchanka.topology.types import AnyMachine, Topology, Vip
 
 OF_ALL = ("replication", "corosync_key")
 """The names of the secrets that every lab has."""
@@ -120,22 +130,48 @@ def client_config(folder: LabFolder, topology: Topology, inside: Sequence[str]) 
 
 # --- TLS: the lab's own certificate authority, and a certificate for each machine that needs one
 
-DAYS = 3650
-"""A lab's certificates outlive it."""
+DAYS, AUTHORITY_DAYS = 3650, 10950
+VALID_FROM = "20200101000000Z"
+"""A node whose clock is behind must not refuse the certificates of the others."""
+SIGNING = """\
+[ca]
+default_ca = signer
+[signer]
+database = {folder}/index
+new_certs_dir = {folder}
+rand_serial = yes
+default_md = sha256
+policy = subject
+x509_extensions = extensions
+[subject]
+commonName = supplied
+[extensions]
+subjectKeyIdentifier = hash
+authorityKeyIdentifier = keyid
+{extensions}
+"""
+OF_AUTHORITY = ("basicConstraints=critical,CA:TRUE,pathlen:0", "keyUsage=critical,keyCertSign,cRLSign")
+"""Python 3.13 and later refuse an authority without ``keyUsage`` (RFC 5280, 4.2.1.3)."""
+OF_MACHINE = (
+    "basicConstraints=critical,CA:FALSE",
+    "keyUsage=critical,digitalSignature",
+    "extendedKeyUsage=serverAuth,clientAuth",
+)
 NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
 OPENSSL_S = 30
+LONGEST_NAME = 64
+"""Of a common name (RFC 5280, appendix A.1)."""
 
 
 def authority(folder: LabFolder, topology: Topology) -> Path:
-    """Return the file of the authority's certificate, made on the first call; the key beside it is ``ca.key``.
+    """Return the file of the authority's certificate, made on the first call; the key beside it is ``ca.key``."""
+    return _ensure_authority(folder.secrets / "ca.pem", f"lab {topology.name}")
 
-    Python 3.13 and later refuse an authority without ``keyUsage`` (RFC 5280, 4.2.1.3).
-    """
-    certificate, key = folder.secrets / "ca.pem", folder.secrets / "ca.key"
+
+def _ensure_authority(certificate: Path, name: str) -> Path:
     if not certificate.exists():
-        folder.secrets.mkdir(exist_ok=True, mode=0o700)
-        extensions = ("basicConstraints=critical,CA:TRUE,pathlen:0", "keyUsage=critical,keyCertSign,cRLSign")
-        _make_certificate(certificate, key, f"lab {topology.name}", extensions)
+        certificate.parent.mkdir(exist_ok=True, mode=0o700)
+        _make_certificate(certificate, certificate.with_suffix(".key"), name[:LONGEST_NAME], OF_AUTHORITY)
     return certificate
 
 
@@ -159,24 +195,45 @@ def certificate_files(folder: LabFolder, topology: Topology, machine: AnyMachine
     if not certificate.exists():
         vips = [vip for one in topology.clusters for instance in one.instances for vip in instance.vips]
         named = (machine, *(vips if topology.is_node(machine.name) else ()))
-        names = ",".join(f"DNS:{one.name}.{topology.domain},DNS:{one.name},IP:{one.address}" for one in named)
-        extensions = (
-            "basicConstraints=critical,CA:FALSE",
-            "keyUsage=critical,digitalSignature",
-            "extendedKeyUsage=serverAuth,clientAuth",
-            f"subjectAltName={names}",
-        )
+        extensions = (*OF_MACHINE, f"subjectAltName={_alternative_names(topology, named)}")
         _make_certificate(certificate, key, machine.name, extensions, by=ca)
     ours = File(key.read_text(), mode=0o600)
     if topology.is_node(machine.name):
         ours = replace(ours, mode=0o640, group="postgres")
-    return {TLS_CERTIFICATE: File(certificate.read_text() + ca.read_text()), TLS_KEY: ours}
+    files = {TLS_CERTIFICATE: File(certificate.read_text() + ca.read_text()), TLS_KEY: ours}
+    return files | _patroni_files(folder, topology, machine)
+
+
+def _alternative_names(topology: Topology, named: Sequence[AnyMachine | Vip]) -> str:
+    return ",".join(f"DNS:{host.name}.{topology.domain},DNS:{host.name},IP:{host.address}" for host in named)
+
+
+def _patroni_files(folder: LabFolder, topology: Topology, machine: AnyMachine) -> dict[str, File]:
+    """Return path → file of the certificate for etcd and Patroni, if the machine is in a Patroni cluster."""
+    cluster = patroni_cluster_of(topology, machine.name)
+    if cluster is None:
+        return {}
+    ca = _ensure_authority(folder.secrets / f"patroni_{cluster.name}.pem", f"Patroni {cluster.name}")
+    certificate = folder.secrets / f"patroni_{cluster.name}_for_{machine.name}.pem"
+    if not certificate.exists():
+        names = f"subjectAltName={_alternative_names(topology, [machine])},DNS:localhost,IP:127.0.0.1"
+        _make_certificate(certificate, certificate.with_suffix(".key"), machine.name, (*OF_MACHINE, names), by=ca)
+    key = certificate.with_suffix(".key").read_text()
+    files = {
+        PATRONI_CA: File(ca.read_text()),
+        PATRONI_CERTIFICATE: File(certificate.read_text()),
+        ETCD_KEY: File(key, mode=0o640, group="etcd"),
+    }
+    if topology.is_node(machine.name):
+        files[PATRONI_KEY] = File(key, mode=0o640, group="postgres")
+    return files
 
 
 def forget_certificates(folder: LabFolder, machines: Collection[str]) -> None:
     """Have the next call make new ones for these machines; the authority stays."""
     for name in machines:
-        (folder.secrets / f"{name}.pem").unlink(missing_ok=True)
+        for file in (folder.secrets / f"{name}.pem", *folder.secrets.glob(f"patroni_*_for_{name}.pem")):
+            file.unlink(missing_ok=True)
 
 
 def authority_files(folder: LabFolder, topology: Topology) -> dict[str, File]:
@@ -187,25 +244,28 @@ def authority_files(folder: LabFolder, topology: Topology) -> dict[str, File]:
 def _make_certificate(
     certificate: Path, key: Path, name: str, extensions: tuple[str, ...], *, by: Path | None = None
 ) -> None:
-    """Make a key and its certificate; the certificate's file comes last, so that both are there or none counts."""
-    half = certificate.with_name(f"{certificate.name}.new")
-    signer = ("-CA", str(by), "-CAkey", str(by.with_suffix(".key"))) if by else ()
-    wanted = tuple(word for extension in extensions for word in ("-addext", extension))
-    command = (
-        "openssl",
-        "req",
-        "-x509",
-        *signer,
-        *NEW_KEY,
-        "-keyout",
-        str(key),
-        "-out",
-        str(half),
-        "-days",
-        str(DAYS),
-    )
-    # The name is data, not options: it comes from the topology, which allows letters, digits and hyphens.
-    command += ("-subj", f"/CN={name}", *wanted)
-    # Nothing of the host's configuration: its extensions would come on top.
-    programs.run_now(command, seconds=OPENSSL_S, env={"OPENSSL_CONF": "/dev/null"}, where=str(certificate))
-    half.replace(certificate)
+    """Make a key and its certificate; the certificate's file comes last, so that both are there or none counts.
+
+    Of the commands of OpenSSL 3.0 only ``openssl ca`` can backdate a certificate.
+    """
+
+    def openssl(*words: str) -> str:
+        # Nothing of the host's configuration: its extensions would come on top.
+        environment = {"OPENSSL_CONF": "/dev/null"}
+        return programs.run_now(("openssl", *words), seconds=OPENSSL_S, env=environment, where=str(key)).stdout
+
+    with tempfile.TemporaryDirectory(prefix="tuchanka-") as folder:
+        work = Path(folder)
+        (work / "index").touch()
+        (work / "config").write_text(SIGNING.format(folder=folder, extensions="\n".join(extensions)))
+        # The name is data, not options: it comes from the topology, which allows letters, digits and hyphens.
+        openssl("req", "-new", *NEW_KEY, "-keyout", f"{work}/key", "-out", f"{work}/request", "-subj", f"/CN={name}")
+        signer: tuple[str, ...]
+        if by:
+            signer = ("-cert", str(by), "-keyfile", str(by.with_suffix(".key")), "-days", str(DAYS))
+        else:
+            signer = ("-selfsign", "-keyfile", f"{work}/key", "-days", str(AUTHORITY_DAYS))
+        request = ("-config", f"{work}/config", "-in", f"{work}/request", "-startdate", VALID_FROM)
+        signed = openssl("ca", "-batch", "-notext", *request, *signer)
+        write_atomically(key, (work / "key").read_text(), mode=0o600)
+    write_atomically(certificate, signed)

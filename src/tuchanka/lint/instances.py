@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from tuchanka.postgres.effective import GUARDED, guarded, weaknesses
 from tuchanka.postgres.known import objection
+from tuchanka.postgres.tls import offers_tls
 from tuchanka.services import registry
 from tuchanka.services.zabbix.names import AGENT_PORT
 from tuchanka.services.zabbix.service import ZabbixAgents
@@ -66,6 +67,9 @@ def settings_keep_guarantees(topology: Topology) -> Iterator[Remark]:
             if not topology.adopted:  # there they run
                 yield from _values(topology, key, instance)
             yield from _accepted(key, instance)
+            if instance.ssl == "required" and not offers_tls(instance):
+                what = "requires TLS, which settings.ssl turns off: no client could connect"
+                yield Remark("error", f"{key}.ssl", what, "remove settings.ssl")
 
 
 def outdated(topology: Topology) -> tuple[str, ...]:

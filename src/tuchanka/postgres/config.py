@@ -4,9 +4,16 @@ from typing import Literal, Protocol
 
 from tuchanka.files import File
 from tuchanka.instance_paths import PG_SOCKETS, PGPASS
+from tuchanka.postgres import tls
+from tuchanka.postgres.replicator import verifying
 from tuchanka.services import registry
+from tuchanka.services.base import client_networks
 from tuchanka.templating import fill
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
+
+NONLOCAL_BIND = "/etc/sysctl.d/60-tuchanka-vips.conf"
+BIND_VIPS = "# PostgreSQL listens on VIPs that this node gets only later.\nnet.ipv4.ip_nonlocal_bind = 1\n"
+APPLY_NONLOCAL_BIND = f"[ ! -e {NONLOCAL_BIND} ] || echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind"
 
 
 class Timeouts(Protocol):
@@ -49,6 +56,8 @@ def instance_files(
     paths = instance.paths
     members = [cluster.node(name) for name in instance.nodes]
     here = cluster.node(node)
+    of_services = registry.settings(topology, cluster, instance, node)
+    networks = client_networks(topology, instance)
     contents = {
         "postgresql.conf": fill(
             "tuchanka.postgres",
@@ -64,7 +73,10 @@ def instance_files(
             manager=manager,
             # PostgreSQL takes no less than a second, and has a minute as its default.
             authentication_s=max(1, min(timing.stop_timeout_s // 2, 60)),
-            services=registry.settings(topology, cluster, instance, node),
+            services=of_services,
+            listen_addresses=tls.listen_addresses(instance, here),
+            tls={name: value for name, value in tls.default_settings(instance).items() if name not in of_services},
+            verifying=verifying(instance.name) if tls.offers_tls(instance) else "",
         ),
         "pg_hba.conf": fill(
             "tuchanka.postgres",
@@ -76,6 +88,9 @@ def instance_files(
             services=registry.hba(topology, cluster, instance, node),
             rules=instance.hba,
             subnet=topology.network.subnet,
+            networks=networks,
+            restricted=bool(instance.hba) or str(topology.network.subnet) not in networks,
+            requires_tls=instance.ssl == "required",
         ),
         "pg_ident.conf": "# no user name maps\n",
         "environment": "# no environment variables\n",
@@ -83,10 +98,13 @@ def instance_files(
         # pg_ctlcluster(1): "manual" keeps Debian's scripts from starting what Pacemaker keeps.
         "start.conf": "manual\n",
     }
-    return {
+    files = {
         f"{paths.config}/{name}": File(text, mode=0o640, owner="postgres", group="postgres")
         for name, text in contents.items()
     }
+    if not tls.listens_everywhere(instance):
+        files[NONLOCAL_BIND] = File(BIND_VIPS)
+    return files
 
 
 def synchronous_standby_names(cluster: Cluster, instance: Instance, node: str) -> str:

@@ -49,9 +49,32 @@ async def has_password(machine: Runner) -> bool:
     return (await machine.run(["test", "-s", PGPASS], check=False)).status == 0
 
 
-async def refusal(machine: Runner, address: str, port: int) -> str:
+def trust_file(instance: str) -> str:
+    """Return the file with the authorities by which a node verifies the instance's other servers.
+
+    It exists only once all servers of the instance offer TLS.
+    """
+    return f"/etc/tuchanka/replication-{instance}.pem"
+
+
+def verifying(instance: str) -> str:
+    """Return the words that a connection string ends with to verify a server of the instance.
+
+    The host name is not checked: VIPs come and move, and a user's own certificate rarely has the nodes' addresses.
+    """
+    return f" sslmode=verify-ca sslrootcert={trust_file(instance)}"
+
+
+async def tls_options(machine: Runner, paths: InstancePaths) -> str:
+    """Return these words, or none where the instance has no TLS yet."""
+    missing = (await machine.run(["test", "-e", trust_file(paths.instance)], check=False)).status
+    return "" if missing else verifying(paths.instance)
+
+
+async def refusal(machine: Runner, address: str, port: int, paths: InstancePaths | None = None) -> str:
     """Log in at the primary at this address, as a standby does; return its words if it refuses."""
     server = f"host={address} port={port} user=replicator dbname=replication replication=true"
+    server += await tls_options(machine, paths) if paths else ""
     argv = ["psql", "-XAtqw", "-d", f"{server} passfile={PGPASS} connect_timeout=5", "-c", "IDENTIFY_SYSTEM"]
     try:
         done = await machine.run(argv, user="postgres", timeout=ASK_S, check=False)
@@ -70,13 +93,15 @@ def why_not_in(stderr: str) -> str:
     return of_client[1].strip() if of_client else ""
 
 
-async def tablespaces(machine: Runner, address: str, port: int, *, user: str = "replicator") -> tuple[str, ...]:
+async def tablespaces(
+    machine: Runner, address: str, port: int, *, user: str = "replicator", tls: str = ""
+) -> tuple[str, ...]:
     """Return where the primary at this address has its tablespaces; none where it doesn't say.
 
     Raises:
         DeadlineExceeded: it doesn't answer.
     """
-    server = f"host={address} port={port} user={user} dbname=postgres connect_timeout=5"
+    server = f"host={address} port={port} user={user} dbname=postgres connect_timeout=5{tls}"
     done = await machine.run(
         ["sh", "-c", LOCATIONS, "tablespaces", server, PGPASS], user="postgres", timeout=ASK_S, check=False
     )
@@ -93,6 +118,7 @@ async def differs(
     begin = max(end % size - COMPARED_BYTES, 0)
     before, file = (segment_name(Segment(segment.timeline, segment.number - back), size) for back in (1, 0))
     server = f"host={address} port={port} user=replicator dbname=replication passfile={PGPASS} connect_timeout=5"
+    server += await tls_options(machine, paths)
     told = [paths.programs, server, str(size), before, position_text(end), f"{paths.data}/pg_wal", file]
     argv = ["sh", "-c", DIFFERS, "compare", *told, str(begin), str(end % size - begin)]
     try:

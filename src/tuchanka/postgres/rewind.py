@@ -14,6 +14,7 @@ from tuchanka.errors import TuchankaError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.postgres.data_files import handle
 from tuchanka.postgres.psql import psql
+from tuchanka.postgres.replicator import tls_options
 from tuchanka.providers.base import Copier, Runner
 
 REWIND_S = 3600.0
@@ -74,6 +75,7 @@ async def rewind(
     password = secrets.token_urlsafe(24)
     line = f"*:{port}:postgres:{name}:{password}\n"
     server = f"host={address} port={port} dbname=postgres connect_timeout=10 user={name} passfile={paths.rewinder}"
+    server += await tls_options(machine, paths)
     try:
         await psql(source, port, make_sql(machine.name, password))
         write = ["sh", "-c", 'umask 077; rm -f "$0"; cat > "$0"', paths.rewinder]

@@ -15,12 +15,22 @@ TLS_CERTIFICATE = "/etc/tuchanka/tls.pem"
 """A machine's own certificate, and behind it the authority's."""
 TLS_KEY = "/etc/tuchanka/tls.key"
 LAB_CA = "/etc/tuchanka/ca.pem"
-"""The certificate of the lab's own authority, on every machine of a lab with a service that speaks TLS."""
+"""The certificate of the deployment's own authority."""
+PATRONI_CA, PATRONI_CERTIFICATE = "/etc/tuchanka/patroni-ca.pem", "/etc/tuchanka/patroni.pem"
+"""A Patroni cluster has an authority of its own: etcd gives full access to every certificate that it trusts."""
+PATRONI_KEY, ETCD_KEY = "/etc/tuchanka/patroni.key", "/etc/tuchanka/etcd.key"
+"""The key of that certificate, readable by the group postgres and by the group etcd."""
 
 
 def and_then_primary(*faults: str) -> tuple[str, ...]:
     """Return the names of these faults, and of the same followed by the loss of the primary."""
     return tuple(name for fault in faults for name in (fault, f"{fault}-then-primary"))
+
+
+def client_networks(topology: Topology, instance: Instance) -> tuple[str, ...]:
+    """Return the networks whose clients may log in, as pg_hba.conf takes them."""
+    subnet = str(topology.network.subnet)
+    return tuple(dict.fromkeys(subnet if network == "subnet" else network for network in instance.client_networks))
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,11 +11,12 @@ from tuchanka.services.base import TLS_CERTIFICATE, Service, Sql
 from tuchanka.services.extensions import Extensions, Jobs
 from tuchanka.services.heartbeat import Heartbeat
 from tuchanka.services.store.service import StoreService
+from tuchanka.services.tls import TlsService
 from tuchanka.services.zabbix.service import ZabbixAgents, ZabbixService
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 SERVICES: tuple[Service, ...] = (
-    *(Extensions(), Heartbeat()),
+    *(Extensions(), Heartbeat(), TlsService()),
     *(StoreService(), ArchiveService()),
     *(KdcService(), DirectoryService(), AccountsService()),
     *(ZabbixService(), ZabbixAgents()),
@@ -24,11 +25,12 @@ SERVICES: tuple[Service, ...] = (
 
 WEEK_S = 7 * 86400
 EXPIRES = f"""\
+[ -e {TLS_CERTIFICATE} ] && command -v openssl > /dev/null || exit 0
 if ! openssl x509 -noout -checkend {WEEK_S} -in {TLS_CERTIFICATE} > /dev/null; then
     echo "its certificate is valid until $(openssl x509 -noout -enddate -in {TLS_CERTIFICATE} | cut -d = -f 2)"
 fi
 """
-"""Tells of a certificate a week before it expires."""
+"""Tells of a certificate a week before it expires; a machine of an earlier version may have none."""
 
 
 def must_be_provided(topology: Topology) -> None:

@@ -29,6 +29,8 @@ class Traits:
     """Whether a standby connects to the primary's VIP, not to its node."""
     drops_lost_synchronous: bool
     """Whether commits go on without the synchronous standbys that are lost, unless it is told to be strict."""
+    has_etcd: bool
+    """Whether its machines run etcd and a REST API, which need certificates of the cluster's own authority."""
     own_checks: tuple[str, ...]
     """The checks of a trial that look at what only this stack keeps."""
     collector: str | None
@@ -51,6 +53,7 @@ PACEMAKER = Traits(
     always_starts_on_boot=False,
     standbys_follow_vip=True,
     drops_lost_synchronous=False,
+    has_etcd=False,
     own_checks=("scores", "fail counts"),
     collector="tuchanka.stacks.pacemaker.collector",
 )
@@ -63,6 +66,7 @@ PATRONI = Traits(
     always_starts_on_boot=True,
     standbys_follow_vip=False,
     drops_lost_synchronous=True,
+    has_etcd=True,
     own_checks=(),
     collector=None,
 )

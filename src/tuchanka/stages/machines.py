@@ -18,6 +18,7 @@ from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
 from tuchanka.services.archive.paths import STORE_CA
 from tuchanka.services.archive.service import PASSPHRASE, archived_here, secrets_conf
 from tuchanka.stacks.common.instance import replicator_files
+from tuchanka.stacks.common.replication_tls import prepare_node
 from tuchanka.stages.own_files import certificates_in, keys_in, keytab_in, password_in
 from tuchanka.topology.services import Accounts, Archive
 from tuchanka.topology.types import Cluster, Topology
@@ -93,6 +94,7 @@ async def install(lab: Lab, machine: Machine) -> None:
 async def put_in_place(lab: Deployment, machine: Node) -> None:
     """Give a machine that has its packages, and runs no cluster, every file and secret of its part."""
     await machine.put(with_record(machine_files(lab.topology, machine.name)) | all_secrets(lab, machine.name))
+    await prepare_node(lab, machine)
     await prepare(lab.topology, machine)
     if lab.topology.on_servers:  # which aren't booted for it
         await machine.run(["systemctl", "daemon-reload"])

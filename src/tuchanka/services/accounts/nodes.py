@@ -22,7 +22,7 @@ from tuchanka.services.accounts.names import (
     synced_json,
 )
 from tuchanka.services.accounts.servers import keytab_text
-from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, Sql, unless_there
+from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, Sql, client_networks, unless_there
 from tuchanka.templating import fill
 from tuchanka.topology.services import Directory
 from tuchanka.topology.types import DIRECTORY, KDC, Cluster, Instance, Topology
@@ -126,18 +126,6 @@ class AccountsService(Service):
         made = f"{SERVER_KEYTAB} {STANDBY_KEYTAB}"
         return fill(PACKAGE, "keytabs.sh.j2", keytabs=KEYTABS, made=made, given=realm.keytab_file is not None)
 
-    def certified(self, topology: Topology, machine: str) -> bool:
-        """PostgreSQL speaks TLS."""
-        return topology.is_node(machine)
-
-    def recertify(self, topology: Topology, machine: str) -> str:
-        """Have each server that runs reload; sessions go on."""
-        pg_ctls = (
-            f"runuser -u postgres -- {one.paths.programs}/pg_ctl -s -D {one.paths.data}"
-            for one in _here(topology, machine)
-        )
-        return "\n".join(f"! {pg_ctl} status || {pg_ctl} reload" for pg_ctl in pg_ctls)
-
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
         """Return the parameters for TLS and tickets."""
         del cluster, instance, node
@@ -147,21 +135,24 @@ class AccountsService(Service):
 
     def hba(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> tuple[str, ...]:
         """Return how standbys and people log in. Source: PostgreSQL, "The pg_hba.conf File"."""
-        subnet, people, certified = topology.network.subnet, f"+{PEOPLE}", f"+{CERTIFIED}"
-        lines = [f"hostssl all {certified} {subnet} cert", f"host all {certified} {subnet} reject"]
+        networks, people, certified = client_networks(topology, instance), f"+{PEOPLE}", f"+{CERTIFIED}"
+        # The other nodes are let in by password even where they are in none of the networks.
+        refused = dict.fromkeys((*networks, str(topology.network.subnet)))
+        lines = [f"hostssl all {certified} {network} cert" for network in networks]
+        lines += [f"host all {certified} {network} reject" for network in refused]
         if realm := topology.accounts.realm:
             gss = f"gss include_realm=0 krb_realm={realm.name}"
             others = [cluster.node(name).address for name in instance.nodes if name != node]
             lines += [f"hostgssenc replication {REPLICATOR} {address}/32 {gss}" for address in others]
-            lines.append(f"hostgssenc all {people} {subnet} {gss}")
+            lines += [f"hostgssenc all {people} {network} {gss}" for network in networks]
         if directory := topology.accounts.directory:
             host, port = directory.place
             before, _, after = directory.login.partition("{}")
             ldap = f"ldap ldapserver={host} ldapscheme=ldaps ldapport={port}"
             end = f'ldapprefix="{before}" ldapsuffix="{after}"'
-            lines.append(f"hostssl all {people} {subnet} {ldap} {end}")
+            lines += [f"hostssl all {people} {network} {ldap} {end}" for network in networks]
         # No password of theirs goes over the network without TLS, and none that is PostgreSQL's own is taken.
-        return (*lines, f"host all {people} {subnet} reject")
+        return (*lines, *(f"host all {people} {network} reject" for network in refused))
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
         """Return the statements for the roles that say how their members log in."""

@@ -12,11 +12,14 @@ from tuchanka.files import File, write_atomically
 from tuchanka.helpers import files as helpers
 from tuchanka.lab.configuration import Configuration, Members, Migration, Part, Usage
 from tuchanka.lab.lab import Deployment
+from tuchanka.lab.late_address import LATE_ADDRESS
+from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.providers.base import Node
 from tuchanka.providers.machine import as_tar
 from tuchanka.providers.unattended import run_to_its_end
 from tuchanka.sections import limited
+from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.pacemaker import cib
 from tuchanka.stacks.pacemaker.observe.crm import CIB, device_resource
 from tuchanka.stacks.pacemaker.observe.nodes import observe
@@ -62,8 +65,10 @@ USAGES = {
     # sbd can't be restarted without corosync.
     "/etc/default/sbd": Usage("stack", activation="", while_away=True, fences=True),
     f"{helpers.UNITS}/corosync.service.d/died.conf": Usage("nothing", activation="systemctl daemon-reload"),
+    f"{helpers.UNITS}/corosync.service.d/{LATE_ADDRESS}": Usage("nothing", activation="systemctl daemon-reload"),
     f"{helpers.UNITS}/corosync.service.d/": Usage("stack"),
     **dict.fromkeys(OF_HELPERS, Usage("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)),
+    NONLOCAL_BIND: Usage("nothing", activation=APPLY_NONLOCAL_BIND),
     node_command.SETTINGS: Usage("nothing", activation=""),
 }
 """By the beginning of a path."""
@@ -126,7 +131,6 @@ class PacemakerConfiguration:
     members: Members = membership
     roles: Mapping[str, str] = MappingProxyType({})
     needs = staticmethod(membership.needs)
-    admit = staticmethod(membership.admit)
 
     def secret_files(self, lab: Deployment) -> Mapping[str, File]:
         """Return corosync's key."""
@@ -138,10 +142,14 @@ class PacemakerConfiguration:
         for name in running[:1]:
             await lab.machine(name).run(RELOAD.split())
 
+    async def admit(self, lab: Deployment, cluster: Cluster, machine: str) -> None:
+        """Give it the trust of the other nodes and of the witness."""
+        await replication_tls.admit(lab, cluster, machine)
+        await membership.admit(lab, cluster, machine)
+
     async def find_migrations(self, lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
         """Return the migrations that the cluster has not completed."""
-        del lab, cluster
-        return ()
+        return await replication_tls.find_migrations(lab, cluster)
 
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
         """Look it up."""

@@ -7,7 +7,7 @@ from tuchanka.events.facts import NodeFacts, QuorumFacts
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.stacks.common import node_facts
 from tuchanka.stacks.common.node_facts import Moment
-from tuchanka.stacks.patroni.names import NAMESPACE
+from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE
 from tuchanka.stacks.patroni.reports import read_keys
 from tuchanka.topology.types import Cluster
 
@@ -24,7 +24,7 @@ def script(cluster: Cluster, node: str, moment: Moment) -> str:
         "keys": limited(8, f"{etcdctl} get --prefix {NAMESPACE}"),
         "etcds": limited(8, f"{etcdctl} endpoint health --cluster"),
     }
-    return side_by_side(own | node_facts.sections(cluster, node, moment, DAEMONS, CORES))
+    return AS_ETCD_CLIENT + side_by_side(own | node_facts.sections(cluster, node, moment, DAEMONS, CORES))
 
 
 def read(cluster: Cluster, node: str, text: str, watchdog: str) -> NodeFacts:

@@ -12,12 +12,16 @@ from typing import Any
 from tuchanka.files import File
 from tuchanka.lab.configuration import Configuration, Members, Migration, Needs, Part, Port, Usage
 from tuchanka.lab.lab import Deployment
-from tuchanka.stacks.patroni import lease, operate, planned_work, render
+from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
+from tuchanka.stacks.common import replication_tls
+from tuchanka.stacks.patroni import etcd_tls, lease, operate, planned_work, render
 from tuchanka.stacks.patroni import members as membership
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
     ETCD_CONFIG,
     ETCD_DATA,
+    ETCDCTL,
+    ETCDCTL_ENV,
     NAMESPACE,
     PEER_PORT,
     SECRETS,
@@ -52,8 +56,40 @@ NEW_VIP_CONFIG = """\
 [ -e {file} ] || exit 0
 . {file}
 [ -n "${{VIP_INTERFACE-}}" ] || (set -- "$VIP_IP/$VIP_NETMASK" {file}{card})
-systemctl try-restart {unit}
+systemctl is-active --quiet {unit} || exit 0
+# vip-manager gives up the address at its start, until its endpoint answers.
+[ "$VIP_DCS_TYPE" != patroni ] || SSL_CERT_FILE=${{SSL_CERT_FILE-}} timeout 60 sh -c '{answers}' "$VIP_DCS_ENDPOINTS"
+systemctl restart {unit}
 """
+API_ANSWERS = (
+    'until python3 -ISBc "import sys, urllib.request as web; web.urlopen(sys.argv[1])" "$0/liveness" 2> /dev/null; '
+    "do sleep 0.3; done"
+)
+# The relay takes the port when Patroni has left it, and has to leave it before Patroni takes it.
+RELOAD_PATRONI = """\
+systemctl daemon-reload
+[ -e {relay_config} ] || systemctl stop {relay}
+systemctl is-active --quiet {unit} || exit 0
+systemctl reload {unit}
+systemctl start {relay}
+"""
+# Only a newer version restarts a member: for members that come and go, ``regroup`` puts the file in force.
+RESTART_ETCD_AFTERWARDS = f"""\
+{etcd_tls.restart_functions()}
+if systemctl is-active --quiet etcd; then hand_over_lead; trap restart_etcd EXIT; fi
+"""
+READ_AT_EACH_USE = Usage("nothing", activation="")
+OF_SYSTEMD = Usage("nothing", activation="systemctl daemon-reload")
+OF_RELAY = Usage("service", activation="systemctl daemon-reload; systemctl try-restart 'patroni-http@*.service'")
+USAGES = {
+    ETCD_CONFIG: Usage("service", of_voters=True, guard=RESTART_ETCD_AFTERWARDS),
+    SECRETS: Usage("stack"),
+    NONLOCAL_BIND: Usage("nothing", activation=APPLY_NONLOCAL_BIND),
+    **dict.fromkeys((ETCDCTL_ENV, render.VIP_CHECK), READ_AT_EACH_USE),
+    **dict.fromkeys((render.HTTP_RELAY, render.HTTP_UNIT), OF_RELAY),
+    **{f"{render.UNITS}/{unit}": OF_SYSTEMD for unit in ("etcd.service", "patroni@", "vip-manager@", "vip-check@")},
+}
+"""By the beginning of a path. What units and drop-ins say of a start holds from the next start on."""
 
 
 class PatroniConfiguration:
@@ -77,7 +113,9 @@ class PatroniConfiguration:
         return Needs(cluster.traits.packages, tuple(ports), TAKEN, watchdog=cluster.patroni.watchdog == "required")
 
     async def admit(self, lab: Deployment, cluster: Cluster, machine: str) -> None:
-        """There is nothing to do: a start replaces a member of etcd that has no data."""
+        """Have it speak TLS only as far as the others do; a start replaces a member of etcd that has no data."""
+        await replication_tls.admit(lab, cluster, machine)
+        await etcd_tls.admit(lab, cluster, machine)
 
     def secret_files(self, lab: Deployment) -> Mapping[str, File]:
         """Return the environment of Patroni's units."""
@@ -86,25 +124,32 @@ class PatroniConfiguration:
 
     async def find_migrations(self, lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
         """Return the migrations that the cluster has not completed."""
-        del lab, cluster
-        return ()
+        return [*await replication_tls.find_migrations(lab, cluster), *await etcd_tls.find_migrations(lab, cluster)]
 
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
         """Patroni writes a postgresql.conf of its own, which includes ours under another name."""
         for instance in cluster.instances:
             names = InstanceNames(instance)
+            relay = {"relay": names.http_relay, "relay_config": names.http_config}
+            reload = RELOAD_PATRONI.format(unit=names.patroni, **relay)
             usages = {
                 f"{instance.paths.config}/postgresql.conf": Usage("reload", instance.name, new_path=_base(path)),
-                names.config: Usage("service", activation=f"systemctl try-reload-or-restart {names.patroni}"),
+                names.config: Usage("service", activation=reload),
+                names.http_config: Usage("service", activation=reload),
                 names.vip_config: replace(
-                    OF_VIP, activation=NEW_VIP_CONFIG.format(file=path, card=operate.CARD, unit=names.vip_manager)
+                    OF_VIP,
+                    activation=NEW_VIP_CONFIG.format(
+                        file=path, card=operate.CARD, unit=names.vip_manager, answers=API_ANSWERS
+                    ),
                 ),
             }
             if path in usages:
                 return usages[path]
         if path.endswith((".vip", "/postgresql.conf")):  # of an instance that goes
             return OF_VIP if path.endswith(".vip") else Usage("service", new_path=_base(path))
-        return {ETCD_CONFIG: Usage("service", of_voters=True), SECRETS: Usage("stack")}.get(path)
+        if path.endswith(".http"):
+            return READ_AT_EACH_USE
+        return next((usage for begin, usage in USAGES.items() if path.startswith(begin)), None)
 
     def usage_of_key(self, cluster: Cluster, key: str) -> Usage:
         """Patroni takes all of it with its next loop; which parameters need a restart, the servers say."""
@@ -113,8 +158,9 @@ class PatroniConfiguration:
         return Usage("reload", instance) if path.startswith(PARAMETER) else Usage("nothing")
 
     def server_settings(self, instance: Instance) -> Mapping[str, str | None]:
-        """Return what comes from the DCS, and what follows from a server's role."""
-        return {**DEFAULTS, **render.dcs_parameters(instance), **dict.fromkeys(AT_WILL)}
+        """Return what comes from the DCS and patroni.yml, and what follows from a server's role."""
+        listen = {"listen_addresses": instance.settings.get("listen_addresses", "*")}
+        return {**DEFAULTS, **listen, **render.dcs_parameters(instance), **dict.fromkeys(AT_WILL)}
 
     def order(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
         """The timeouts are one value in the DCS, which each Patroni takes whole, but for the watchdog's margin."""
@@ -128,7 +174,7 @@ class PatroniConfiguration:
 
     async def read_shared(self, lab: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
         """Ask etcd. A pause is no configuration: ``status`` shows it."""
-        etcdctl = ["etcdctl", f"--endpoints={endpoints(lab.topology, cluster)}", f"--command-timeout={ETCD_S}s"]
+        etcdctl = [*ETCDCTL, f"--endpoints={endpoints(lab.topology, cluster)}", f"--command-timeout={ETCD_S}s"]
         done = await lab.machine(node).run([*etcdctl, "--write-out=json", "get", "--prefix", NAMESPACE], check=False)
         keys, found = read_keys(done.stdout) or {}, dict[str, str]()
         for instance in cluster.instances:

@@ -12,7 +12,7 @@ from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note
 from tuchanka.providers.base import Node
 from tuchanka.sizes import size
-from tuchanka.stacks.patroni.names import ETCD_CONFIG, ETCD_DATA, endpoints, members
+from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, ETCD_CONFIG, ETCD_DATA, ETCDCTL, endpoints, members
 from tuchanka.stacks.patroni.reports import FILLING, QUOTA, QUOTA_OF, read_stores
 from tuchanka.topology.types import Cluster
 
@@ -47,20 +47,20 @@ async def make_room(lab: Deployment, cluster: Cluster, by: Node, note: Note) -> 
     """
     every = endpoints(lab.topology, cluster)
     note("makes room in etcd")
-    await by.run(["sh", "-ec", COMPACT, "compact"], timeout=DEFRAG_S)
+    await by.run(["sh", "-ec", AS_ETCD_CLIENT + COMPACT, "compact"], timeout=DEFRAG_S)
     seen = await _status(by, every)
     for endpoint, successor in in_turn(seen):
         # While a store is rewritten its member answers nobody, so one that leads hands over before.
         if successor:
-            await by.run(["etcdctl", f"--endpoints={every}", "move-leader", successor])
-        defrag = ["etcdctl", f"--endpoints={endpoint}", f"--command-timeout={DEFRAG_S:.0f}s", "defrag"]
+            await by.run([*ETCDCTL, f"--endpoints={every}", "move-leader", successor])
+        defrag = [*ETCDCTL, f"--endpoints={endpoint}", f"--command-timeout={DEFRAG_S:.0f}s", "defrag"]
         await by.run(defrag, timeout=DEFRAG_S)
     used = max(store.size for store in read_stores(json.dumps(await _status(by, every))).values())
     here = {one["Endpoint"].rpartition(":")[0] for one in seen}
     for one in members(lab.topology, cluster):
         if str(one.address) in here:
             await _grow(lab.machine(one.name), used)
-    await by.run(["etcdctl", "alarm", "disarm"])
+    await by.run([*ETCDCTL, "alarm", "disarm"])
 
 
 async def _grow(node: Node, used: int) -> None:
@@ -76,7 +76,7 @@ async def _grow(node: Node, used: int) -> None:
 
 async def _status(by: Node, every: str) -> list[dict[str, Any]]:
     """Return what the members say that answer."""
-    asked = ["etcdctl", f"--endpoints={every}", "--write-out=json", "endpoint", "status"]
+    asked = [*ETCDCTL, f"--endpoints={every}", "--write-out=json", "endpoint", "status"]
     found: list[dict[str, Any]] = json.loads((await by.run(asked, check=False)).stdout or "[]")
     if not found:
         raise LabError("etcd does not answer", where=by.name, hint="'tuchanka status' shows the whole")

@@ -9,7 +9,7 @@ from tuchanka.lab.progress import Note, Progress
 from tuchanka.lab.stack import Refill
 from tuchanka.providers.base import Node
 from tuchanka.stacks.common.instance import set_passwords
-from tuchanka.stacks.patroni.names import NAMESPACE, InstanceNames, endpoints
+from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE, InstanceNames, endpoints
 from tuchanka.stacks.patroni.operate import HEALTHY_S, bring_up, enable, observe, start_etcd, stop_instances
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import wait_until
@@ -55,7 +55,7 @@ async def _promote(lab: Deployment, cluster: Cluster, instance: Instance, node: 
     """Start Patroni where the copy is, and nowhere else until it is the primary."""
     names = InstanceNames(instance)
     told = [endpoints(lab.topology, cluster), f"{NAMESPACE}{names.scope}", node.name]
-    await node.run(["sh", "-ec", FORGET, "forget", *told])
+    await node.run(["sh", "-ec", AS_ETCD_CLIENT + FORGET, "forget", *told])
     await enable(node, [names.patroni, names.vip_manager])
     note("waiting for the primary")
 

@@ -6,7 +6,7 @@ Pure. To follow another wording of theirs, change ``RULES`` and nothing else.
 from collections.abc import Mapping
 
 from tuchanka.events.journal import PROMOTION_DONE, PROMOTION_STARTED, TOKEN_LOST, VIP_UP, VOTED, JournalRule
-from tuchanka.stacks.patroni.names import NAMESPACE
+from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE
 
 RULES: tuple[JournalRule, ...] = (
     # The key of the lease is empty: it is over. Where vip-manager asks Patroni (a required watchdog), the
@@ -23,7 +23,8 @@ LOG_BYTES = 4 << 20
 EVIDENCE: Mapping[str, str] = {
     "patroni.txt": "for file in /etc/patroni/*-*.yml; do patronictl -c $file list --extended;"
     " patronictl -c $file history; patronictl -c $file show-config; done",
-    "etcd.txt": "etcdctl member list --write-out=table; etcdctl endpoint status --cluster --write-out=table;"
+    "etcd.txt": f"{AS_ETCD_CLIENT}etcdctl member list --write-out=table;"
+    " etcdctl endpoint status --cluster --write-out=table;"
     f" etcdctl get --prefix {NAMESPACE}",
     "journal.txt": f"journalctl --no-pager --output=short-precise | tail -c {LOG_BYTES}",
     "postgres.log": "journalctl --no-pager --output=short-precise SYSLOG_FACILITY=16 + _COMM=postgres",

@@ -13,9 +13,11 @@ from tuchanka.lab.lab import Deployment
 from tuchanka.providers.base import Node, make_ready
 from tuchanka.stacks.patroni import operate
 from tuchanka.stacks.patroni.names import (
+    AS_ETCD_CLIENT,
     CLIENT_PORT,
     ETCD,
     ETCD_DATA,
+    ETCDCTL,
     NAMESPACE,
     PEER_PORT,
     SECRETS,
@@ -53,7 +55,7 @@ async def make_instance(lab: Deployment, instance: Instance) -> None:
     await operate.make_instance(lab, instance)
     cluster = lab.topology.cluster_with_instance(instance.name)
     by, _ = await _known(lab, cluster)
-    await by.run(["etcdctl", "del", "--prefix", f"{NAMESPACE}{InstanceNames(instance).scope}/"])
+    await by.run([*ETCDCTL, "del", "--prefix", f"{NAMESPACE}{InstanceNames(instance).scope}/"])
 
 
 async def release(lab: Deployment, instance: Instance, node: str) -> None:
@@ -80,7 +82,7 @@ async def regroup(lab: Deployment, cluster: Cluster, coming: Sequence[str], goin
     by, known = await _known(lab, cluster)
     successor = known[str(lab.topology.machine(by.name).address)]
     for address in sorted(known.keys() - wanted.keys()):
-        await by.run(["sh", "-ec", GIVE_UP_THE_LEAD, "lead", f"{address}:{CLIENT_PORT}", successor])
+        await by.run(["sh", "-ec", AS_ETCD_CLIENT + GIVE_UP_THE_LEAD, "lead", f"{address}:{CLIENT_PORT}", successor])
         await _remove(by, known[address])
     topology = lab.topology
     voting = {member.name for other in patroni_clusters(topology) for member in members(topology, other)}
@@ -95,7 +97,7 @@ async def _known(lab: Deployment, cluster: Cluster) -> tuple[Node, dict[str, str
 
     async def ask() -> tuple[Node, dict[str, str]] | None:
         for machine in (lab.machine(member.name) for member in members(lab.topology, cluster)):
-            done = await machine.run(["etcdctl", "--write-out=json", "member", "list"], check=False)
+            done = await machine.run([*ETCDCTL, "--write-out=json", "member", "list"], check=False)
             if not done.status and await _is_healthy(machine, "127.0.0.1"):
                 return machine, read_members(done.stdout)
         return None
@@ -107,13 +109,13 @@ async def _known(lab: Deployment, cluster: Cluster) -> tuple[Node, dict[str, str
 def read_members(listed: str) -> dict[str, str]:
     """Return address → id of what ``etcdctl member list`` says as JSON. Pure."""
     return {
-        one["peerURLs"][0].removeprefix("http://").removesuffix(f":{PEER_PORT}"): f"{one['ID']:x}"
+        one["peerURLs"][0].partition("://")[2].removesuffix(f":{PEER_PORT}"): f"{one['ID']:x}"
         for one in json.loads(listed)["members"]
     }
 
 
 async def _is_healthy(by: Node, address: str) -> bool:
-    asked = ["etcdctl", f"--endpoints={address}:{CLIENT_PORT}", "endpoint", "health"]
+    asked = [*ETCDCTL, f"--endpoints={address}:{CLIENT_PORT}", "endpoint", "health"]
     return not (await by.run(asked, check=False)).status
 
 
@@ -127,7 +129,7 @@ async def _is_dead(by: Node, address: str) -> bool:
 
 
 async def _remove(by: Node, member: str) -> None:
-    await operate.change_members(by, ["etcdctl", "member", "remove", member], "etcdctl member remove")
+    await operate.change_members(by, [*ETCDCTL, "member", "remove", member], "etcdctl member remove")
 
 
 async def _end_etcd(machine: Node) -> None:

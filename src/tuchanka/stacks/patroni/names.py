@@ -23,6 +23,11 @@ ETCD_CONFIG = "/etc/default/etcd"
 ETCD_DATA = "/var/lib/etcd/default"
 SECRETS = "/etc/patroni/env.conf"
 """The environment of Patroni's units, which keeps the passwords out of its configuration."""
+ETCDCTL_ENV = "/etc/tuchanka/etcdctl.env"
+"""Gives etcdctl the machine's certificate. It exists only once every member of etcd offers TLS."""
+AS_ETCD_CLIENT = f"[ ! -e {ETCDCTL_ENV} ] || . {ETCDCTL_ENV}; "
+"""The beginning of a shell script that runs etcdctl."""
+ETCDCTL = ("sh", "-c", f'{AS_ETCD_CLIENT}exec etcdctl "$@"', "etcdctl")
 
 Member = Node | Witness
 
@@ -61,6 +66,16 @@ class InstanceNames:
     def vip_manager(self) -> str:
         """The unit of vip-manager."""
         return f"vip-manager@{self.scope}.service"
+
+    @property
+    def http_config(self) -> str:
+        """The configuration of the relay that accepts plain HTTP for the REST API."""
+        return f"/etc/patroni/{self.scope}.http"
+
+    @property
+    def http_relay(self) -> str:
+        """The unit of that relay."""
+        return f"patroni-http@{self.scope}.service"
 
     @property
     def leader_key(self) -> str:
@@ -107,9 +122,9 @@ def endpoints(topology: Topology, cluster: Cluster) -> str:
     return ",".join(f"{one.address}:{CLIENT_PORT}" for one in members(topology, cluster))
 
 
-def peers(voters: Iterable[Member]) -> str:
+def peers(voters: Iterable[Member], scheme: str = "https") -> str:
     """Return the members as each of them has to know them when they begin together."""
-    return ",".join(f"{one.name}=http://{one.address}:{PEER_PORT}" for one in voters)
+    return ",".join(f"{one.name}={scheme}://{one.address}:{PEER_PORT}" for one in voters)
 
 
 def instances_on(cluster: Cluster, node: str) -> tuple[Instance, ...]:

@@ -20,8 +20,10 @@ from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.trial_start import NOT_THE_DATA
 from tuchanka.providers.base import Completed, Node, Power, make_ready
 from tuchanka.stacks.common import instance as instances
+from tuchanka.stacks.patroni import etcd_tls
 from tuchanka.stacks.patroni.etcd import go_on_alone, make_room
 from tuchanka.stacks.patroni.names import (
+    AS_ETCD_CLIENT,
     ETCD,
     ETCD_CONFIG,
     ETCD_DATA,
@@ -198,12 +200,13 @@ async def replace_member(lab: Deployment, cluster: Cluster, by: Node, node: Node
 
     Source: etcd, "Runtime reconfiguration": replace a failed machine.
     """
-    url = f"http://{lab.topology.machine(node.name).address}:{PEER_PORT}"
+    url = f"{await _peer_scheme(node)}://{lab.topology.machine(node.name).address}:{PEER_PORT}"
     await node.run(["systemctl", "stop", ETCD], timeout=STOP_S)
     await node.run(["rm", "-rf", f"{ETCD_DATA}/member"])
     # A new disk belongs to root.
     await node.run(["install", "-d", "-m", "700", "-o", "etcd", "-g", "etcd", str(Path(ETCD_DATA).parent), ETCD_DATA])
-    added = await change_members(by, ["sh", "-ec", NEW_MEMBER, "member", node.name, url], "etcdctl member add")
+    add = ["sh", "-ec", AS_ETCD_CLIENT + NEW_MEMBER, "member", node.name, url]
+    added = await change_members(by, add, "etcdctl member add")
     await node.run(["sh", "-ec", BEGINS, "begins", ETCD_CONFIG, added.stdout.splitlines()[-1], "existing"])
     await enable(node, [ETCD])
     await _begin_together(lab, cluster, node)
@@ -221,9 +224,15 @@ async def change_members(by: Node, argv: Sequence[str], what: str) -> Completed:
     return await wait_until(accepted, deadline_s=START_S, interval_s=1, what=what)
 
 
+async def _peer_scheme(node: Node) -> str:
+    """Return how a member is configured to speak to its peers; one of an earlier version has no TLS."""
+    plain = await node.run(["grep", "-q", "^ETCD_LISTEN_PEER_URLS=.http:", ETCD_CONFIG], check=False)
+    return "https" if plain.status else "http"
+
+
 async def _begin_together(lab: Deployment, cluster: Cluster, node: Node) -> None:
     """Have a member's configuration as it was rendered."""
-    every = peers(members(lab.topology, cluster))
+    every = peers(members(lab.topology, cluster), await _peer_scheme(node))
     await node.run(["sh", "-ec", BEGINS, "begins", ETCD_CONFIG, every, "new"])
 
 
@@ -240,6 +249,7 @@ async def _with_data(lab: Deployment, cluster: Cluster, voters: Sequence[Node]) 
     for member in voters:
         await member.run(["systemctl", "stop", "etcd"], timeout=STOP_S)
         await member.run(["rm", "-rf", ETCD_DATA])
+    await etcd_tls.align_witness(lab, cluster)
     return []
 
 

@@ -1,6 +1,6 @@
 """Planned work, by Patroni's own commands: a switchover, a node that is taken off the service, a pause."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Literal
 
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
@@ -10,28 +10,14 @@ from tuchanka.lab.progress import Note
 from tuchanka.lab.stack import Switch, Unfinished, unfit_to_take_over
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
-from tuchanka.providers.base import Node
 from tuchanka.sizes import size
-from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.operate import observe, patronictl, start_on, stop, wait_healthy
 from tuchanka.stacks.patroni.reports import PatroniState
+from tuchanka.stacks.patroni.restarting import restart_patroni
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together, wait_until
+from tuchanka.waiting import wait_until
 
 MOVED_S = 60.0
-PAUSE_S = 120
-# Arguments: the unit, and where it answers when it has its lease in hand again.
-RESTART = """
-systemctl restart "$1"
-until python3 -ISBc 'import sys, urllib.request as web; web.urlopen(sys.argv[1])' "$2" 2>/dev/null
-do sleep 0.3; done
-"""
-# Arguments: a name, and the command.
-LATER = f"""
-systemctl stop "$1.timer" 2>/dev/null || true
-name=$1; shift
-exec systemd-run --quiet --collect --unit="$name" --on-active={PAUSE_S} --timer-property=AccuracySec=1s "$@"
-"""
 
 
 def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
@@ -175,47 +161,12 @@ async def set_maintenance(
 
 
 async def start_anew(lab: Deployment, cluster: Cluster) -> None:
-    """Restart each Patroni that runs: it reads its passwords only then. In a pause it leaves its server running.
-
-    The pause goes through etcd, which needs no password. Should this be killed, each node's timer ends it; a pause
-    without a timer is somebody else's, and stays.
-    """
+    """Restart each Patroni that runs, so that it reads its passwords; the servers keep running."""
     state = await observe(lab, cluster)
     for instance in cluster.instances:
         on = (state.node(name) for name in instance.nodes)
         nodes = [lab.machine(node.name) for node in on if (node.online or node.stack_running) and not node.standby]
-        await _start_anew(lab, cluster, instance, nodes, paused=instance.name in state.paused)
-
-
-async def _start_anew(
-    lab: Deployment, cluster: Cluster, instance: Instance, nodes: Sequence[Node], *, paused: bool
-) -> None:
-    names = InstanceNames(instance)
-    timer, edit = f"resume-{names.scope}", ["patronictl", "-c", names.config, "edit-config", "--force", "--quiet"]
-
-    async def pause(*, on: bool) -> None:
-        async def is_known() -> bool:
-            state = await observe(lab, cluster)
-            return (instance.name in state.paused) == on and not state.unaware
-
-        await nodes[0].run([*edit, f"--set=pause={'true' if on else ''}"], timeout=MOVED_S)
-        await wait_until(
-            is_known, deadline_s=MOVED_S, interval_s=0.5, what=f"all nodes to know of {instance.name}'s pause"
-        )
-
-    async def restart_on(node: Node) -> None:
-        url = f"http://{cluster.node(node.name).address}:{names.api_port}/liveness"
-        await node.run(["sh", "-ec", RESTART, "restart", names.patroni, url], timeout=MOVED_S)
-
-    timed = (await nodes[0].run(["systemctl", "is-active", f"{timer}.timer"], check=False)).status == 0
-    if paused and not timed:
-        await together(*map(restart_on, nodes))
-        return
-    await together(*(node.run(["sh", "-ec", LATER, "later", timer, *edit, "--set=pause="]) for node in nodes))
-    await pause(on=True)
-    await together(*map(restart_on, nodes))
-    await pause(on=False)
-    await together(*(node.run(["systemctl", "stop", f"{timer}.timer"], check=False) for node in nodes))
+        await restart_patroni(lab, cluster, instance, nodes, paused=instance.name in state.paused)
 
 
 async def restart(lab: Deployment, cluster: Cluster, instance: Instance, node: str | None = None) -> None:

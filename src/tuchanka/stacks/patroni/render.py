@@ -2,15 +2,22 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
+from importlib import resources
+from typing import Literal
 
 from tuchanka.files import File
+from tuchanka.lab.late_address import LATE_ADDRESS, wait_for_address
 from tuchanka.postgres.config import instance_files
+from tuchanka.postgres.replicator import trust_file
+from tuchanka.postgres.tls import listen_addresses, offers_tls
 from tuchanka.services.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.services.archive.service import PUSH_S, archived_here, programs_conf
+from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
 from tuchanka.stacks.common.storage import storage_files
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
     ETCD_CONFIG,
+    ETCDCTL_ENV,
     NAMESPACE,
     PEER_PORT,
     SECRETS,
@@ -58,6 +65,14 @@ UNITS = "/etc/systemd/system"
 DROP_INS = f"{UNITS}/patroni@.service.d"
 VIP_CHECK = "/etc/patroni/vip-check"
 WATCHDOG_UNIT = f"{DROP_INS}/watchdog.conf"
+HTTP_RELAY, HTTP_UNIT = "/usr/lib/tuchanka/patroni-http", f"{UNITS}/patroni-http@.service"
+FOR_ETCDCTL = f"export ETCDCTL_CACERT={PATRONI_CA} ETCDCTL_CERT={PATRONI_CERTIFICATE} ETCDCTL_KEY={ETCD_KEY}\n"
+ETCD_CLIENT = f"  protocol: https\n  cacert: {PATRONI_CA}\n  cert: {PATRONI_CERTIFICATE}\n  key: {PATRONI_KEY}\n"
+CTL = f"ctl:\n  cacert: {PATRONI_CA}\n"
+"""By these lines of patroni.yml Patroni logs in at etcd, and verifies the REST API of the other nodes."""
+
+Phase = Literal["plain", "both", "tls"]
+"""What a member of etcd accepts. With ``both`` it offers TLS to clients, can use it for peers, and requires none."""
 
 
 class Timeouts:
@@ -72,7 +87,7 @@ class Timeouts:
 
 def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, File]:
     """Return path → file of one node, without its secrets."""
-    here, files = cluster.node(name), etcd_files(topology, name)
+    here, files = cluster.node(name), {ETCDCTL_ENV: File(FOR_ETCDCTL), **etcd_files(topology, name)}
     if topology.archive is not None and archived_here(cluster, name):
         files[ARCHIVE_SETTINGS] = File(programs_conf(topology.archive, push_s=PUSH_S, fetch_s=FETCH_S))
     for instance in instances_on(cluster, name):
@@ -89,26 +104,68 @@ def dcs_parameters(instance: Instance) -> dict[str, str]:
     return PARAMETERS | {name: value for name, value in instance.settings.items() if name in FROM_ETCD}
 
 
-def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: Node) -> dict[str, File]:
-    names, voters = InstanceNames(instance), members(topology, cluster)
-    known = {"names": names, "instance": instance, "here": here, "members": voters, "client": CLIENT_PORT}
-    patroni = fill(
+def _facts(topology: Topology, cluster: Cluster, instance: Instance, here: Node) -> dict[str, object]:
+    return {
+        "names": InstanceNames(instance),
+        "instance": instance,
+        "here": here,
+        "members": members(topology, cluster),
+        "client": CLIENT_PORT,
+        "ca": PATRONI_CA,
+        "certificate": PATRONI_CERTIFICATE,
+        "key": PATRONI_KEY,
+    }
+
+
+def patroni_config(
+    topology: Topology, cluster: Cluster, instance: Instance, here: Node, *, tls: bool = True, verifies: bool = True
+) -> str:
+    """Return patroni.yml; without ``tls`` or ``verifies`` for a node that joins a cluster of an earlier version."""
+    return fill(
         PACKAGE,
         "patroni.yml.j2",
-        **known,
+        **_facts(topology, cluster, instance, here),
         settings=settings_of(cluster),
         namespace=NAMESPACE,
         secrets=SECRETS,
         rewinder=REWINDER,
         parameters=dcs_parameters(instance),
+        listen=listen_addresses(instance, here),
+        tls=tls,
+        etcd_client=ETCD_CLIENT,
+        ctl=CTL,
+        relayed=tls and cluster.patroni.plain_api,
+        trust=trust_file(instance.name) if verifies and offers_tls(instance) else "",
     )
-    prefix = topology.network.subnet.prefixlen
-    vip = fill(PACKAGE, "vip.j2", **known, prefix=prefix, watched=settings_of(cluster).watchdog == "required")
+
+
+def vip_config(topology: Topology, cluster: Cluster, instance: Instance, here: Node, *, tls: bool = True) -> str:
+    """Return the environment of vip-manager, without the network card."""
+    return fill(
+        PACKAGE,
+        "vip.j2",
+        **_facts(topology, cluster, instance, here),
+        prefix=topology.network.subnet.prefixlen,
+        watched=settings_of(cluster).watchdog == "required",
+        tls=tls,
+        plain_api=cluster.patroni.plain_api or not tls,
+    )
+
+
+def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: Node) -> dict[str, File]:
+    names = InstanceNames(instance)
     files = {
-        names.config: File(patroni),
-        names.vip_config: File(vip),
+        names.config: File(patroni_config(topology, cluster, instance, here)),
+        names.vip_config: File(vip_config(topology, cluster, instance, here)),
+        HTTP_RELAY: File(resources.files(PACKAGE).joinpath("http_relay.py").read_text(encoding="utf-8")),
+        HTTP_UNIT: File(fill(PACKAGE, "http_service.j2", program=HTTP_RELAY, ca=PATRONI_CA)),
+        f"{DROP_INS}/http.conf": File("[Unit]\nWants=patroni-http@%i.service\n"),
+        f"{DROP_INS}/{LATE_ADDRESS}": wait_for_address(here.address),
+        f"{UNITS}/vip-manager@.service.d/{LATE_ADDRESS}": wait_for_address(here.address),
         f"{DROP_INS}/data-disk.conf": File(fill(PACKAGE, "data_disk.j2")),
     }
+    if cluster.patroni.plain_api:
+        files[names.http_config] = File(f"ADDRESS={here.address}\nPORT={names.api_port}\n")
     if settings_of(cluster).watchdog != "required":
         files |= {
             VIP_CHECK: File(fill(PACKAGE, "vip_check.j2"), mode=0o755),
@@ -126,13 +183,33 @@ def etcd_files(topology: Topology, machine: str) -> dict[str, File]:
     for cluster in patroni_clusters(topology):
         voters = members(topology, cluster)
         if here := next((one for one in voters if one.name == machine), None):
-            return {ETCD_CONFIG: File(_etcd(cluster, here, voters))}
+            return {
+                ETCD_CONFIG: File(etcd_config(cluster, here, voters)),
+                ETCDCTL_ENV: File(FOR_ETCDCTL),
+                f"{UNITS}/etcd.service.d/{LATE_ADDRESS}": wait_for_address(here.address),
+            }
     return {}
 
 
-def _etcd(cluster: Cluster, here: Member, voters: tuple[Member, ...]) -> str:
-    ports = {"client": CLIENT_PORT, "peer": PEER_PORT}
-    return fill(PACKAGE, "etcd.j2", cluster=cluster.name, here=here, peers=peers(voters), **ports)
+def etcd_config(cluster: Cluster, here: Member, voters: tuple[Member, ...], phase: Phase = "tls") -> str:
+    """Return the environment of a member of etcd."""
+    scheme = "https" if phase == "tls" else "http"
+    schemes = ("http", "https") if phase == "both" else (scheme,)
+    return fill(
+        PACKAGE,
+        "etcd.j2",
+        cluster=cluster.name,
+        here=here,
+        peers=peers(voters, scheme),
+        client=CLIENT_PORT,
+        peer=PEER_PORT,
+        phase=phase,
+        scheme=scheme,
+        listen=",".join(f"{word}://{host}:{CLIENT_PORT}" for word in schemes for host in (here.address, "127.0.0.1")),
+        ca=PATRONI_CA,
+        certificate=PATRONI_CERTIFICATE,
+        key=ETCD_KEY,
+    )
 
 
 def secret_files(replication: str, others: Mapping[str, str]) -> dict[str, File]:

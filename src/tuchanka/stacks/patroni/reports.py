@@ -22,9 +22,12 @@ from tuchanka.stacks.common.copies import Answer, copies, read_answers
 from tuchanka.stacks.common.copies import sections as of_copies
 from tuchanka.stacks.patroni.api import as_keys, ask_api, read_api
 from tuchanka.stacks.patroni.names import (
+    AS_ETCD_CLIENT,
+    CLIENT_PORT,
     ETCD,
     ETCD_CONFIG,
     NAMESPACE,
+    PEER_PORT,
     InstanceNames,
     endpoints,
     instances_on,
@@ -185,10 +188,11 @@ def report_script(topology: Topology, cluster: Cluster, node: str, *, thorough: 
     if thorough:
         found["places"] = readiness.places(["/run"] if cluster.found else WRITTEN, FILLED)
     for instance in instances_on(cluster, node) if thorough else ():
-        found |= readiness.sections(instance)
+        of_etcd = (CLIENT_PORT, PEER_PORT) if node in voters(topology, cluster) else ()
+        found |= readiness.sections(instance, (InstanceNames(instance).api_port, *of_etcd))
         required = f"grep -qx '  mode: .required.' {InstanceNames(instance).config}"
         found[f"watchdog {instance.name}"] = f"{required} && ! {AS_POSTGRES} test -w {WATCHDOG} && echo none"
-    return side_by_side(found)
+    return ("" if cluster.found else AS_ETCD_CLIENT) + side_by_side(found)
 
 
 def read_report(text: str, power: PowerState = "on") -> NodeReport:

@@ -4,14 +4,24 @@ namespace: "/postgresql-common/"
 name: "tuchanka2a"
 
 etcd3:
+  protocol: https
+  cacert: /etc/tuchanka/patroni-ca.pem
+  cert: /etc/tuchanka/patroni.pem
+  key: /etc/tuchanka/patroni.key
   hosts:
   - 192.168.98.11:2379
   - 192.168.98.12:2379
   - 192.168.98.251:2379
 
 restapi:
-  listen: 192.168.98.11:8008
+  # patroni-http@17-krogan2.service has this port on the node's address, and accepts HTTPS and plain HTTP there.
+  listen: 127.0.0.1:8008
   connect_address: 192.168.98.11:8008
+  certfile: /etc/tuchanka/patroni.pem
+  keyfile: /etc/tuchanka/patroni.key
+
+ctl:
+  cacert: /etc/tuchanka/patroni-ca.pem
 
 bootstrap:
   # What all nodes share. Patroni writes it into etcd once; afterwards 'patronictl edit-config' changes it.
@@ -52,8 +62,12 @@ postgresql:
       username: postgres
     replication:
       username: replicator
+      sslmode: verify-ca
+      sslrootcert: /etc/tuchanka/replication-krogan2.pem
     rewind:
       username: rewinder
+      sslmode: verify-ca
+      sslrootcert: /etc/tuchanka/replication-krogan2.pem
 
 watchdog:
   mode: "automatic"

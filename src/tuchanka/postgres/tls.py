@@ -1,0 +1,44 @@
+"""What a topology says about TLS and the addresses of an instance's servers. Pure."""
+
+from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY
+from tuchanka.topology.types import Instance, Node
+
+OFF = frozenset({"off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0"})
+"""Source: PostgreSQL, "Parameter Names and Values"."""
+EVERYWHERE = frozenset({"*", "0.0.0.0"})  # noqa: S104 - compared, not opened
+
+
+def offers_tls(instance: Instance) -> bool:
+    """Say whether the servers offer TLS, which only ``settings.ssl`` turns off."""
+    return instance.settings.get("ssl", "on").lower() not in OFF
+
+
+def default_settings(instance: Instance) -> dict[str, str]:
+    """Return the parameters for TLS that the instance's own settings leave open.
+
+    An instance that sets ``ssl`` itself keeps PostgreSQL's defaults: server.crt and server.key in the data directory.
+    """
+    if "ssl" in instance.settings:
+        return {}
+    if "ssl_cert_file" in instance.settings:
+        return {"ssl": "on"}
+    return {"ssl": "on", "ssl_cert_file": TLS_CERTIFICATE, "ssl_key_file": TLS_KEY}
+
+
+def wanted_settings(instance: Instance) -> dict[str, str]:
+    """Return all parameters for TLS, with the instance's own."""
+    own = {name: value for name, value in instance.settings.items() if name.startswith("ssl")}
+    return default_settings(instance) | own
+
+
+def listens_everywhere(instance: Instance) -> bool:
+    """Say whether the servers listen on all addresses."""
+    return not EVERYWHERE.isdisjoint(instance.listen_addresses)
+
+
+def listen_addresses(instance: Instance, node: Node) -> str:
+    """Return the value of ``listen_addresses``: the instance's own addresses, and those that the cluster needs."""
+    if listens_everywhere(instance):
+        return "*" if "*" in instance.listen_addresses else "0.0.0.0"  # noqa: S104 - the user has asked for it
+    needed = ("127.0.0.1", str(node.address), *(str(vip.address) for vip in instance.vips))
+    return ",".join(dict.fromkeys((*needed, *instance.listen_addresses)))

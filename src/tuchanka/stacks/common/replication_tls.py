@@ -1,0 +1,211 @@
+"""Turns on TLS for replication in an order that is safe after each step.
+
+First every server of an instance offers TLS. Then every node gets the authorities of all the servers' certificates.
+Only then may a standby ask for TLS: rendered files do so from the next step of ``apply`` on, base backups and rewinds
+as soon as their node has the authorities.
+"""
+
+import re
+import shlex
+from collections.abc import Iterable, Sequence
+from importlib.resources import files
+
+from tuchanka.errors import DeadlineExceeded, LabError
+from tuchanka.files import File
+from tuchanka.lab.configuration import Migration, WriteFiles
+from tuchanka.lab.edits import filter_file, replace_file
+from tuchanka.lab.lab import Deployment
+from tuchanka.lab.progress import Progress
+from tuchanka.lab.secrets import authority
+from tuchanka.postgres.config import APPLY_NONLOCAL_BIND
+from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.postgres.replicator import trust_file, verifying
+from tuchanka.postgres.tls import listens_everywhere, offers_tls, wanted_settings
+from tuchanka.providers.base import Node
+from tuchanka.services.base import LAB_CA
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import together, wait_until
+
+OFFER_S = 20.0
+TO_OFFER = ("ssl", "ssl_cert_file", "ssl_key_file")
+NO_ROOT = 3
+"""The exit status of tls_anchors.sh for a certificate that can't be verified."""
+CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
+# Arguments: the data directory and ssl_cert_file. The authorities are its input.
+VERIFY = """\
+cd "$1" 2> /dev/null
+[ ! -e "$2" ] || cat | openssl verify -trusted /dev/stdin -untrusted "$2" "$2"
+"""
+HANDSHAKE = "timeout 5 openssl s_client -starttls postgres -connect 127.0.0.1:{} < /dev/null > /dev/null 2>&1"
+
+
+async def find_migrations(lab: Deployment, cluster: Cluster) -> list[Migration]:
+    """Return what the cluster's instances lack: TLS, or trust in a certificate that the user has replaced."""
+    instances = [instance for instance in cluster.instances if offers_tls(instance)]
+    trusted = await together(*(_read_trust(lab, instance) for instance in instances))
+    plain, untrusted = [], []
+    for instance, texts in zip(instances, trusted, strict=True):
+        if not all(texts):
+            plain.append(instance)
+        elif not await _is_trusted(lab, instance, texts):
+            untrusted.append(instance)
+    migrations = []
+    if plain:
+        consequence = "PostgreSQL reloads and offers TLS, and standbys verify it; clients may still connect without"
+        migrations.append(_migration("TLS for PostgreSQL", consequence, plain))
+    if untrusted:
+        consequence = "the nodes trust the authorities of the certificates that ssl_cert_file has now"
+        migrations.append(_migration("new certificates for replication", consequence, untrusted))
+    return migrations
+
+
+def _migration(title: str, consequence: str, instances: Sequence[Instance]) -> Migration:
+    async def run(lab: Deployment, _write: WriteFiles, progress: Progress) -> None:
+        for instance in instances:
+            with progress.step("TLS", instance.name):
+                await secure_replication(lab, instance)
+
+    return Migration(title, consequence, frozenset(), run)
+
+
+async def _read_trust(lab: Deployment, instance: Instance) -> list[str]:
+    """Return the content of each node's trust file; empty where there is none."""
+    reads = (lab.machine(node).run(["cat", trust_file(instance.name)], check=False) for node in instance.nodes)
+    return [done.stdout for done in await together(*reads)]
+
+
+async def _is_trusted(lab: Deployment, instance: Instance, texts: Sequence[str]) -> bool:
+    """Say whether each node trusts the certificates that the user has put on the nodes."""
+    if not {"ssl", "ssl_cert_file"} & instance.settings.keys():
+        return True
+    argv = ["sh", "-c", VERIFY, "verify", instance.paths.data, _wanted_files(instance)[0]]
+    checks = (
+        lab.machine(node).run(argv, stdin=text.encode(), user="postgres", check=False)
+        for node in instance.nodes
+        for text in {*texts}
+    )
+    return not any(done.status for done in await together(*checks))
+
+
+def _wanted_files(instance: Instance) -> tuple[str, str]:
+    settings = wanted_settings(instance)
+    return settings.get("ssl_cert_file", "server.crt"), settings.get("ssl_ca_file", "")
+
+
+async def secure_replication(lab: Deployment, instance: Instance) -> None:
+    """Prepare all nodes for the instance's rendered files, before any node gets them. Safe to repeat.
+
+    Certificates that are configured now stay trusted beside the wanted ones, so either may be in use.
+
+    Raises:
+        LabError: a certificate can't be verified, or a server can't use it.
+    """
+    nodes = [lab.machine(name) for name in instance.nodes]
+    if not offers_tls(instance):
+        await together(*(node.run(["rm", "-f", trust_file(instance.name)]) for node in nodes))
+        return
+    anchors = await together(*(_read_anchors(node, instance) for node in nodes))
+    await together(*(_offer_tls(node, instance) for node in nodes))
+    await _write_trust(lab, instance, anchors)
+
+
+async def prepare_node(lab: Deployment, machine: Node) -> None:
+    """Have a newly installed machine trust the deployment's authority, and let its servers bind their VIPs."""
+    every = (instance for cluster in lab.topology.clusters for instance in cluster.instances)
+    here = [instance for instance in every if machine.name in instance.nodes]
+    if paths := [trust_file(instance.name) for instance in here if offers_tls(instance)]:
+        await machine.put(dict.fromkeys(paths, File(authority(lab.folder, lab.topology).read_text())))
+    if not all(map(listens_everywhere, here)):
+        await machine.run(["sh", "-ec", APPLY_NONLOCAL_BIND])
+
+
+async def trust_new_instance(lab: Deployment, instance: Instance) -> None:
+    """Give the nodes of a new instance their trust, unless an earlier version has installed them without TLS."""
+    if offers_tls(instance) and await _setting(lab.machine(instance.home), instance, "ssl") == "on":
+        anchors = await together(*(_read_anchors(lab.machine(name), instance) for name in instance.nodes))
+        await _write_trust(lab, instance, anchors)
+
+
+async def admit(lab: Deployment, cluster: Cluster, name: str) -> None:
+    """Have a node that was installed anew replicate as the others do: with their trust, or still without TLS."""
+    node = lab.machine(name)
+    for instance in (instance for instance in cluster.instances if name in instance.nodes and offers_tls(instance)):
+        if all(await _read_trust(lab, instance)):
+            await trust_new_instance(lab, instance)
+            continue
+        await node.run(["rm", "-f", trust_file(instance.name)])
+        await _edit_settings(node, instance, "sed", f"s|{verifying(instance.name)}||")
+
+
+def join_certificates(texts: Iterable[str]) -> str:
+    """Return each certificate of these texts once. Pure."""
+    found = dict.fromkeys(block for text in texts for block in CERTIFICATE.findall(text))
+    return "".join(f"{block}\n" for block in found)
+
+
+async def _write_trust(lab: Deployment, instance: Instance, anchors: Iterable[str]) -> None:
+    text = join_certificates([authority(lab.folder, lab.topology).read_text(), *anchors])
+    held = zip(instance.nodes, await _read_trust(lab, instance), strict=True)
+    path = trust_file(instance.name)
+    await together(*(replace_file(lab.machine(name), path, File(text)) for name, own in held if own != text))
+
+
+async def _setting(node: Node, instance: Instance, name: str) -> str:
+    """Return a parameter as the node's files have it, with ALTER SYSTEM; empty where they can't be read."""
+    argv = [f"{instance.paths.programs}/postgres", "-D", instance.paths.config, "-C", name]
+    return (await node.run(argv, user="postgres", check=False)).stdout.strip()
+
+
+async def _read_anchors(node: Node, instance: Instance) -> str:
+    """Return the authorities of the wanted certificate, and of the configured one if that is still valid."""
+    script = files("tuchanka.postgres").joinpath("tls_anchors.sh").read_bytes()
+    wanted = _wanted_files(instance)
+    certificate, ca = await together(*(_setting(node, instance, name) for name in ("ssl_cert_file", "ssl_ca_file")))
+    found = ""
+    for pair in dict.fromkeys((wanted, (certificate, ca))):
+        argv = ["sh", "-s", instance.paths.data, *pair, LAB_CA]
+        done = await node.run(argv, stdin=script, user="postgres", check=False)
+        if done.status and pair == wanted:
+            what = f"standbys could not verify {pair[0]}: {' '.join(done.stderr.split())}"
+            hint = "make it readable for postgres"
+            if done.status == NO_ROOT:
+                hint = "use a valid certificate, and append its issuers up to the root to that file"
+            raise LabError(what, where=node.name, hint=hint)
+        found += done.stdout
+    return found
+
+
+async def _edit_settings(node: Node, instance: Instance, *command: str) -> None:
+    """Pass the rendered postgresql.conf, which Patroni renames, through a command."""
+    rendered, base = (f"{instance.paths.config}/{name}" for name in ("postgresql.conf", "postgresql.base.conf"))
+    is_renamed = not (await node.run(["test", "-e", base], user="postgres", check=False)).status
+    await filter_file(node, base if is_renamed else rendered, command, user="postgres", recorded_as=rendered)
+
+
+async def _offer_tls(node: Node, instance: Instance) -> None:
+    """Have a server offer TLS, and change nothing else in its configuration.
+
+    Raises:
+        LabError: it doesn't; its file is as before.
+    """
+    pg_ctl = f"{AS_POSTGRES} {instance.paths.programs}/pg_ctl -s -D {shlex.quote(instance.paths.data)}"
+    offers = f"! {pg_ctl} status || {HANDSHAKE.format(instance.port)}"
+
+    async def is_offering() -> bool:
+        return not (await node.run(["sh", "-c", offers], check=False)).status
+
+    is_off = await _setting(node, instance, "ssl") == "off"
+    if not is_off and await is_offering():
+        return
+    quoted = {name: value.replace("'", "''") for name, value in wanted_settings(instance).items()}
+    lines = [f"{name} = '{value}'" for name, value in quoted.items() if name in TO_OFFER]
+    if is_off:
+        await _edit_settings(node, instance, "sh", "-c", 'cat; printf "%s\\n" "$@"', "append", *lines)
+    await node.run(["sh", "-c", f"! {pg_ctl} status || {pg_ctl} reload"])
+    try:
+        await wait_until(is_offering, deadline_s=OFFER_S, interval_s=0.2, what=f"TLS on {node.name}")
+    except DeadlineExceeded as error:
+        if is_off:  # with files that it can't load, the server would not start again
+            await _edit_settings(node, instance, "head", f"--lines=-{len(lines)}")
+        hint = f"see 'tuchanka logs {node.name}', and correct the certificate's files, or ALTER SYSTEM RESET ssl"
+        raise LabError(f"{instance.name} does not offer TLS after a reload", where=node.name, hint=hint) from error

@@ -1,0 +1,265 @@
+"""Moves a cluster whose etcd speaks plain HTTP to TLS with client certificates, while it serves.
+
+Every state on the way works, also after a reboot, and is read from the machines, so a run can be repeated:
+
+1. One member after the other accepts clients with and without TLS, on the same port.
+2. etcdctl, Patroni and vip-manager get their certificates.
+3. One member after the other, the witness first, requires TLS of clients and peers.
+
+Lines that an administrator has added to these files stay. Source: etcd, "Transport security model" and "Runtime
+reconfiguration".
+"""
+
+import re
+import shlex
+from collections.abc import Sequence
+from importlib import resources
+from typing import get_args
+
+from tuchanka.errors import LabError
+from tuchanka.files import File
+from tuchanka.lab.configuration import Migration, WriteFiles
+from tuchanka.lab.edits import ADD_TO_RECORD, NEW, RENAME, edit_file, read_text, record_line, replace_file
+from tuchanka.lab.lab import Deployment
+from tuchanka.lab.progress import Progress
+from tuchanka.lab.record import RECORD
+from tuchanka.postgres.replicator import trust_file
+from tuchanka.providers.base import Node
+from tuchanka.providers.unattended import run_to_its_end
+from tuchanka.stacks.patroni import render
+from tuchanka.stacks.patroni.names import (
+    AS_ETCD_CLIENT,
+    ETCD,
+    ETCD_CONFIG,
+    ETCDCTL,
+    ETCDCTL_ENV,
+    PEER_PORT,
+    InstanceNames,
+    Member,
+    instances_on,
+    members,
+)
+from tuchanka.stacks.patroni.render import Phase
+from tuchanka.stacks.patroni.restarting import restart_patroni
+from tuchanka.topology.types import Cluster
+from tuchanka.waiting import together, wait_until
+
+PHASES: tuple[Phase, ...] = get_args(Phase)
+RESTART_S, HEALTHY_S = 180.0, 90.0
+TITLE = "TLS for etcd and Patroni's REST API"
+CONSEQUENCE = (
+    "etcd, Patroni and vip-manager restart in turn while PostgreSQL keeps running; etcd then refuses clients without "
+    f"the cluster's certificate (etcdctl needs '. {ETCDCTL_ENV}'); the REST API still answers plain HTTP, too"
+)
+# What the file says, and what the running process was started with.
+LISTENS = f"""\
+grep ^ETCD_LISTEN_CLIENT_URLS= {ETCD_CONFIG}
+pid=$(systemctl show --property=MainPID --value {ETCD})
+[ "$pid" = 0 ] || grep -z ^ETCD_LISTEN_CLIENT_URLS= "/proc/$pid/environ" | tr '\\0' '\\n'
+"""
+# The other members dial the new URL at once, and this one listens there a moment later.
+NEW_PEER_URL = """\
+id=$(etcdctl member list | awk -F ', ' -v name={name} '$3 == name {{ print $1 }}')
+etcdctl member update "$id" --peer-urls={url}
+"""
+# etcd 3.4.23 sometimes gives the plain clients of a shared port to its TLS server, by a race at its start.
+SERVES_PLAIN = """\
+for _ in 1 2 3 4 5; do
+    env -i "PATH=$PATH" etcdctl --dial-timeout=2s --command-timeout=2s endpoint status && exit 0
+    restart_etcd
+done
+exit 1
+"""
+SETTING = re.compile(r"(\w+)=")
+
+
+def restart_functions() -> str:
+    """Return the beginning of a shell script that may call the functions of restart_etcd.sh."""
+    return AS_ETCD_CLIENT + resources.files(render.PACKAGE).joinpath("restart_etcd.sh").read_text(encoding="utf-8")
+
+
+def read_phases(text: str) -> list[Phase]:
+    """Return the phase of each line that lists URLs for clients. Pure."""
+    phases: list[Phase] = []
+    for line in text.splitlines():
+        if "https://" not in line:
+            phases.append("plain")
+        else:
+            phases.append("both" if "http://" in line else "tls")
+    return phases
+
+
+def keep_added_settings(rendered: str, present: str) -> str:
+    """Return the rendered environment file, and the variables that only the present one sets. Pure."""
+    ours = {match[1] for match in map(SETTING.match, rendered.splitlines()) if match}
+    added = (line for line in present.splitlines() if (match := SETTING.match(line)) and match[1] not in ours)
+    return rendered + "".join(f"{line}\n" for line in added)
+
+
+def with_certificates(config: str) -> str:
+    """Return a patroni.yml in which Patroni uses TLS as a client, and which is otherwise the same. Pure.
+
+    Raises:
+        LabError: it has no section for etcd in the form that was rendered.
+    """
+    if render.ETCD_CLIENT in config:
+        return config
+    if "\netcd3:\n" not in config or re.search(r"^(ctl:|  protocol:)", config, re.MULTILINE):
+        what = "the sections etcd3 or ctl of a patroni.yml were changed by hand"
+        raise LabError(what, hint="undo that change; 'tuchanka plan' shows it")
+    return config.replace("\netcd3:\n", f"\n{render.CTL}\netcd3:\n{render.ETCD_CLIENT}", 1)
+
+
+async def _read_phases(machine: Node) -> list[Phase]:
+    return read_phases((await machine.run(["sh", "-c", LISTENS], check=False)).stdout)
+
+
+async def _has_reached(machine: Node, phase: Phase) -> bool:
+    return all(PHASES.index(own) >= PHASES.index(phase) for own in await _read_phases(machine))
+
+
+def _voting_nodes(lab: Deployment, cluster: Cluster) -> list[Node]:
+    return [lab.machine(member.name) for member in members(lab.topology, cluster) if member in cluster.nodes]
+
+
+async def find_migrations(lab: Deployment, cluster: Cluster) -> list[Migration]:
+    """Return the migration unless it is complete. The nodes come last in it, so the witness need not answer."""
+    if all(await together(*(_has_reached(node, "tls") for node in _voting_nodes(lab, cluster)))):
+        return []
+
+    async def run(lab: Deployment, write: WriteFiles, progress: Progress) -> None:
+        await migrate(lab, cluster, write, progress)
+
+    vip_configs = (InstanceNames(instance).vip_config for instance in cluster.instances)
+    return [Migration(TITLE, CONSEQUENCE, frozenset({ETCD_CONFIG, ETCDCTL_ENV, *vip_configs}), run)]
+
+
+async def migrate(lab: Deployment, cluster: Cluster, write: WriteFiles, progress: Progress) -> None:
+    """Take the steps that are left.
+
+    Raises:
+        LabError: a patroni.yml can't be changed; nothing was.
+        DeadlineExceeded: a member of etcd is not healthy, so no other is restarted.
+    """
+    voters = sorted(members(lab.topology, cluster), key=lambda member: member in cluster.nodes)
+    machines = [lab.machine(name) for name in dict.fromkeys(one.name for one in (*voters, *cluster.nodes))]
+    await together(*(run_to_its_end(machine, "wait", "", [], RESTART_S) for machine in machines))
+    for instance in cluster.instances:
+        for name in instance.nodes:
+            with_certificates(await read_text(lab.machine(name), InstanceNames(instance).config))
+    for member in voters:
+        await _advance(lab, cluster, member, "both", progress)
+    phases = await together(*(_read_phases(lab.machine(member.name)) for member in voters))
+    if not any("tls" in own for own in phases):
+        for machine in machines:
+            await write(machine.name, [ETCDCTL_ENV])
+        await _certify_clients(lab, cluster, progress)
+    for member in voters:
+        await _advance(lab, cluster, member, "tls", progress)
+
+
+async def _advance(lab: Deployment, cluster: Cluster, member: Member, phase: Phase, progress: Progress) -> None:
+    """Restart one member in a later phase, while all others are healthy."""
+    machine, voters = lab.machine(member.name), members(lab.topology, cluster)
+    if await _has_reached(machine, phase):
+        return
+    with progress.step("etcd TLS", member.name):
+        await _wait_healthy(lab, voters)
+        rendered = render.etcd_config(cluster, member, voters, phase)
+        await machine.put(
+            {ETCD_CONFIG + NEW: File(keep_added_settings(rendered, await read_text(machine, ETCD_CONFIG)))}
+        )
+        script = f"{restart_functions()}hand_over_lead\n"
+        if phase == "tls":
+            script += NEW_PEER_URL.format(name=shlex.quote(member.name), url=f"https://{member.address}:{PEER_PORT}")
+        script += f"{RENAME}{ADD_TO_RECORD}restart_etcd\n"
+        if phase == "both":
+            script += SERVES_PLAIN
+        arguments = [ETCD_CONFIG, record_line(ETCD_CONFIG, rendered)]
+        await run_to_its_end(machine, "restart of etcd", script, arguments, RESTART_S)
+        await _wait_healthy(lab, voters)
+
+
+async def _wait_healthy(lab: Deployment, voters: Sequence[Member]) -> None:
+    ailing: list[str] = []
+
+    async def are_healthy() -> bool:
+        asked = (lab.machine(member.name).run([*ETCDCTL, "endpoint", "health"], check=False) for member in voters)
+        ailing[:] = (member.name for member, done in zip(voters, await together(*asked), strict=True) if done.status)
+        return not ailing
+
+    await wait_until(
+        are_healthy,
+        deadline_s=HEALTHY_S,
+        interval_s=0.5,
+        what="all members of etcd",
+        why_not=lambda: f"etcd on {', '.join(ailing)} is not healthy",
+        hint="run 'tuchanka restore', then apply again",
+    )
+
+
+async def _certify_clients(lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+    for instance in cluster.instances:
+        names, nodes = InstanceNames(instance), [lab.machine(name) for name in instance.nodes]
+        with progress.step("Patroni TLS", instance.name):
+            for node in nodes:
+                config = await read_text(node, names.config)
+                await edit_file(node, names.config, config, with_certificates(config))
+                rendered = render.vip_config(lab.topology, cluster, instance, cluster.node(node.name))
+                await _replace_environment(node, names.vip_config, rendered)
+                if cluster.patroni.watchdog != "required":
+                    await node.run(["systemctl", "try-restart", names.vip_manager])
+            await restart_patroni(lab, cluster, instance, nodes, paused=False)
+
+
+async def _replace_environment(machine: Node, path: str, rendered: str) -> None:
+    text = keep_added_settings(rendered, await read_text(machine, path))
+    await replace_file(machine, path, File(text), record_line(path, rendered))
+
+
+async def _write_variant(machine: Node, path: str, text: str) -> None:
+    await replace_file(machine, path, File(text), record_line(path, text))
+
+
+async def admit(lab: Deployment, cluster: Cluster, name: str) -> None:
+    """Take a machine that was installed anew back to the phase of the others; the next ``apply`` migrates all."""
+    machine, voters = lab.machine(name), members(lab.topology, cluster)
+    others = [lab.machine(member.name) for member in voters if member.name != name]
+    phases = {phase for own in await together(*map(_read_phases, others)) for phase in own}
+    is_plain = "plain" in phases
+    for member in voters:
+        if member.name == name and phases - {"tls"}:
+            await _write_variant(machine, ETCD_CONFIG, render.etcd_config(cluster, member, voters, "both"))
+    if is_plain:
+        await _forget_certificate(machine)
+    for instance in instances_on(cluster, name):
+        names, here = InstanceNames(instance), cluster.node(name)
+        verifies = not (await machine.run(["test", "-e", trust_file(instance.name)], check=False)).status
+        config = render.patroni_config(
+            lab.topology, cluster, instance, here, tls=phases <= {"tls"}, verifies=verifies
+        )
+        await _write_variant(machine, names.config, config if is_plain else with_certificates(config))
+        if is_plain:
+            plain = render.vip_config(lab.topology, cluster, instance, here, tls=False)
+            card = re.findall(r"^VIP_INTERFACE=.*\n", await read_text(machine, names.vip_config), re.MULTILINE)
+            line = record_line(names.vip_config, plain)
+            await replace_file(machine, names.vip_config, File(plain + "".join(card)), line)
+
+
+async def _forget_certificate(machine: Node) -> None:
+    """Have etcdctl speak plain HTTP; the record forgets the file, too, or it would count as deleted by hand."""
+    await machine.run(
+        ["sh", "-ec", f"rm -f {ETCDCTL_ENV}; [ ! -e {RECORD} ] || sed -i '\\|  {ETCDCTL_ENV}$|d' {RECORD}"]
+    )
+
+
+async def align_witness(lab: Deployment, cluster: Cluster) -> None:
+    """Before a new etcd starts: take the witness back to plain HTTP if the nodes went back to an earlier version."""
+    voters = members(lab.topology, cluster)
+    if await _read_phases(_voting_nodes(lab, cluster)[0]) != ["plain"]:
+        return
+    for member in (member for member in voters if member not in cluster.nodes):
+        witness = lab.machine(member.name)
+        if await _read_phases(witness) != ["plain"]:
+            await _write_variant(witness, ETCD_CONFIG, render.etcd_config(cluster, member, voters, "plain"))
+            await _forget_certificate(witness)

@@ -1,0 +1,76 @@
+"""Accepts HTTPS and plain HTTP on the port of Patroni's REST API; Patroni itself speaks only one of them.
+
+Patroni listens with TLS on 127.0.0.1. A connection that begins with a TLS handshake is passed on unchanged, so it
+stays encrypted up to Patroni. Any other is wrapped in TLS. This file runs on the nodes, with the standard library.
+
+Arguments: the node's address, the port, and the authority of Patroni's certificate.
+"""
+
+import asyncio
+import errno
+import ssl
+import sys
+from contextlib import closing, suppress
+from functools import partial
+
+PATRONI = "127.0.0.1"
+HANDSHAKE = b"\x16"
+"""The first byte of a TLS connection (RFC 8446, 5.1)."""
+CHUNK_BYTES = 65536
+SILENT_S, RETRY_S = 30.0, 0.05
+
+
+async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Pass bytes on until either side ends."""
+    with suppress(OSError):  # health checks reset their connections
+        while chunk := await reader.read(CHUNK_BYTES):
+            writer.write(chunk)
+            await writer.drain()
+
+
+async def relay(
+    port: int, context: ssl.SSLContext, from_client: asyncio.StreamReader, to_client: asyncio.StreamWriter
+) -> None:
+    """Serve one connection. Where Patroni does not answer, the client sees a closed connection."""
+    with closing(to_client), suppress(OSError, TimeoutError):
+        first = await asyncio.wait_for(from_client.read(CHUNK_BYTES), SILENT_S)
+        if not first:
+            return
+        wrapping = None if first.startswith(HANDSHAKE) else context
+        connecting = asyncio.open_connection(PATRONI, port, ssl=wrapping)
+        from_patroni, to_patroni = await asyncio.wait_for(connecting, SILENT_S)
+        with closing(to_patroni):
+            to_patroni.write(first)
+            request = asyncio.create_task(copy(from_client, to_patroni))
+            answer = asyncio.create_task(copy(from_patroni, to_client))
+            await asyncio.wait((request, answer), return_when=asyncio.FIRST_COMPLETED)
+            request.cancel()
+            if to_patroni.can_write_eof():
+                to_patroni.write_eof()
+            # A client may close its side and still wait for the answer.
+            await asyncio.wait_for(answer, SILENT_S)
+
+
+async def listen(address: str, port: int, context: ssl.SSLContext) -> asyncio.Server:
+    """Take the port once Patroni listens on 127.0.0.1, and never while Patroni is configured to use it itself."""
+    while True:
+        try:
+            _, probe = await asyncio.open_connection(PATRONI, port, ssl=context)
+            probe.close()
+            return await asyncio.start_server(partial(relay, port, context), address, port)
+        except ConnectionError:
+            await asyncio.sleep(RETRY_S)
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+            await asyncio.sleep(1)
+
+
+async def main(address: str, port: str, authority: str) -> None:
+    """Serve until the unit is stopped."""
+    server = await listen(address, int(port), ssl.create_default_context(cafile=authority))
+    await server.serve_forever()
+
+
+if __name__ == "__main__":
+    asyncio.run(main(*sys.argv[1:]))
