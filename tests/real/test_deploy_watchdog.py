@@ -39,15 +39,21 @@ def measure(bed: Bed, node: str) -> Any:
 
 
 def outlives_its_lease(bed: Bed) -> bool:
-    """Freeze the primary's Patroni, and say whether its server is still a primary when the other is promoted."""
+    """Freeze the primary's Patroni, and say whether the standby is promoted before the old primary is reset."""
     old, new = primary(bed), standby(bed)
-    boot, began = bed.on(old, BOOT), time.monotonic()
+    boot, overlaps = bed.on(old, BOOT), list[float]()
+
+    def was_reset() -> bool:
+        is_promoted = bed.on(new, f"{IN_RECOVERY}; true") == "f\n"
+        seen = bed.run(*BED, "console", old, "sh", "-c", f"cd /; {BOOT}; {IN_RECOVERY}", check=False).stdout
+        if is_promoted and seen == f"{boot}f\n":
+            overlaps.append(time.monotonic())
+        return bool(seen) and not seen.startswith(boot)
+
     bed.on(old, "pkill -STOP -x patroni")
-    until(lambda: bed.on(new, f"{IN_RECOVERY}; true") == "f\n", "the promotion")
-    seen = bed.run(*BED, "console", old, "sh", "-c", f"cd /; {BOOT}; {IN_RECOVERY}", check=False).stdout
-    sys.stdout.write(f"promoted after {time.monotonic() - began:.1f} s; the old primary: {seen.split()}\n")
-    until(lambda: bed.run(*BED, "console", old, *BOOT.split(), check=False).stdout not in {"", boot}, "the reset")
-    return seen == f"{boot}f\n"
+    until(was_reset, "the reset")
+    sys.stdout.write(f"two primaries for {overlaps[-1] - overlaps[0] if overlaps else 0:.1f} s\n")
+    return bool(overlaps)
 
 
 def test_a_late_watchdog_leaves_two_primaries_until_apply(
