@@ -23,8 +23,8 @@ EXACT_IDENTITIES = frozenset({"Software Watchdog", "i6300ESB timer"})
 Sources: Linux, drivers/watchdog/softdog.c and i6300esb.c; QEMU, hw/watchdog/wdt_i6300esb.c. iTCO_wdt halves the
 timeout only for version 1 of the chip, and firmware decides for IPMI, WDAT and iLO.
 """
-TOLERANCE_S = 0.2
-"""A reset this much after the timeout is exact: the rules have more slack than that."""
+TOLERANCE_S = 0.15
+"""A reset this much after a multiple of the timeout counts as that multiple: the rules have more slack."""
 PROBE_S = 5
 """The timeout that is measured, unless the cluster's is shorter. A fixed delay weighs less on longer timeouts."""
 
@@ -66,8 +66,9 @@ class Measurement:
         """The reset factor, rounded up to a tenth."""
         if self.reset_s is None:
             return UNMEASURED_FACTOR
-        if self.reset_s <= self.timeout_s + TOLERANCE_S:
-            return 1.0
+        multiple = max(1, math.floor(self.reset_s / self.timeout_s))
+        if self.reset_s <= multiple * self.timeout_s + TOLERANCE_S:
+            return float(multiple)
         return math.ceil(round(10 * self.reset_s / self.timeout_s, 6)) / 10
 
 
