@@ -10,6 +10,7 @@ from tuchanka.postgres import data_files, pg_ctl, storage
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.providers.base import Node
 from tuchanka.stacks.common.instance import IS_EMPTY, refuse_data, refuse_files
+from tuchanka.stacks.common.replication_tls import secure_replication
 from tuchanka.topology.types import Instance
 from tuchanka.waiting import together
 
@@ -61,6 +62,7 @@ async def copy_to(lab: Deployment, instance: Instance, node: str, primary: str) 
     """Give the node a copy, unless it has one."""
     machine = lab.machine(node)
     await refuse_foreign(lab, instance, node, (primary,))
+    await secure_replication(lab, instance)
     if not await system_of(machine, instance.paths):
         await base_backup(machine, instance.paths, str(lab.topology.machine(primary).address), instance.port)
 

@@ -2,7 +2,7 @@
 
 from tuchanka.instance_paths import PGPASS, InstancePaths
 from tuchanka.postgres.data_files import handle
-from tuchanka.postgres.replicator import tablespaces
+from tuchanka.postgres.replicator import tablespaces, tls_options
 from tuchanka.providers.base import Runner
 
 BACKUP_S = 3600.0
@@ -19,8 +19,9 @@ async def base_backup(
     Raises:
         CommandFailed, DeadlineExceeded: it came to nothing; the machine's data is as it was.
     """
-    source = f"host={primary} port={port} user={user} passfile={PGPASS}"
-    locations = await tablespaces(machine, primary, port, user=user)
+    tls = await tls_options(machine, paths)
+    source = f"host={primary} port={port} user={user} passfile={PGPASS}{tls}"
+    locations = await tablespaces(machine, primary, port, user=user, tls=tls)
     wal = await handle(machine, paths, "prepare", locations)
     command = [f"{paths.programs}/pg_basebackup", "-d", source, "-D", paths.copying]
     # It would have the disk write one file after another; afterwards all are written at once.

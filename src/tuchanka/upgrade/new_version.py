@@ -13,6 +13,7 @@ from tuchanka.moves.side import PASSWORD_FILE
 from tuchanka.postgres import pg_ctl, storage
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.psql import psql
+from tuchanka.postgres.replicator import tls_options
 from tuchanka.providers.base import Node
 from tuchanka.services.archive.service import SERVER
 from tuchanka.services.extensions import created
@@ -157,7 +158,8 @@ async def start_servers(lab: Deployment, new: Instance, primary: str, names: tup
     source = f"host={lab.topology.machine(primary).address} port={new.port} user=replicator passfile={PASSWORD_FILE}"
 
     async def on_machine(name: str) -> None:
-        follows = f"-c primary_conninfo='{source} application_name={name}'"
+        tls = await tls_options(lab.machine(name), new.paths)
+        follows = f"-c primary_conninfo='{source} application_name={name}{tls}'"
         await pg_ctl.start_to_stay(lab.machine(name), new.paths, settings=f"-p {new.port} {ALONE} {follows}")
 
     await together(*map(on_machine, names))

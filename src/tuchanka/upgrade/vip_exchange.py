@@ -13,6 +13,7 @@ from tuchanka.moves.guards import OWN_DATABASES
 from tuchanka.moves.record import Move
 from tuchanka.moves.side import Side, databases_of, side_of
 from tuchanka.postgres.psql import psql
+from tuchanka.postgres.tls import listens_everywhere
 from tuchanka.providers.base import Node
 from tuchanka.topology.types import Cluster, Instance, Topology, Vip
 from tuchanka.upgrade.maintenance import reconfigurer_of, set_maintenance
@@ -42,6 +43,9 @@ async def vip_pairs(lab: Deployment, move: Move) -> dict[str, str]:
         what = f"listens on port {source.port}, and {target.name} on {target.port}"
         raise InputError(what, where=source.name, hint="clients have to be told: cut without --take-vip")
     for instance in (source, target):
+        if not listens_everywhere(instance):
+            hint = 'apply listen_addresses = ["*"] first, or cut without --take-vip'
+            raise InputError("does not listen on the VIPs of the other instance", where=instance.name, hint=hint)
         there = await databases_of(await side_of(lab, instance.name))
         if others := sorted(there.keys() - {*OWN_DATABASES, *move.databases}):
             what = f"serves {others[0]!r} behind the same VIP, which does not move"

@@ -15,6 +15,7 @@ from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.psql import psql
 from tuchanka.providers.base import Runner
 from tuchanka.services import heartbeat, registry
+from tuchanka.stacks.common.replication_tls import trust_new_instance
 from tuchanka.topology.types import Instance
 from tuchanka.waiting import together
 
@@ -39,6 +40,7 @@ async def setup(lab: Deployment, instance: Instance, roles: str = "") -> None:
     await psql(home, instance.port, replicator_sql(secrets.replication) + roles, programs=paths.programs)
     for one in registry.sql(lab.topology, instance, secrets.services):
         await psql(home, instance.port, one.statements, database=one.database, programs=paths.programs)
+    await trust_new_instance(lab, instance)
     standbys = [lab.machine(name) for name in instance.nodes if name != instance.home]
     address = str(lab.topology.machine(instance.home).address)
     await together(*(base_backup(standby, paths, address, instance.port) for standby in standbys))
