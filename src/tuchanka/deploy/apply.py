@@ -30,9 +30,10 @@ from tuchanka.operations.outage import Gap, watch_outage
 from tuchanka.operations.switchover import switch_over
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
+from tuchanka.stacks.common.replication_tls import secure_replication
 from tuchanka.stages import renewal
 from tuchanka.topology.differ import differences
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Instance, Topology, Vip
 from tuchanka.waiting import apart, together, wait_until
 
 READY_S, CHECKPOINT_S = 60.0, 1800.0
@@ -187,6 +188,14 @@ async def take_steps(
             await up.bring_up(lab, cluster, progress)
         else:
             await up.wait_healthy(lab, cluster, progress)
+    if work.serving and _vips(lab.topology) - _vips(course.topologies[0]):  # clients may verify a VIP's name
+        renewal.renew(lab, renewal.Renewable.CERTIFICATES)
+        for cluster in map(lab.topology.cluster, work.serving):
+            await renewal.complete(lab, cluster, progress)
+
+
+def _vips(topology: Topology) -> set[Vip]:
+    return {vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips}
 
 
 async def _in_place(course: Course, step: Step, plan: Plan, work: Work, note: Note) -> None:
@@ -258,6 +267,7 @@ async def _on_server(
         difference for difference in taken if (difference.where, difference.instance) == (step.where, step.instance)
     ]
     if step.action == "configure":
+        await secure_replication(lab, lab.topology.cluster_of(step.where).instance(instance.name))
         restarts = any(difference.consequence == "restart" for difference in own)
         if restarts and not is_below_primary(plan, instance.name):
             await _checkpoint(lab, instance, primary, step.where)

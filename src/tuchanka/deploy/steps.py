@@ -22,7 +22,7 @@ from tuchanka.lab.configuration import PARTS, Part, Usage, configuration_of
 from tuchanka.lab.lab import needed_by
 from tuchanka.lab.revision import refuse_newer
 from tuchanka.services import registry
-from tuchanka.services.base import LAB_CA, Sql
+from tuchanka.services.base import Sql
 from tuchanka.stages.renewal import Renewable
 from tuchanka.topology.types import Cluster, Instance, Topology
 
@@ -133,8 +133,6 @@ def decide(
     equips = any(OF_SERVICES.fullmatch(key) or OF_MEMBERS.fullmatch(key) for key in keys)
     regroups = any(reshape_of(cluster, earlier).regroups for cluster in running)
     files = _asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
-    if registry.certified(now) and not all(map(registry.certified, earlier)):  # the first certificates come
-        files = {machine: {**usages, LAB_CA: Usage("service")} for machine, usages in files.items()}
     alone, joint = updates.split_paths(now, updates.outdated_paths(plan, taken))
     files = {name: {**joint.get(name, {}), **files.get(name, {})} for name in {**files, **joint}}
     steps = [
@@ -192,9 +190,6 @@ def _renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[
         raise LabError("--renew comes with no other change", where=now.source, hint="apply without it first")
     for machine, why in plan.silent.items():
         raise LabError(f"has to get them, too: {why}", where=machine, hint="'tuchanka up' brings it back")
-    if Renewable.CERTIFICATES in what and not registry.certified(now):
-        hint = "they come with accounts and an archive; for your own ones see docs/how-to/settings.md"
-        raise LabError("no machine has a certificate of tuchanka's", where=now.source, hint=hint)
     steps = tuple(Step("renew", now.name, subjects=(str(one),)) for one in dict.fromkeys(what))
     return Work(steps, (), plan.differences, tuple(clusters), tuple(clusters))
 

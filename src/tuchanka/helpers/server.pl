@@ -453,7 +453,11 @@ sub tuchanka_has_address {
     my ($host)  = $_[0] =~ /\bhost(?:addr)?\s*=\s*'?([^\s',]+)/ or return;
     my $address = gethostbyname($host) // return;
     open my $any, '<', '/proc/sys/net/ipv4/ip_nonlocal_bind' or return;
-    return if readline($any) != 0;
+    if ( readline($any) != 0 ) {    # any address can be bound
+        open my $routes, '<', '/proc/net/fib_trie' or return;
+        my $dotted = join '.', unpack 'C4', $address;
+        return join( '', readline $routes ) =~ m{-- \Q$dotted\E\n(?:\s+/.*\n)*?\s+/32 host LOCAL} ? 1 : 0;
+    }
     socket my $probe, $AF_INET, $SOCK_DGRAM, 0 or return;
     return bind( $probe, pack 'S n a4 x8', $AF_INET, 0, $address ) ? 1 : 0;
 }

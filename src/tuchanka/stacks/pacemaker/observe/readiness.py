@@ -13,7 +13,7 @@ from tuchanka.cluster.state import Copy, InstanceState
 from tuchanka.instance_paths import HELPERS_RUN, PGPASS
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.readiness import Kind, Reason
-from tuchanka.postgres.replicator import why_not_in
+from tuchanka.postgres.replicator import trust_file, verifying, why_not_in
 from tuchanka.sections import knock, limited
 from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.readiness import places, read_places
@@ -89,11 +89,12 @@ def _of_instance(cluster: Cluster, one: Instance, node: str) -> dict[str, str]:
     # It connects, and asks nothing: what a standby asks is written to the server's log.
     login = f"port={one.port} user=replicator dbname=replication replication=true connect_timeout=2 passfile={PGPASS}"
     ask = f"{AS_POSTGRES} {one.paths.programs}/psql -XAtqw -c '\\q'"
+    tls = f'"$([ ! -e {trust_file(one.name)} ] || echo "{verifying(one.name)}")"'
     alone = f"{HELPERS_RUN}/{one.name}.alone"
 
     def way_to(address: str) -> str:
         # How others' standbys log in isn't known, and a wrong try may lock an account.
-        return knock(address, one.port) if one.found else limited(4, f"{ask} -d 'host={address} {login}' 2>&1")
+        return knock(address, one.port) if one.found else limited(4, f"{ask} -d 'host={address} {login}'{tls} 2>&1")
 
     return {
         **readiness.sections(one, [COROSYNC_PORT]),
@@ -163,6 +164,7 @@ def findings(
     inspected: Mapping[str, Inspected],
     constraints: tuple[Constraint, ...],
     found: FoundInstance | None = None,
+    wanted_listens: str = "*",
 ) -> Iterator[Reason]:
     """Yield what a thorough look has against a copy; ``inspected`` maps nodes to what was found there."""
     here = inspected.get(copy.node, Inspected())
@@ -188,11 +190,15 @@ def findings(
             "change that back, then 'select pg_reload_conf()' there",
         )
     listens = (here.facts.files or {}).get("listens") if here.facts else None
-    if listens is not None and not EVERYWHERE.intersection(listens.replace(" ", "").split(",")):
+    if (
+        listens is not None
+        and listens != wanted_listens
+        and not EVERYWHERE.intersection(listens.replace(" ", "").split(","))
+    ):
         yield Reason(
             "configuration",
             f"would start again where clients don't reach it: listen_addresses = '{listens}'",
-            "set it to '*' there",
+            f"set it to '{wanted_listens}' there",
         )
     if here.unit:
         why = f"is started by {here.unit} when its node boots, where Pacemaker may have another primary"

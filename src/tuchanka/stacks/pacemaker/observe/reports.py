@@ -10,6 +10,7 @@ from tuchanka.cluster.state import (
     QuorumState,
     VipState,
 )
+from tuchanka.postgres.tls import listen_addresses
 from tuchanka.providers.base import PowerState, WatchdogState
 from tuchanka.sections import read_sections
 from tuchanka.stacks.common.copies import Answer, copies, read_answers
@@ -188,12 +189,13 @@ def _instance(
     )
     state = InstanceState(instance.name, seen)
     inspected = {name: found for name in instance.nodes if (found := looks[name].inspected.get(instance.name))}
+    listens = {name: listen_addresses(instance, cluster.node(name)) for name in instance.nodes}
     return replace(
         state,
         copies=tuple(
             replace(
                 one,
-                found=tuple(findings(state, one, inspected, constraints, instance.found)),
+                found=tuple(findings(state, one, inspected, constraints, instance.found, listens[one.node])),
                 pending=pending(inspected.get(one.node)),
             )
             for one in seen

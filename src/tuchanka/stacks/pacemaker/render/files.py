@@ -5,6 +5,7 @@ import shlex
 
 from tuchanka.files import File
 from tuchanka.helpers.files import UNITS
+from tuchanka.lab.late_address import LATE_ADDRESS, wait_for_address
 from tuchanka.node_program import program
 from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.jobs import QUERY
@@ -103,6 +104,8 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     files["/etc/systemd/system/corosync.service.d/stderr.conf"] = File("[Service]\nStandardError=journal\n")
     died = fill("tuchanka.stacks.pacemaker.render", "corosync_died.j2", seconds=math.ceil(noticed_ms(timing) / 1000))
     files["/etc/systemd/system/corosync.service.d/died.conf"] = File(died)
+    if node:
+        files[f"/etc/systemd/system/corosync.service.d/{LATE_ADDRESS}"] = wait_for_address(cluster.node(node).address)
     if witness:
         qdevice = fill("tuchanka.stacks.pacemaker.render", "qdevice.j2", least_ms=HEARTBEAT_LEAST_MS)
         files["/etc/default/corosync-qdevice"] = File(qdevice)
