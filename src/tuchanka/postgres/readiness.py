@@ -123,7 +123,9 @@ OF_SERVER = {
     "writes": """(select json_build_object('pid', pid, 'user', usename, 'since',
      to_char(xact_start at time zone 'UTC', 'YYYY-MM-DD HH24:MI:SS'))
    from pg_stat_activity where backend_xid is not null order by xact_start limit 1)""",
-    "pending": "(select coalesce(json_agg(name), '[]') from pg_settings where pending_restart)",
+    # Patroni removes its empty recovery targets from the file of a primary, which PostgreSQL takes for a change.
+    "pending": "(select coalesce(json_agg(name), '[]') from pg_settings where pending_restart"
+    " and not (name like 'recovery_target%' and setting = ''))",
     "streams": "(select status = 'streaming' from pg_stat_wal_receiver)",
     "settings": """(select json_object_agg(name, setting::bigint) from pg_settings where name in
    ('max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders',
@@ -148,7 +150,7 @@ OF_SERVER = {
 OF_FILES = {
     "wrong": """(select coalesce(json_agg(json_build_object('file', file, 'line', line, 'error', error)), '[]') from (
     select sourcefile file, sourceline line, concat_ws(': ', name, error) error from pg_file_settings wrong
-      where error is not null and not exists (
+      where error is not null and (sourcefile is not null or error !~ 'without restarting') and not exists (
         select from pg_settings waits where waits.name = wrong.name and waits.pending_restart)
     union all
     select coalesce(to_jsonb(rule) ->> 'file_name', current_setting('hba_file')), line_number, error
