@@ -34,10 +34,14 @@ def outdated_paths(plan: Plan, taken: Iterable[Difference]) -> dict[str, tuple[s
 
 
 def usage_in_update(topology: Topology, machine: str, path: str) -> Usage:
-    """Return how a newer version of the file is put in force; a file of the stack needs the node's absence."""
+    """Return how a newer version of the file is put in force.
+
+    A file that a running stack has read needs the node's absence; a unit's drop-in is for the next start.
+    """
     usage = usage_of(topology, machine, path)
     if usage.activation is None and usage.consequence == "stack":
-        return replace(usage, activation=RELOAD_UNITS, while_away=topology.is_node(machine))
+        is_read = topology.is_node(machine) and not path.startswith("/etc/systemd/")
+        return replace(usage, activation=RELOAD_UNITS, while_away=is_read)
     return usage
 
 

@@ -71,6 +71,8 @@ def plan_lines(plan: Plan, topology: Topology) -> Iterator[str]:
     for difference in _with_shared_joined(plan.differences, topology):
         of = f" of {difference.instance}" if difference.kind == "setting" else ""
         why = f"{ORIGINS[difference.origin]}; {CONSEQUENCES[difference.consequence]}"
+        if difference.kind == "secret" and difference.outdated:
+            why = "is new in this version of tuchanka"
         alike.setdefault((difference.subject + of, why, difference.lines), []).append(difference.where)
     for (subject, why, lines), places in alike.items():
         yield from (f"{', '.join(places)}: {subject}", f"  {why}", *(f"    {line}" for line in lines), "")
