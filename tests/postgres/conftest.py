@@ -1,0 +1,3 @@
+from tests.postgres_user import enterable_directory
+
+__all__ = ["enterable_directory"]
