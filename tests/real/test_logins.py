@@ -5,16 +5,22 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from tests.patience import HANGS_S, until
-from tests.real.loopback import Sshd, sshd, write_ssh_config
+from tests.real.loopback import EXAMPLE, Sshd, sshd, write_ssh_config
+from tuchanka.deploy.directories import find_repairs
 from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.files import File
+from tuchanka.lab.progress import Silent
 from tuchanka.providers.base import ENVIRONMENT
 from tuchanka.providers.servers import Server, server
 from tuchanka.sections import read_sections, side_by_side
+from tuchanka.topology.load import load
 from tuchanka.waiting import together
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
@@ -98,3 +104,13 @@ GERMAN = "echo LANGUAGE=de >> /etc/environment; echo LC_ALL=C.UTF-8 >> /etc/envi
 def test_a_login_that_cannot_work_names_its_cause(tmp_path: Path, setup: str, words: str) -> None:
     with reached(tmp_path, setup) as (node, _), pytest.raises(MachineError, match=words):
         asyncio.run(node.run(["true"]))
+
+
+def test_directories_of_a_strict_umask_are_opened_and_those_of_secrets_stay_closed(tmp_path: Path) -> None:
+    closed = "/etc/tuchanka /usr/lib/tuchanka /etc/tuchanka/fencing"
+    with reached(tmp_path, f"umask 077; mkdir -p {closed}") as (node, running):
+        lab: Any = SimpleNamespace(topology=load(EXAMPLE), machine=lambda _: node)
+        (migration,) = asyncio.run(find_repairs(lab, lab.topology.clusters[0]))
+        asyncio.run(migration.run(lab, AsyncMock(), Silent()))
+        assert running.console(f"stat --format=%a {closed}").split() == ["755", "755", "700"]
+        assert not asyncio.run(find_repairs(lab, lab.topology.clusters[0]))

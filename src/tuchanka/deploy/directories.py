@@ -38,11 +38,15 @@ async def _find_closed(lab: Deployment, name: str) -> list[str]:
 
 async def find_migrations(lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
     """Return the migrations of the cluster's stack, after the repair of its nodes' directories if that is needed."""
-    of_stack = await configuration_of(cluster).find_migrations(lab, cluster)
+    return (*await find_repairs(lab, cluster), *await configuration_of(cluster).find_migrations(lab, cluster))
+
+
+async def find_repairs(lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
+    """Return the migration that opens the closed directories of the cluster's nodes, if there are any."""
     names = [node.name for node in cluster.nodes if lab.topology.on_servers]
     closed = dict(zip(names, await together(*(_find_closed(lab, name) for name in names)), strict=True))
     if not any(closed.values()):
-        return of_stack
+        return ()
 
     async def open_all(lab: Deployment, _: WriteFiles, progress: Progress) -> None:
         for name, directories in closed.items():
@@ -51,4 +55,4 @@ async def find_migrations(lab: Deployment, cluster: Cluster) -> Sequence[Migrati
                     await lab.machine(name).run(["chmod", "go+rx", "--", *directories])
 
     listed = ", ".join(sorted({directory for directories in closed.values() for directory in directories}))
-    return (Migration(TITLE, f"mode 755 for {listed}; the files keep their modes", frozenset(), open_all), *of_stack)
+    return (Migration(TITLE, f"mode 755 for {listed}; the files keep their modes", frozenset(), open_all),)
