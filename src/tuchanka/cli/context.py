@@ -247,14 +247,10 @@ def open_servers(context: typer.Context, hold: Hold | None = None) -> Servers:
 
 
 def borrow_files(context: typer.Context) -> None:
-    """If the topology of deployed servers names files that are missing here, read them from the nodes.
-
-    Raises:
-        LabError: the servers are another deployment's.
-    """
+    """If the topology of deployed servers names files that are missing here, read them from the nodes."""
     topology, _ = read_topology(context)
     if topology.on_servers and not topology.adopted and missing_files(topology):
-        with suppress(MachineError):  # the files are then reported as missing
+        with suppress(TuchankaError):  # the files are then reported as missing
             open_servers(context)
 
 

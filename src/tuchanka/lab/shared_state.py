@@ -50,8 +50,8 @@ COMPARE_AND_SET = f"""{SERIALIZED}\
 read -r mark who < "$holder" && [ "$mark" = "$2" ] || exit {CONFLICT}
 found=$(version | grep -xE '[0-9]+ \\w+ \\w+') || true
 [ "$found" = "$3" ] || [ "$found" = "$4" ] || [ -z "$found" ] || exit {CONFLICT}
-mkdir -p "${{file%/*}}"
 umask 077
+mkdir -p "${{file%/*}}"
 cat > "$file.new"
 test "$(stat --format=%s "$file.new")" = "$5"
 sync "$file.new"
@@ -71,8 +71,12 @@ def node_names(topology: Topology) -> list[str]:
 
 
 def reach_like(kept: Topology, wanted: Topology) -> Topology:
-    """Return the applied topology with this administrator's way to the servers. Pure."""
-    return replace(kept, ssh=replace(wanted.ssh, hosts={**kept.ssh.hosts, **wanted.ssh.hosts}), source=wanted.source)
+    """Return the applied topology with this administrator's way to the servers. Pure.
+
+    The SSH names of the administrator who has applied it count only for machines that ``wanted`` lacks.
+    """
+    others = {name: host for name, host in kept.ssh.hosts.items() if not wanted.has_machine(name)}
+    return replace(kept, ssh=replace(wanted.ssh, hosts={**others, **wanted.ssh.hosts}), source=wanted.source)
 
 
 def read_kept(folder: LabFolder) -> Topology | None:
