@@ -45,3 +45,20 @@ def test_what_goes_on_is_given_time_and_to_and_fro_is_no_progress():
     for until, steps in ((100, 3), (200, 1000)):  # to and fro; no end in ten times ten seconds
         with pytest.raises(DeadlineExceeded, match="did not happen within 10 s of the last progress"):
             clock.run(wait(look(until, steps)))
+
+
+def test_a_deadline_passes_as_usual_while_a_cancelled_task_cleans_up():
+    async def clean_up() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await within(0.01, asyncio.Event().wait(), what="the cleanup")
+
+    async def cancel() -> None:
+        task = asyncio.create_task(clean_up())
+        await asyncio.sleep(0)
+        task.cancel()
+        await task
+
+    with pytest.raises(DeadlineExceeded, match="the cleanup"):
+        asyncio.run(cancel())

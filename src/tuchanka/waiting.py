@@ -5,6 +5,7 @@ its pace is set, and every deadline here is that much longer. Nothing that is me
 """
 
 import asyncio
+import sys
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator
 from contextlib import contextmanager
@@ -20,6 +21,34 @@ MOST_PATIENT = 5
 AT_MOST = 10
 """How many times its deadline a wait may take whose goal comes nearer."""
 PACE: ContextVar[float] = ContextVar("pace", default=1.0)
+
+
+def _correct_timeouts() -> None:
+    """Make ``asyncio.timeout`` raise ``TimeoutError`` in a task that cleans up after its cancellation.
+
+    Python before 3.11.3 (Debian 12 has 3.11.2) raises ``CancelledError`` there, which would end the cleanup.
+    """
+    timeout: Any = asyncio.Timeout
+    enter, leave = timeout.__aenter__, timeout.__aexit__
+
+    def count_cancellations() -> int:
+        task = asyncio.current_task()
+        return task.cancelling() if task else 0
+
+    async def enter_counting(self: Any) -> Any:
+        self.earlier_cancellations = count_cancellations()
+        return await enter(self)
+
+    async def leave_counting(self: Any, kind: type[BaseException] | None, *rest: Any) -> None:
+        await leave(self, kind, *rest)
+        if kind is asyncio.CancelledError and self.expired() and count_cancellations() <= self.earlier_cancellations:
+            raise TimeoutError
+
+    timeout.__aenter__, timeout.__aexit__ = enter_counting, leave_counting
+
+
+if sys.hexversion < 0x030B0300:
+    _correct_timeouts()
 
 
 @contextmanager

@@ -7,6 +7,7 @@ is the command that an administrator would use, but for ``--no-download``.
 """
 
 import io
+import os
 import re
 import shutil
 import tarfile
@@ -126,7 +127,8 @@ class AptState:
         await node.run(["tar", "--extract", "--directory=/"], stdin=packed.getvalue(), timeout=FETCH_S)
 
     async def _copy_state(self, node: Node) -> None:
-        await node.run(["tar", "--create", f"--file={CARRIED}", "--directory=/", "--ignore-failed-read", *STATE])
+        as_files = ("--dereference", "--hard-dereference", "--ignore-failed-read")
+        await node.run(["tar", "--create", f"--file={CARRIED}", "--directory=/", *as_files, *STATE])
         packed = await node.get(CARRIED)
         await node.run(["rm", CARRIED])
         for path in STATE:
@@ -134,7 +136,14 @@ class AptState:
         for path in ("var/lib/apt/lists/partial", "var/cache/apt/archives/partial"):
             (self.root / path).mkdir(parents=True, exist_ok=True)
         with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-            archive.extractall(self.root, filter="data")
+            # Python before 3.11.4 has no safe ``extractall``.
+            for member in archive:
+                target = self.root / os.path.normpath(f"/{member.name}").lstrip("/")
+                if member.isdir():
+                    target.mkdir(parents=True, exist_ok=True)
+                elif member.isreg() and (content := archive.extractfile(member)):
+                    target.parent.mkdir(parents=True, exist_ok=True)
+                    target.write_bytes(content.read())
         architecture = (await node.run(["dpkg", "--print-architecture"])).stdout.strip()
         write_atomically(self.root / "apt.conf", CONFIG.format(root=self.root, architecture=architecture))
 
