@@ -32,7 +32,7 @@ from tuchanka.lab.system import system_files
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
 from tuchanka.stacks.patroni import http_relay, render
 from tuchanka.stacks.patroni.etcd_tls import keep_added_settings, read_phases, with_certificates
-from tuchanka.stacks.patroni.names import Member, members
+from tuchanka.stacks.patroni.names import InstanceNames, Member, members
 
 TOPOLOGY = example()
 (CLUSTER,) = TOPOLOGY.clusters
@@ -85,6 +85,20 @@ def test_only_etcd_and_patroni_can_read_the_key(tmp_path: Path) -> None:
     rights = {path: (node[path].mode, node[path].group) for path in (ETCD_KEY, PATRONI_KEY)}
     assert rights == {ETCD_KEY: (0o640, "etcd"), PATRONI_KEY: (0o640, "postgres")}
     assert PATRONI_KEY not in witness
+
+
+def test_patroni_hears_no_answer_from_another_server_on_the_port(tmp_path: Path) -> None:
+    text = machine_files(TOPOLOGY, NODE.name)[InstanceNames(INSTANCE).pg_isready].content
+    text = text.replace(f"{INSTANCE.paths.programs}/pg_isready", "true").replace(
+        INSTANCE.paths.sockets, str(tmp_path)
+    )
+
+    def ask_with(lock: str) -> int:
+        (tmp_path / ".s.PGSQL.5432.lock").write_text(lock)
+        return subprocess.run(["sh", "-c", text], capture_output=True, check=False).returncode
+
+    assert ask_with(f"1\n{INSTANCE.paths.data}\n") == 0
+    assert ask_with(f"1\n{Path.cwd()}\n") == 2
 
 
 def install_certificates(folder: Path, member: Member) -> Path:

@@ -110,7 +110,9 @@ class PatroniConfiguration:
         ports += (Port("tcp", InstanceNames(one).api_port, one.nodes) for one in instances_on(cluster, machine))
         if machine not in nodes:
             return Needs(("etcd-server", "etcd-client"), tuple(ports), TAKEN)
-        return Needs(cluster.traits.packages, tuple(ports), TAKEN, watchdog=cluster.patroni.watchdog == "required")
+        # Where pyOpenSSL is installed, python-etcd uses it for TLS, and then needs idna without depending on it.
+        packages = (*cluster.traits.packages, "python3-idna")
+        return Needs(packages, tuple(ports), TAKEN, watchdog=cluster.patroni.watchdog == "required")
 
     async def admit(self, lab: Deployment, cluster: Cluster, machine: str) -> None:
         """Have it speak TLS only as far as the others do; a start replaces a member of etcd that has no data."""
@@ -147,7 +149,7 @@ class PatroniConfiguration:
                 return usages[path]
         if path.endswith((".vip", "/postgresql.conf")):  # of an instance that goes
             return OF_VIP if path.endswith(".vip") else Usage("service", new_path=_base(path))
-        if path.endswith(".http"):
+        if path.endswith((".http", ".pg_isready")):
             return READ_AT_EACH_USE
         return next((usage for begin, usage in USAGES.items() if path.startswith(begin)), None)
 

@@ -42,10 +42,10 @@ from tuchanka.stacks.patroni.names import (
 from tuchanka.stacks.patroni.render import Phase
 from tuchanka.stacks.patroni.restarting import restart_patroni
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import together, wait_until
+from tuchanka.waiting import paced, together, wait_until
 
 PHASES: tuple[Phase, ...] = get_args(Phase)
-RESTART_S, HEALTHY_S = 180.0, 90.0
+RESTART_S, HEALTHY_S, TRY_S = 180.0, 90.0, 30
 TITLE = "TLS for etcd and Patroni's REST API"
 CONSEQUENCE = (
     "etcd, Patroni and vip-manager restart in turn while PostgreSQL keeps running; etcd then refuses clients without "
@@ -204,12 +204,25 @@ async def _certify_clients(lab: Deployment, cluster: Cluster, progress: Progress
         with progress.step("Patroni TLS", instance.name):
             for node in nodes:
                 config = await read_text(node, names.config)
+                await _try_config(node, names, with_certificates(config))
                 await edit_file(node, names.config, config, with_certificates(config))
                 rendered = render.vip_config(lab.topology, cluster, instance, cluster.node(node.name))
                 await _replace_environment(node, names.vip_config, rendered)
                 if cluster.patroni.watchdog != "required":
                     await node.run(["systemctl", "try-restart", names.vip_manager])
             await restart_patroni(lab, cluster, instance, nodes, paused=False)
+
+
+async def _try_config(node: Node, names: InstanceNames, config: str) -> None:
+    """Raise ``LabError`` unless Patroni would reach etcd with this patroni.yml."""
+    await node.put({names.config + NEW: File(config)})
+    argv = ["timeout", f"{paced(TRY_S):g}", "patronictl", "-c", names.config + NEW, "list"]
+    done = await node.run(argv, user="postgres", timeout=2 * TRY_S, check=False)
+    await node.run(["rm", "-f", names.config + NEW])
+    if done.status:
+        why = next((line for line in reversed(done.stderr.splitlines()) if "ERROR" in line), done.stderr.strip())
+        hint = "correct that, and apply again; Patroni's configuration on this node is unchanged"
+        raise LabError(f"Patroni would not reach etcd with TLS: {why[-300:]}", where=node.name, hint=hint)
 
 
 async def _replace_environment(machine: Node, path: str, rendered: str) -> None:

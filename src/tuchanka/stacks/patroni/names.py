@@ -73,6 +73,11 @@ class InstanceNames:
         return f"/etc/patroni/{self.scope}.http"
 
     @property
+    def pg_isready(self) -> str:
+        """The program by which Patroni asks whether its own server answers."""
+        return f"/etc/patroni/{self.scope}.pg_isready"
+
+    @property
     def http_relay(self) -> str:
         """The unit of that relay."""
         return f"patroni-http@{self.scope}.service"

@@ -157,6 +157,7 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
     files = {
         names.config: File(patroni_config(topology, cluster, instance, here)),
         names.vip_config: File(vip_config(topology, cluster, instance, here)),
+        names.pg_isready: File(fill(PACKAGE, "pg_isready.j2", instance=instance), mode=0o755),
         HTTP_RELAY: File(resources.files(PACKAGE).joinpath("http_relay.py").read_text(encoding="utf-8")),
         HTTP_UNIT: File(fill(PACKAGE, "http_service.j2", program=HTTP_RELAY, ca=PATRONI_CA)),
         f"{DROP_INS}/http.conf": File("[Unit]\nWants=patroni-http@%i.service\n"),

@@ -55,6 +55,8 @@ postgresql:
   use_unix_socket: true
   data_dir: /var/lib/postgresql/17/krogan2
   bin_dir: /usr/lib/postgresql/17/bin
+  bin_name:
+    pg_isready: /etc/patroni/17-krogan2.pg_isready
   config_dir: /etc/postgresql/17/krogan2
   pgpass: /var/lib/postgresql/17-krogan2.pgpass
   authentication:
