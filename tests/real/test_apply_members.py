@@ -14,6 +14,7 @@ from tests.conftest import ROOT
 from tests.random.mortal import tuchanka
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, machine, new_lab, wait_for
+from tuchanka.stacks.patroni.names import ETCDCTL
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -115,9 +116,7 @@ class Changing:
         return {copy["node"]: copy["role"] for copy in self.state()["instances"][0]["copies"]}
 
     def etcd(self, node: str) -> list[str]:
-        return sorted(
-            line.split(", ")[2] for line in self.lab.execute(node, "etcdctl", "member", "list").splitlines()
-        )
+        return sorted(line.split(", ")[2] for line in self.lab.execute(node, *ETCDCTL, "member", "list").splitlines())
 
     def secrets(self) -> dict[str, str]:
         return dict(json.loads((self.lab.folder / "secrets/secrets.json").read_text()))

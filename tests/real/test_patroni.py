@@ -13,6 +13,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.apart]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "patroni.toml"
 FILL = """
+. /etc/tuchanka/etcdctl.env
 echo 'ETCD_QUOTA_BACKEND_BYTES="16777216"' >> /etc/default/etcd
 systemctl restart etcd
 head -c 900000 /dev/urandom | base64 -w0 > /var/tmp/value
@@ -23,6 +24,7 @@ while etcdctl put "/other/$((number = number + 1))" < /var/tmp/value; do :; done
 LOSE = "systemctl kill --signal=KILL etcd; systemctl stop etcd; rm -rf /var/lib/etcd/*"
 # What a restore does first, before it is killed.
 BEGIN = """
+. /etc/tuchanka/etcdctl.env
 member=$(etcdctl member list | grep ", $1, ")
 etcdctl member remove "${member%%,*}"
 etcdctl member add "$1" --peer-urls="$(echo "$member" | cut -d, -f4 | tr -d ' ')"
