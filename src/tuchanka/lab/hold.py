@@ -196,10 +196,13 @@ class Hold:
             LockLost: the lock is lost; the work is cancelled, even where it tolerates failures.
         """
 
-        async def watch() -> NoReturn:
-            while True:
-                self.check()
-                await asyncio.sleep(WATCH_S)
+        async def watch(working: asyncio.Task[Any]) -> None:
+            try:
+                while True:
+                    self.check()
+                    await asyncio.sleep(WATCH_S)
+            except LockLost:
+                working.cancel()
 
         async def lock_again() -> NoReturn:
             while True:
@@ -207,15 +210,18 @@ class Hold:
                 # A failure is no loss yet; ``check`` judges that.
                 await apart(*map(self.lock, self._servers(self._logins.keys() - self._held())))
 
-        working = asyncio.create_task(work)
-        tasks = [working, asyncio.create_task(watch()), asyncio.create_task(lock_again())]
+        current = asyncio.current_task()
+        assert current is not None  # noqa: S101 - a coroutine runs in a task
+        helpers = [asyncio.create_task(watch(current)), asyncio.create_task(lock_again())]
         try:
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            return await work
+        except asyncio.CancelledError:
+            if self._lost:
+                raise self._lost from None
+            raise
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-        return working.result() if working in done else done.pop().result()
+            for helper in helpers:
+                helper.cancel()
 
     async def lock(self, machine: Server) -> None:
         """Log in, and have the lock for this login, if the machine is a node or a witness.
