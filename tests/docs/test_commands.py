@@ -70,6 +70,7 @@ def test_nothing_is_mentioned_that_does_not_exist():
     assert inline <= {name.split()[0] for name in COMMANDS}
     known = {name for one in COMMANDS.values() for option in one.params for name in option.opts}
     known |= {"--help", "--debug", "--lab", "--topology", "--json", "--version", "--link"}  # the last is pg_upgrade's
+    known |= {"--without-majority"}
     assert set(re.findall(r"(?<![\w-])--[a-z][a-z-]*", PAGE)) <= known
 
 
