@@ -16,6 +16,9 @@ options="$options -c log_destination=stderr -c logging_collector=off -c log_line
 options="$options -c archive_mode=off"
 # shellcheck disable=SC2086 # a list of words
 show() { "$programs/postgres" -D "$trial" $options -C "$1"; }
+# The node's own certificate is a secret that apply gives it before these files, if it lacks it.
+own=/etc/tuchanka/tls.pem
+[ -e "$own" ] || [ "$(show ssl_cert_file)" != "$own" ] || options="$options -c ssl=off"
 show shared_memory_size
 awk '/^(MemTotal|SwapTotal):/ { kib += $2 } END { print int(kib / 1024) }' /proc/meminfo
 
