@@ -1,4 +1,7 @@
-"""A deployment to real kernels, whose TCO watchdog resets after twice its timeout."""
+"""A deployment to real kernels, whose TCO watchdog resets after twice its timeout.
+
+Without KVM it needs two cores for itself.
+"""
 
 import asyncio
 import json
@@ -14,11 +17,12 @@ from typing import Any
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import Running, new_lab
+from tests.real.lab import new_lab
 from tests.real.vms.lab import EXAMPLE
 from tests.real.vms.servers import boot_servers
 from tuchanka.lab.lab import Lab
-from tuchanka.providers.libvirt.hypervisor import LibvirtPaths, virsh_command
+from tuchanka.providers import powerlog
+from tuchanka.providers.base import Stop
 from tuchanka.providers.libvirt.provider import EMULATED_PACE
 from tuchanka.providers.paths import LabPaths
 from tuchanka.waiting import at_pace, wait_until
@@ -67,7 +71,9 @@ def servers(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Itera
         lab, config = asyncio.run(boot_servers(place.folder, text))
         made = Servers(lab, tmp_path_factory.mktemp("servers") / "my.toml")
         made.file.write_text(text.replace('provider = "libvirt"', f'provider = "servers"\nssh.config = "{config}"'))
-        made.tuchanka("apply", "--yes", CLUSTER, "--measure-watchdogs")
+        # An emulated cluster may miss the deadline of its first start; then the next apply goes on.
+        if not made.tuchanka("apply", "--yes", CLUSTER, "--measure-watchdogs", may_fail=True):
+            made.tuchanka("apply", "--yes", CLUSTER)
         yield made
 
 
@@ -79,17 +85,9 @@ def test_the_measured_time_is_the_chips(servers: Servers) -> None:
     assert shown["clusters"][CLUSTER]["applied_factor"] == 2
 
 
-async def cut_link(lab: Lab, old: str, new: str, events: Running, *, sbd_hangs: bool) -> float:
-    """Return for how long ``new`` was still seen as a standby after the reset of ``old``; below 0 it was not."""
-    reset = still_standby = 0.0
-
-    async def has_reset() -> bool:
-        return events.says("event", "'reboot'")
-
-    async def time_reset() -> None:
-        nonlocal reset
-        await wait_until(has_reset, deadline_s=60, interval_s=0.01, what="the reset")
-        reset = time.monotonic()
+async def cut_link(lab: Lab, old: str, new: str, *, sbd_hangs: bool) -> tuple[Stop, float]:
+    """Return the reset of ``old``, and until when ``new`` was seen as a standby; both by this host's clock."""
+    still_standby = 0.0
 
     async def is_promoted() -> bool:
         nonlocal still_standby
@@ -99,15 +97,21 @@ async def cut_link(lab: Lab, old: str, new: str, events: Running, *, sbd_hangs: 
         still_standby = asked
         return False
 
+    async def find_reset() -> Stop | None:
+        return next((stop for stop in powerlog.read(LabPaths(lab.path).machine(old).log) if stop.t > cut), None)
+
     assert not await is_promoted()
-    if sbd_hangs:  # just before the loss of quorum, at which sbd itself would reset the node
+    if sbd_hangs:  # shortly before the loss of quorum, at which sbd itself would reset the node
         await lab.machine(old).run(["sh", "-c", STOP_SBD])
     cut = await lab.machine(old).link(up=False)
-    await asyncio.gather(time_reset(), wait_until(is_promoted, deadline_s=150, interval_s=0.1, what="the promotion"))
-    sys.stdout.write(f"after the cut: reset {reset - cut:.1f} s, a standby until {still_standby - cut:.1f} s\n")
+    await wait_until(is_promoted, deadline_s=150, interval_s=0.1, what="the promotion")
+    reset = await wait_until(find_reset, deadline_s=60, what="the reset")
+    sys.stdout.write(
+        f"reset ({reset.reason}) after {reset.t - cut:.1f} s, a standby until {still_standby - cut:.1f} s\n"
+    )
     await lab.machine(old).link(up=True)
     await lab.machine(old).wait_ready()
-    return still_standby - reset
+    return reset, still_standby
 
 
 @pytest.mark.parametrize("sbd_hangs", [False, True])
@@ -116,12 +120,6 @@ def test_a_cut_link_gives_no_overlap(servers: Servers, sbd_hangs: bool) -> None:
         servers.tuchanka("up")
         state = servers.tuchanka("status")[0]
     roles = {copy["role"]: copy["node"] for copy in state["instances"][0]["copies"]}
-    socket = LibvirtPaths(LabPaths(servers.lab.path).libvirt).socket
-    events = Running(["stdbuf", "-oL", *virsh_command(socket, "event", roles["primary"], "--all", "--loop")])
-    try:
-        margin_s = asyncio.run(cut_link(servers.lab, roles["primary"], roles["standby"], events, sbd_hangs=sbd_hangs))
-    finally:
-        events.stop()
-    sys.stdout.write(f"{events.output}\n")
-    assert margin_s > 0
-    assert events.says("event", "'watchdog'") or not sbd_hangs
+    reset, still_standby = asyncio.run(cut_link(servers.lab, roles["primary"], roles["standby"], sbd_hangs=sbd_hangs))
+    assert reset.t < still_standby
+    assert reset.reason == "watchdog" or not sbd_hangs
