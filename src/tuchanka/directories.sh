@@ -23,7 +23,13 @@ make_as_owner() { as_owner mkdir -p "$1" 2> /dev/null && as_owner test -w "$1"; 
 matches() { path=$1; shift; [ -n "$(find -H "$path" -maxdepth 0 "$@")" ]; }
 is_empty() { [ -z "$(find -H "$1" -mindepth 1 -maxdepth 1 ! -name lost+found -print -quit)" ]; }
 is_debians() { case $1/ in /var/lib/postgresql/* | /etc/postgresql/?*) ;; *) return 1 ;; esac; }
-may_give() { is_empty "$1" && { [ -n "${2%/*}" ] || mountpoint -q "$1"; }; }  # not an empty /srv or /mnt
+
+# Arguments: a directory of root's, and its path. An administrator may have made the data directory in it already.
+may_give() {
+    [ -n "${2%/*}" ] || mountpoint -q "$1" || return 1  # not /srv or /mnt
+    if [ "$verb" = tablespace ]; then is_empty "$1"; return; fi
+    [ -z "$(find -H "$1" -mindepth 1 -maxdepth 1 ! -name lost+found ! '(' -type d -empty ')' -print -quit)" ]
+}
 
 expected_mounts() {
     findmnt --fstab --list --noheadings --output TARGET || true
@@ -105,6 +111,7 @@ check() {
     why="and a restore has to rename it"
     [ ! -L "$1" ] || fail "$1 is a link, $why" "set $key = \"$(readlink -m "$1")/{version}/$inside\""
     ! mountpoint -q "$1" || fail "$1 is a mount point, $why" "set $key = \"$1/{version}/$inside\""
+    if [ -d "$1" ] && ! is_empty "$1"; then return; fi  # the caller says whose files these are
     if [ -d "$parent" ] && ! owner_can -w 002 "$parent" && ! { matches "$parent" -user root &&
         { is_debians "$parent" || may_give "$parent" "$parent"; }; }; then
         fail "$owner can't write to $parent, where a restore keeps copies of $1" \

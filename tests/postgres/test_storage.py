@@ -24,7 +24,7 @@ from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
 from tuchanka.postgres import data_files, pg_ctl, replicator, storage
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.providers.machine import Executor
-from tuchanka.stacks.common.instance import refuse_data
+from tuchanka.stacks.common.instance import initdb, refuse_data
 from tuchanka.stages.machines import finish
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
@@ -163,8 +163,8 @@ def test_new_disks_are_given_to_postgres_and_nothing_above_them(node: Namespace)
         ("mkdir -p $D; mount -t tmpfs tmpfs $D", 'is a mount point.*data_directory = "/srv/data/17/shop/{version}/'),
         ("mkdir -p /srv/data/17; ln -s /mnt $D", 'is a link.*data_directory = "/mnt/{version}/data"'),
         ("mkdir -p $W; mount -t tmpfs tmpfs $W", "is a mount point.*wal_directory"),
-        ("mkdir -p $W; chown postgres $W/..; touch $W/file", "/srv/wal/17/shop is not empty"),
-        ("mkdir -p /srv/data/17/other", "can't write to /srv/data/17"),
+        ("mkdir -p $W; touch $W/file", "/srv/wal/17/shop is not empty"),
+        ("mkdir -p /srv/data/17/other/files", "can't write to /srv/data/17"),
         ("mkdir -m 700 /srv/data", "can't enter /srv/data"),
         ("ln -s /mnt/absent /srv/data", "leads nowhere"),
         ("echo '/dev/vdx /srv/wal ext4 nofail 0 0' > /etc/fstab", "/srv/wal is not mounted"),
@@ -177,6 +177,17 @@ def test_a_layout_that_cannot_work_is_refused_and_left_alone(node: Namespace, la
     with pytest.raises(LabError, match=what):
         asyncio.run(refuse_data(node, NAMED))
     assert node.sh("find /srv /var/lib -printf '%p %u\\n'") == before
+
+
+def test_empty_directories_that_root_has_prepared_are_used(node: Namespace) -> None:
+    paths = InstancePaths(VERSION, "shop", found=NAMED.found)
+    node.sh(f"mkdir -p {paths.data} {paths.wal}")
+    asyncio.run(initdb(node, paths, "C.UTF-8"))
+    assert node.sh(f"readlink {paths.data}/pg_wal; stat -c %U /srv/data /srv/data/17").split() == [
+        paths.wal,
+        "root",
+        "postgres",
+    ]
 
 
 def test_a_mount_that_fstab_lacks_is_missed_once_it_had_data(node: Namespace) -> None:

@@ -93,7 +93,8 @@ def test_a_data_directory_that_cannot_be_renamed_is_refused(bed: Bed, directory:
         pytest.skip("needs disks")
     other = replace(bed, file=bed.file.with_name("other.toml"))
     other.file.write_text(bed.file.read_text().replace(DATA, directory))
-    with bed.meanwhile("pg1", "ln -s /srv/pgdata /srv/link", "rm /srv/link"):
+    link = ("ln -s /srv/pgdata /srv/link", "rm /srv/link")
+    with bed.meanwhile("pg1", *link), bed.meanwhile("pg2", *link):
         assert f"{directory} {what}" in other.tuchanka(*APPLY, check=False).stderr
     assert bed.on("pg1", "ls -d /var/lib/tuchanka /srv/pgdata/*; true") == "/srv/pgdata/lost+found\n"
 

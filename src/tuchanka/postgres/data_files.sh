@@ -125,6 +125,7 @@ drop_copies() {
     rm -rf "$half"
 }
 aside() {       # where there is an old one already, an earlier copy has not come to anything: the oldest stays
+    [ -z "$(find "$data" -maxdepth 0 -type d -empty 2>/dev/null)" ] || rmdir "$data"
     if [ -e "$data/deleted" ] || { [ -e "$data" ] && [ -e "$old" ]; }; then delete; fi
     if [ -e "$data" ]; then mv "$data" "$old"; fi
     finish

@@ -125,6 +125,10 @@ async def initdb(machine: Runner, paths: InstancePaths, locale: str) -> None:
     """
     await refuse_data(machine, paths)
     await storage.make_parents(machine, paths)
+    # An empty directory that is there may belong to root.
+    await machine.run(
+        ["sh", "-ec", 'for it; do [ ! -d "$it" ] || rmdir "$it"; done', "sh", *paths.storage], user="postgres"
+    )
     command = [f"{paths.programs}/initdb", "--pgdata", paths.data, "--data-checksums", "--encoding=UTF8"]
     command += [f"--locale={locale}", "--auth-local=peer", "--auth-host=scram-sha-256", "--no-instructions"]
     # The end of the setup has the disk write everything.
