@@ -10,6 +10,7 @@ from pathlib import Path
 from typer.exceptions import TyperException
 
 from tests.docs.commands import COMMANDS, parse
+from tuchanka.cli.main import FLAGS
 from tuchanka.faults.catalogue import CATALOGUE
 
 ROOT = Path(__file__).parents[2]
@@ -69,8 +70,7 @@ def test_nothing_is_mentioned_that_does_not_exist():
     inline = {word for file in PAGES for word in re.findall(r"`tuchanka ([a-z][a-z-]*)", read(file))}
     assert inline <= {name.split()[0] for name in COMMANDS}
     known = {name for one in COMMANDS.values() for option in one.params for name in option.opts}
-    known |= {"--help", "--debug", "--lab", "--topology", "--json", "--version", "--link"}  # the last is pg_upgrade's
-    known |= {"--without-majority"}
+    known |= {"--help", "--lab", "--topology", "--version", *FLAGS, "--link"}  # the last is pg_upgrade's
     assert set(re.findall(r"(?<![\w-])--[a-z][a-z-]*", PAGE)) <= known
 
 
