@@ -34,6 +34,9 @@ async def _give_secrets(course: Course, step: Step, progress: Progress) -> None:
     if lab.topology.is_node(step.where):
         secrets |= configuration_of(lab.topology.cluster_of(step.where)).secret_files(lab)
     with progress.step("secrets", step.where):
+        if lab.topology.on_servers:  # the migrations that follow may need new packages
+            needed = bare.needs_of(lab.topology, step.where).packages
+            await add_packages(lab.machine(step.where), await lacking_packages(lab.machine(step.where), needed))
         await write_files(lab.machine(step.where), lab.topology, step.subjects, secrets)
 
 
