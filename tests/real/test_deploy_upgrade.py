@@ -141,10 +141,24 @@ def test_one_apply_updates_everything(bed: Bed) -> None:
     lose_the_primary(bed)
 
 
+def interrupt_the_migration_of_etcd(bed: Bed) -> None:
+    """Kill it in each phase, and cut the power while one member requires TLS and the others don't."""
+    with writing(bed):
+        kill_apply(bed, r"✓ etcd TLS +qw", 1)
+        kill_apply(bed, r"✓ etcd TLS +pg2", 4)
+        kill_apply(bed, r"✓ etcd TLS +qw")
+    assert as_lab(bed).sql("pg1", "select left(pg_walfile_name(pg_current_wal_lsn()), 8)") == "00000002"
+    lose_the_primary(bed)
+    bed.tuchanka("switchover", "shop")
+
+
 def test_apply_is_killed_at_five_points_and_the_power_is_lost_in_between(bed: Bed) -> None:
     with writing(bed):
         kill_apply(bed, CHANGES)
         kill_apply(bed, CHANGES, 1)
+    if "patroni" in bed.name:
+        interrupt_the_migration_of_etcd(bed)
+    with writing(bed):
         kill_apply(bed, r"✓ update +pg2")
     assert [revisions(bed)[node] for node in ("pg1", "pg2")] == [1, REVISION]
     lose_the_primary(bed)
