@@ -13,7 +13,7 @@ from tuchanka.lab.hold import STATE
 from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.record import RECORD
-from tuchanka.lab.secrets import forget_certificates
+from tuchanka.lab.secrets import certificate_files, forget_certificates
 from tuchanka.lab.servers import Bare, Servers
 from tuchanka.lab.stack import machine_files, require, stack_of
 from tuchanka.lab.system import system_files
@@ -22,7 +22,6 @@ from tuchanka.operations.packages import add_packages, lacking_packages
 from tuchanka.providers.base import Node, Power, make_ready
 from tuchanka.services import registry
 from tuchanka.services.archive.service import SERVER
-from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY
 from tuchanka.stages import machines, pipeline
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
@@ -147,7 +146,8 @@ async def equip(lab: Deployment, earlier: Sequence[Deployment], name: str, paths
         await machine.run(["systemctl", "disable", "--quiet", "--now", *old], check=False)
     consumed = {path for service in registry.used(topology) for path in service.consumes} & secrets.keys()
     other = {path for one in before for path, _ in machines.all_secrets(one, name).items() ^ secrets.items()}
-    other |= {TLS_CERTIFICATE, TLS_KEY} if certifies else set()
+    if certifies:
+        other |= certificate_files(lab.folder, topology, topology.machine(name)).keys()
     await write_files(machine, topology, {*paths, *consumed, *other}, secrets)
     await machines.prepare(topology, machine)
     await machine.run(["systemctl", "daemon-reload"])
