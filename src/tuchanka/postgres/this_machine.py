@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from tuchanka.errors import CommandFailed, DeadlineExceeded, MachineError, in_words
 from tuchanka.postgres.psql import AS_POSTGRES
-from tuchanka.providers.base import Completed
+from tuchanka.providers.base import ENVIRONMENT, Completed
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,11 +31,13 @@ class ThisMachine:
         check: bool = True,
     ) -> Completed:
         """Run a command to its end; see ``Runner``. The only other user is ``postgres``, and for root alone."""
-        words = [*(AS_POSTGRES.split() if user and os.geteuid() == 0 else []), *argv]
+        become = AS_POSTGRES.split() if user and os.geteuid() == 0 else []
+        # With root's HOME, libpq looks for a client certificate in a directory that postgres can't read, and fails.
+        environment = ENVIRONMENT if become else None
         pipe = asyncio.subprocess.PIPE
         try:
             process = await asyncio.create_subprocess_exec(
-                *words, stdin=pipe, stdout=pipe, stderr=pipe, cwd="/", start_new_session=True
+                *become, *argv, stdin=pipe, stdout=pipe, stderr=pipe, cwd="/", env=environment, start_new_session=True
             )
         except OSError as error:
             raise MachineError(f"{argv[0]} can't be run: {error.strerror}", where=self.name) from error
