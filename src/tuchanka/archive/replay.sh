@@ -12,7 +12,7 @@ bind() (
     for directory in /proc/self/fd/3 /proc/self/fd/4; do
         [ "$(stat -L -c %U "$directory")" = postgres ] || { echo "postgres doesn't own $1 and $2" >&2; exit 1; }
     done
-    mount --no-canonicalize --bind /proc/self/fd/3 /proc/self/fd/4
+    mount --no-canonicalize --bind /proc/self/fd/3/. /proc/self/fd/4/.
 )
 as_postgres install -d -m 700 "$own"
 there=$(findmnt --list --noheadings --notruncate --output TARGET)

@@ -556,7 +556,7 @@ async def _replay_apart(machine: Runner, aside: Aside, target: Target) -> list[s
     """
     paths, later, shorter = aside.paths, list[str](), False
     while True:
-        await machine.run(apart.replay(paths, later), timeout=BACKUP_S, check=False)
+        done = await machine.run(apart.replay(paths, later), timeout=BACKUP_S, check=False)
         if await takes_writes(machine, paths, aside.port):
             return later
         log = (await machine.run(["cat", f"{paths.data}/server.log"], user="postgres", check=False)).stdout
@@ -568,7 +568,7 @@ async def _replay_apart(machine: Runner, aside: Aside, target: Target) -> list[s
             shorter = True
             await machine.run(["sh", "-c", f"{NO_TARGET} {apart.altered(paths)}"], user="postgres")
         else:
-            raise _not_reached(machine, paths, target, last_complaint(log) or "it doesn't say why")
+            raise _not_reached(machine, paths, target, last_complaint(log) or done.stderr.strip() or "no reason")
 
 
 def _file(text: str) -> File:
