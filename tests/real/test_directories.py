@@ -29,8 +29,9 @@ def lab(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
     file.write_text(text + KEYS)
     with new_lab() as made:
         made.run("--topology", str(file), "up", CLUSTER, seconds=UP_S)
-        made.sql(made.primary, "create table kept as select g as id from generate_series(1, 1000) g")
-        made.sql(made.primary, "alter table kept add primary key (id)")
+        made.sql(made.primary, "create database shop")
+        rows = "create table kept (id int primary key); insert into kept select generate_series(1, 1000)"
+        made.sql(made.primary, rows, database="shop")
         yield made
 
 
@@ -40,7 +41,7 @@ def assert_in_place(lab: RealLab, version: str) -> None:
         assert lab.sql(node, "show data_directory") == DATA[version]
         assert lab.execute(node, "readlink", f"{DATA[version]}/pg_wal") == f"/srv/wal/{version}/shop"
         assert lab.execute(node, "find", "/var/lib/postgresql", "-name", "PG_VERSION") == ""
-    assert lab.sql(lab.primary, COUNT) == "1000"
+    assert lab.sql(lab.primary, COUNT, database="shop") == "1000"
 
 
 def test_a_former_primary_is_restored(lab: RealLab) -> None:
@@ -54,9 +55,9 @@ def test_a_former_primary_is_restored(lab: RealLab) -> None:
 
 def test_an_earlier_state_comes_from_the_archive(lab: RealLab) -> None:
     lab.run("archive", "backup", INSTANCE, seconds=UP_S)
-    lab.sql(lab.primary, "create table later ()")
+    lab.sql(lab.primary, "create table later (id int primary key)", database="shop")
     position = lab.sql(lab.primary, "select pg_current_wal_lsn()")
-    lab.sql(lab.primary, "delete from kept")
+    lab.sql(lab.primary, "delete from kept", database="shop")
     lab.run("archive", "restore", INSTANCE, "--lsn", position, "--aside", f"{NODES[1]}:5499", "--yes", seconds=UP_S)
     assert lab.execute(NODES[1], "stat", "-c", "%F", f"{DATA['15']}.aside/pg_wal") == "directory"
     lab.run("archive", "discard", INSTANCE, NODES[1])

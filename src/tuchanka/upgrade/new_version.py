@@ -47,7 +47,9 @@ async def adopt(
     await together(*(lab.machine(node).run(if_it_runs, user="postgres") for node in upgraded.nodes))
     note("parameters")
     await reconfigurer_of(lab, cluster).adopt_version(lab, cluster, upgraded)
-    return await set_maintenance(lab, cluster, "off", note)
+    # To the topology as it was, the new version's servers are strangers on the instance's port.
+    adopted = lab.at(with_instance(lab.topology, upgraded))
+    return await set_maintenance(adopted, adopted.topology.cluster(cluster.name), "off", note)
 
 
 async def put_files(lab: Deployment, cluster: Cluster, now: Topology, *, below: str = "/") -> None:
