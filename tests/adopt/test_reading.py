@@ -20,7 +20,7 @@ from tuchanka.events.journal import FENCING_DONE, PROMOTION_DONE, TOKEN_LOST, VI
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.postgres.this_machine import ThisMachine
 from tuchanka.providers.servers import login_error
-from tuchanka.stacks.common.instance import initdb, refuse_data
+from tuchanka.stacks.common.instance import initdb, refuse_files
 from tuchanka.stacks.pacemaker.observe import reports as pacemaker
 from tuchanka.stacks.pacemaker.reader import failover_rules
 from tuchanka.stacks.patroni import reports as patroni
@@ -109,8 +109,10 @@ def test_the_topology_says_where_to_connect_unless_the_user_does() -> None:
 
 def test_initdb_leaves_a_folder_alone_that_is_not_empty(tmp_path: Path) -> None:
     here, paths = ThisMachine("pg1"), InstancePaths(17, "shop", found={"data": str(tmp_path)})
-    asyncio.run(refuse_data(here, paths))
+    asyncio.run(refuse_files(here, paths.data))
     (tmp_path / ".rows").write_text("mine")
     with pytest.raises(LabError, match="is not empty"):
+        asyncio.run(refuse_files(here, paths.data))
+    with pytest.raises(LabError):
         asyncio.run(initdb(here, paths, "C"))
     assert (tmp_path / ".rows").read_text() == "mine"

@@ -29,7 +29,7 @@ SLEEPS = "select pg_sleep(60)"
 def perl(server: Server, script: str, **environment: str) -> subprocess.CompletedProcess[str]:
     """Run a script beside the agent's part for the server; it takes ``%server`` as an action does."""
     given = {"pghost": server.folder, "pgport": server.port, "system_user": "postgres", "datadir": server.data}
-    environment |= {f"OCF_RESKEY_{name}": str(value) for name, value in given.items()}
+    environment = {f"OCF_RESKEY_{name}": str(value) for name, value in given.items()} | environment
     begin = f"require '{files('tuchanka.helpers')}/server.pl'; my %server = tuchanka_server();"
     command = ["perl", "-e", begin + script]
     environment = {**os.environ, "OCF_RESKEY_CRM_meta_timeout": "60000", **environment}

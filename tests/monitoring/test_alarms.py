@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from prometheus_client import generate_latest
 
+from tests.fake_machines import FakeMachine, FakeProvider
 from tests.pacemaker.views import CLUSTER, A, B, healthy
 from tests.patroni import test_reports
 from tuchanka.cli.status import ClusterWatch
@@ -133,6 +134,11 @@ class Late:
 
     def stack_of(self, _: Cluster) -> "Late":
         return self
+
+    def machine(self, name: str) -> FakeMachine:
+        machine = FakeProvider().machine(name)
+        machine.on = True
+        return machine
 
     async def observe(self, *_: object, **__: object) -> ClusterState:
         self.asked += 1

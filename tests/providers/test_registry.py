@@ -27,8 +27,8 @@ INNER = tuple(f"tuchanka.providers.{name}" for name in ("nspawn", "bridge", "rec
 BEHIND = {ROOT / "tests/real/lab.py", ROOT / "tests/real/leftovers.py"}
 OUTSIDE = ("src/tuchanka", "tests/real", "benchmarks")
 INSIDE = ROOT / "src/tuchanka/providers"
-# Makes stock servers out of containers, without a lab around them.
-BED = ROOT / "tests/real/bed/__main__.py"
+# These make stock servers out of containers and virtual machines, without a lab around them.
+BEDS = {ROOT / "tests/real/bed/__main__.py", ROOT / "tests/real/vms/servers.py"}
 
 
 def importers(files: Iterator[Path]) -> list[str]:
@@ -45,7 +45,7 @@ def test_only_providers_know_a_provider_by_more_than_its_name():
         file
         for folder in OUTSIDE
         for file in (ROOT / folder).rglob("*.py")
-        if not file.is_relative_to(INSIDE) and file not in {*BEHIND, BED}
+        if not file.is_relative_to(INSIDE) and file not in BEHIND | BEDS
     )
     assert importers(outside) == []
 
