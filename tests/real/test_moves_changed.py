@@ -355,6 +355,29 @@ create materialized view v as
     asyncio.run(go())
 
 
+def test_materialized_views_are_filled_in_the_order_in_which_they_read_each_other(lab: Lab) -> None:
+    views = """
+create view between_them as select 0 as n;
+create function public.of_newest() returns int language plpgsql as $$ begin return 0; end $$;
+create materialized view "Old one" as select n + public.of_newest() as n from between_them;
+create materialized view newer as select 1 as n;
+create materialized view newest as select 10 as n;
+create or replace view between_them as select n from newer;
+create or replace function public.of_newest() returns int language plpgsql
+ as $$ begin return (select n from public.newest); end $$;
+refresh materialized view "Old one";
+refresh materialized view newest with no data;
+"""
+
+    async def go() -> None:
+        async with world(lab, inside=views):
+            await engine.hand(lab, await begin(lab), 20.0, Silent())
+            empty = "select matviewname from pg_matviews where not ispopulated;"
+            assert await ask(lab, "v17", f'table "Old one"; {empty}') == ["11", "newest"]
+
+    asyncio.run(go())
+
+
 def test_what_can_not_move_is_refused_by_the_plan(lab: Lab) -> None:
     inside = """
 create table p (id int primary key); create table c (id int primary key, p int references p);

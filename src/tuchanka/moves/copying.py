@@ -505,4 +505,6 @@ async def fill_views(publisher: Side, subscriber: Side, database: str, note: Not
     views = (await psql(publisher.machine, publisher.port, sql.OURS + sql.FILLED, database=database)).stdout
     if views:
         note(f"{database}: refreshes materialized views")
-        await psql(subscriber.machine, subscriber.port, sql.OURS + views, database=database, timeout=ANALYZE_S)
+        await psql(
+            subscriber.machine, subscriber.port, sql.OURS + views + sql.FILL, database=database, timeout=ANALYZE_S
+        )

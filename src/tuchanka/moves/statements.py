@@ -58,10 +58,51 @@ select count(*) filter (where srsubstate <> 'r' and not ours), count(*) filter (
 """How many of the owner's tables are still to be copied, how many there are, and whether all has come."""
 
 FILLED = """
-select format('refresh materialized view %s %s;', oid::regclass, case when not relispopulated then 'with no data' end)
- from pg_class where relkind = 'm' order by oid;
+select format('select set_config(%L, %L, false), set_config(%L, %L, false);',
+  'tuchanka.filled', coalesce(array_agg(oid::regclass order by oid) filter (where relispopulated), '{}'),
+  'tuchanka.empty', coalesce(array_agg(oid::regclass order by oid) filter (where not relispopulated), '{}'))
+ from pg_class where relkind = 'm' having count(*) > 0;
 """
-"""Gives the statements that fill every materialized view that is filled here."""
+"""Gives the statement that tells ``FILL`` which materialized views are filled here, and which are empty."""
+# A materialized view may read others, also through views and through functions, whose bodies the catalog doesn't
+# describe. So all are emptied, and each that reads an empty one is tried again later. One that is empty at the source
+# is filled for a while if nothing else helps.
+FILL = """
+do $$
+declare
+  waiting regclass[] := current_setting('tuchanka.filled');
+  empty regclass[] := current_setting('tuchanka.empty');
+  spare regclass[] := empty;
+  needed constant regclass[] := waiting;
+  later regclass[];
+  view regclass;
+  why text;
+begin
+  foreach view in array waiting || empty loop
+    execute format('refresh materialized view %s with no data', view);
+  end loop;
+  while waiting && needed loop
+    later := '{}';
+    foreach view in array waiting loop
+      begin
+        execute format('refresh materialized view %s', view);
+      exception when object_not_in_prerequisite_state then
+        later := later || view;
+        why := sqlerrm;
+      end;
+    end loop;
+    if later = waiting then
+      if spare = '{}' then raise exception '%', why; end if;
+      later := spare || later;
+      spare := '{}';
+    end if;
+    waiting := later;
+  end loop;
+  foreach view in array empty loop
+    execute format('refresh materialized view %s with no data', view);
+  end loop;
+end $$;
+"""
 
 # Nothing but a look at the tables lets queries be planned well, and autovacuum takes its time for that.
 ANALYZE = """

@@ -28,8 +28,9 @@ from tuchanka.moves.plan import Request, begin_move
 from tuchanka.moves.record import Move
 from tuchanka.moves.side import Side, databases_of, in_other_version, let_in, side_of
 from tuchanka.postgres import pg_ctl, pg_upgrade, storage
-from tuchanka.postgres.base_backup import BACKUP_S, base_backup
+from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.psql import psql
+from tuchanka.postgres.recover import RECOVER_S
 from tuchanka.providers.base import Node
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.upgrade import new_version as servers
@@ -208,7 +209,7 @@ async def copy_data_files(lab: Deployment, move: Move, progress: Progress) -> Mo
         await _configure_copy(machine, old, half)
     with progress.step("pg_createsubscriber", home):
         await machine.run(
-            createsubscriber_command(old, half, new.name, move.databases), user="postgres", timeout=BACKUP_S
+            createsubscriber_command(old, half, new.name, move.databases), user="postgres", timeout=RECOVER_S
         )
     with progress.step("pg_upgrade", home):
         await pg_upgrade.make_work_folder(machine, new.paths)
