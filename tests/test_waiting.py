@@ -10,7 +10,7 @@ import pytest
 from tests import clock
 from tuchanka.errors import DeadlineExceeded
 from tuchanka.sections import limited
-from tuchanka.waiting import at_pace, paced, truth, wait_until, within
+from tuchanka.waiting import at_pace, paced, truth, wait_until, while_progressing, within
 
 
 def test_slow_machines_get_longer():
@@ -62,3 +62,17 @@ def test_a_deadline_passes_as_usual_while_a_cancelled_task_cleans_up():
 
     with pytest.raises(DeadlineExceeded, match="the cleanup"):
         asyncio.run(cancel())
+
+
+def test_work_that_grows_with_the_data_ends_only_when_it_makes_no_progress():
+    async def copy(stalls_at_s: float) -> str:
+        began = time.monotonic()
+
+        async def count_done() -> int:
+            return int(min(time.monotonic() - began, stalls_at_s))
+
+        return await while_progressing(asyncio.sleep(5000, "copied"), count_done, still_s=10, what="the copy")
+
+    assert clock.run(copy(stalls_at_s=5000)) == "copied"
+    with pytest.raises(DeadlineExceeded, match="the copy did not happen within 10 s of the last progress"):
+        clock.run(copy(stalls_at_s=3000))

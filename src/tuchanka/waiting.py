@@ -7,7 +7,7 @@ its pace is set, and every deadline here is that much longer. Nothing that is me
 import asyncio
 import sys
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, TypeVar
@@ -20,6 +20,9 @@ MOST_PATIENT = 5
 """How many times its interval a wait lets pass at most, where asking takes long."""
 AT_MOST = 10
 """How many times its deadline a wait may take whose goal comes nearer."""
+UNLIMITED_S = 30 * 86400.0
+"""The timeout of a command that ``while_progressing`` watches."""
+LOOK_EVERY_S = 2.0
 PACE: ContextVar[float] = ContextVar("pace", default=1.0)
 
 
@@ -74,6 +77,7 @@ async def wait_until(
     interval_s: float = 0.2,
     why_not: Callable[[], str] | None = None,
     reached: Callable[[], Hashable] | None = None,
+    remaining: Callable[[], Mapping[str, int]] = dict,
     hint: str = "",
 ) -> T:
     """Call ``predicate`` until it gives something true, and return that.
@@ -86,12 +90,16 @@ async def wait_until(
     deadline counts from when that was last something new, ``AT_MOST`` times its length altogether. Going to and fro
     between the same things is no progress.
 
+    Work that grows with the data has ``remaining``: what is left of each of its parts. Whenever a part is at a new
+    low the deadline begins again, without a limit.
+
     Raises:
         DeadlineExceeded: the predicate wasn't true in time.
     """
     deadline_s, interval_s = paced(deadline_s), paced(interval_s)
     end = time.monotonic() + deadline_s
     last, seen = time.monotonic() + AT_MOST * deadline_s, set[Hashable]()
+    least: dict[str, int] = {}
     while True:
         asked = time.monotonic()
         result = await predicate()
@@ -101,12 +109,39 @@ async def wait_until(
         if reached is not None and (now := reached()) not in seen:
             seen.add(now)
             end = min(answered + deadline_s, last)
+        for part, left in remaining().items():
+            if left < least.setdefault(part, left):
+                least[part], end, last = left, answered + deadline_s, answered + AT_MOST * deadline_s
         if answered + interval_s > end:
             reason = f": {why_not()}" if why_not else ""
-            within_s = f"within {deadline_s:g} s" + (" of the last progress" if len(seen) > 1 else "")
+            within_s = f"within {deadline_s:g} s" + (" of the last progress" if len(seen) > 1 or least else "")
             raise DeadlineExceeded(f"{what} did not happen {within_s}{reason}", hint=hint)
         pause = min(max(interval_s, answered - asked), MOST_PATIENT * interval_s, end - answered)
         await asyncio.sleep(pause)
+
+
+async def while_progressing(
+    work: Coroutine[Any, Any, T], count_done: Callable[[], Awaitable[int]], *, still_s: float, what: str
+) -> T:
+    """Return what the work gives; it is cancelled when ``count_done`` has not grown for ``still_s`` seconds.
+
+    Raises:
+        DeadlineExceeded: the work made no progress for so long.
+    """
+    task, done = asyncio.create_task(work), 0
+
+    async def has_ended() -> bool:
+        nonlocal done
+        if not (await asyncio.wait([task], timeout=paced(LOOK_EVERY_S)))[0]:
+            done = await count_done()
+        return task.done()
+
+    try:
+        await wait_until(has_ended, deadline_s=still_s, interval_s=0, what=what, remaining=lambda: {what: -done})
+        return await task
+    finally:
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
 
 
 def truth(question: Callable[[], bool]) -> Callable[[], Awaitable[bool]]:

@@ -11,6 +11,7 @@ from tests.fake_machines import FakeMachine, FakeProvider, Script, Step
 from tuchanka.errors import CommandFailed
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.postgres.base_backup import base_backup
+from tuchanka.postgres.long_work import MARK
 from tuchanka.postgres.pg_ctl import START
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.recover import recover
@@ -33,7 +34,8 @@ def failing(program: str) -> Script:
 
 def names(commands: list[str]) -> list[str]:
     """Each command by its program and verb."""
-    return [" ".join(Path(word).name for word in command.split()[:2]) for command in commands]
+    unmarked = (re.sub(rf"^env {MARK}=\w+ ", "", command) for command in commands)
+    return [" ".join(Path(word).name for word in command.split()[:2]) for command in unmarked]
 
 
 def test_nothing_of_postgresql_itself_knows_a_stack_or_a_lab():

@@ -28,11 +28,12 @@ from tuchanka.files import File
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.lab.progress import Note
 from tuchanka.postgres import pg_ctl, storage
-from tuchanka.postgres.base_backup import BACKUP_S
 from tuchanka.postgres.complaints import last_complaint
 from tuchanka.postgres.controldata import lsn, position_text
 from tuchanka.postgres.data_files import handle
+from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.psql import psql
+from tuchanka.postgres.recover import RECOVER_S
 from tuchanka.postgres.wal import SEGMENT_BYTES, Segment, parse_segment, segment_name
 from tuchanka.providers.base import Copier, Runner
 from tuchanka.waiting import wait_until
@@ -286,12 +287,12 @@ async def restore(machine: Runner, paths: InstancePaths, options: Sequence[str],
     there = await machine.run(["test", "-e", f"{folder}/PG_VERSION"], check=False)
     how = ["--delta"] if there.status == 0 else []
     command = pgbackrest.command(paths.instance, *how, f"--pg1-path={folder}", *map_to, *options, "restore")
-    await machine.run(command, user="postgres", timeout=BACKUP_S)
+    await run_long(machine, command, user="postgres", what="the restore from the archive")
     if has_wal_directory:
         await handle(machine, paths, "link-wal")
     if not to:
         forget = ["sh", "-c", FORGET, "forget", paths.data, paths.rewinding, str(paths.version)]
-        await machine.run(forget, user="postgres", timeout=BACKUP_S)
+        await machine.run(forget, user="postgres", timeout=RECOVER_S)
 
 
 async def strip_settings(machine: Runner, paths: InstancePaths) -> None:
@@ -321,7 +322,7 @@ async def refill(machine: Runner, paths: InstancePaths, port: int, target: Targe
         CommandFailed, DeadlineExceeded: it came to nothing; it can be repeated.
     """
     start = await find_start(machine, machine.name, paths.instance, target, time.time())
-    await pg_ctl.stop(machine, paths, timeout=BACKUP_S, check=False)  # one that an interrupted run left
+    await pg_ctl.stop(machine, paths, timeout=RECOVER_S, check=False)  # one that an interrupted run left
     await mark_half_changed(machine, paths)
     note(f"copying the backup {start.backup.label}")
     to_the_end = target.kind == "latest" and target.timeline is None
@@ -331,7 +332,7 @@ async def refill(machine: Runner, paths: InstancePaths, port: int, target: Targe
         await _replay_all(machine, paths, port, start, note)
     else:
         await _replay_to(machine, paths, port, target, start)
-    await pg_ctl.stop(machine, paths, timeout=BACKUP_S)
+    await pg_ctl.stop(machine, paths, timeout=RECOVER_S)
     await strip_settings(machine, paths)
     await push_histories(machine, paths.instance, paths.data)
     await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")
@@ -355,7 +356,7 @@ async def _replay_alone(machine: Runner, paths: InstancePaths, port: int) -> boo
     alone = " ".join(f"-c {name}={value}" for name, value in apart.ALONE.items())
     # A recovery may end before pg_ctl has seen the server: its last words say why.
     with contextlib.suppress(CommandFailed):
-        await pg_ctl.start(machine, paths, settings=f"{alone} -c hot_standby=off", timeout=BACKUP_S)
+        await pg_ctl.start(machine, paths, settings=f"{alone} -c hot_standby=off", timeout=RECOVER_S)
     return await takes_writes(machine, paths, port)
 
 
@@ -378,7 +379,7 @@ async def takes_writes(machine: Runner, paths: InstancePaths, port: int) -> bool
         return "" if (await machine.run(status, user="postgres", check=False)).status == 0 else "has ended"
 
     what = f"the end of {paths.instance}'s recovery"
-    return await wait_until(known, deadline_s=BACKUP_S, interval_s=0.2, what=what) == "takes writes"
+    return await wait_until(known, deadline_s=RECOVER_S, interval_s=0.2, what=what) == "takes writes"
 
 
 async def must_have_all(machine: Runner, paths: InstancePaths, port: int, target: Target, start: Start) -> None:
@@ -401,7 +402,7 @@ async def _replay_all(machine: Runner, paths: InstancePaths, port: int, start: S
         LabError: it gets no further although the archive has more.
     """
     least = start.newest.number * SEGMENT_BYTES
-    await pg_ctl.start(machine, paths, settings=AWAY, timeout=BACKUP_S)
+    await pg_ctl.start(machine, paths, settings=AWAY, timeout=RECOVER_S)
     last, since = "0/0", time.monotonic()
 
     async def ended() -> bool:
@@ -419,7 +420,7 @@ async def _replay_all(machine: Runner, paths: InstancePaths, port: int, start: S
             )
         return quiet >= ENDED_S and lsn(last) >= least
 
-    await wait_until(ended, deadline_s=BACKUP_S, interval_s=0.3, what=f"the end of {paths.instance}'s WAL")
+    await wait_until(ended, deadline_s=RECOVER_S, interval_s=0.3, what=f"the end of {paths.instance}'s WAL")
 
 
 async def last_words(machine: Runner, paths: InstancePaths) -> str:
@@ -540,7 +541,7 @@ async def make_aside(machine: AsideHost, aside: Aside, target: Target, subnet: s
     sql = "select pg_current_wal_lsn(), coalesce(pg_last_xact_replay_timestamp()::text, '')"
     answer = (await psql(machine, aside.port, sql)).stdout.strip()
     await psql(machine, aside.port, apart.CUT_OFF)
-    await pg_ctl.stop(machine, paths, timeout=BACKUP_S)
+    await pg_ctl.stop(machine, paths, timeout=RECOVER_S)
     await machine.run(apart.lead_home(paths, later), user="postgres")
     await _serve(machine, aside)
     await storage.remove(machine, aside.making)
@@ -556,7 +557,7 @@ async def _replay_apart(machine: Runner, aside: Aside, target: Target) -> list[s
     """
     paths, later, shorter = aside.paths, list[str](), False
     while True:
-        done = await machine.run(apart.replay(paths, later), timeout=BACKUP_S, check=False)
+        done = await machine.run(apart.replay(paths, later), timeout=RECOVER_S, check=False)
         if await takes_writes(machine, paths, aside.port):
             return later
         log = (await machine.run(["cat", f"{paths.data}/server.log"], user="postgres", check=False)).stdout
@@ -579,21 +580,21 @@ async def _serve(machine: Runner, aside: Aside) -> None:
     """Start it as a unit of its own: it outlives the command, and ends with its machine."""
     paths = aside.paths
     pg_ctl = [f"{paths.programs}/pg_ctl", "start", "-D", paths.config, "-w", "-s", "-l", f"{paths.data}/server.log"]
-    properties = {"Type": "forking", "TimeoutStartSec": f"{BACKUP_S:.0f}", **apart.unit_properties(paths)}
+    properties = {"Type": "forking", "TimeoutStartSec": f"{RECOVER_S:.0f}", **apart.unit_properties(paths)}
     command = ["systemd-run", "--quiet", f"--unit={aside.unit}", "--uid=postgres", "--gid=postgres", "--collect"]
     command += [f"--property={name}={value}" for name, value in properties.items()]
-    await machine.run([*command, "--", *pg_ctl, "-t", f"{BACKUP_S:.0f}"], timeout=BACKUP_S)
+    await machine.run([*command, "--", *pg_ctl, "-t", f"{RECOVER_S:.0f}"], timeout=RECOVER_S)
 
 
 async def discard_aside(machine: Runner, aside: Aside) -> bool:
     """Stop the server and delete its files; say whether there was one. Safe to repeat."""
     paths = aside.paths
     there = (await machine.run(["test", "-e", paths.data], check=False)).status == 0
-    await machine.run(["systemctl", "stop", f"{aside.unit}.service"], check=False, timeout=BACKUP_S)
+    await machine.run(["systemctl", "stop", f"{aside.unit}.service"], check=False, timeout=RECOVER_S)
     if there:
         # Of a run that was killed: its copy, or the server that replayed.
         await machine.run(["sh", "-c", END_COPY, "end", paths.data], check=False)
-        await pg_ctl.stop(machine, paths, timeout=BACKUP_S, check=False)
+        await pg_ctl.stop(machine, paths, timeout=RECOVER_S, check=False)
     await storage.remove_config(machine, paths)
     await storage.remove(machine, paths.data, f"{paths.data}.tablespaces", aside.making)
     return there

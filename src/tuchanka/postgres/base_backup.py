@@ -2,10 +2,9 @@
 
 from tuchanka.instance_paths import PGPASS, InstancePaths
 from tuchanka.postgres.data_files import handle
+from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.replicator import tablespaces, tls_options
 from tuchanka.providers.base import Runner
-
-BACKUP_S = 3600.0
 
 
 async def base_backup(
@@ -29,7 +28,7 @@ async def base_backup(
     command += [f"--waldir={wal}"] if wal else []
     copying = paths.copying.rpartition("/")[2]
     command += [f"--tablespace-mapping={_quoted(one)}={_quoted(f'{one}/{copying}')}" for one in locations]
-    await machine.run(command, user="postgres", timeout=BACKUP_S)
+    await run_long(machine, command, user="postgres", what="the base backup")
     # A server that is started by hand is a standby, never a second primary.
     await machine.run(["touch", f"{paths.copying}/standby.signal"], user="postgres")
     await handle(machine, paths, "take-place")

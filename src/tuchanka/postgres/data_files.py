@@ -16,9 +16,9 @@ from typing import Literal
 from tuchanka.directories import OWNER, as_user
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.postgres import storage
+from tuchanka.postgres.long_work import run_long
 from tuchanka.providers.base import Runner
 
-MOVE_S = 3600.0
 Verb = Literal[
     "prepare", "take-place", "keep-copy", "put-aside", "drop-old", "drop-copies", "delete", "part", "join", "link-wal"
 ]
@@ -30,7 +30,8 @@ KEPT = ".kept-"
 
 async def set_aside(machine: Runner, paths: InstancePaths, change: int, verb: Verb = "put-aside") -> None:
     """Rename the data of a stopped server as ``handle`` does, to ``KEPT``; ``drop-old`` deletes that."""
-    await machine.run(command(paths, verb), stdin=SCRIPT.replace(".old", f"{KEPT}{change}").encode(), timeout=MOVE_S)
+    script = SCRIPT.replace(".old", f"{KEPT}{change}").encode()
+    await run_long(machine, command(paths, verb), stdin=script, what=verb)
 
 
 def command(paths: InstancePaths, verb: Verb, locations: Iterable[str] = (), *, owner: str = OWNER) -> list[str]:
@@ -61,5 +62,5 @@ async def handle(machine: Runner, paths: InstancePaths, verb: Verb, locations: I
         await storage.run_as_root(machine, "replace", (paths.data,))
     if locations:
         await storage.run_as_root(machine, "tablespace", locations)
-    done = await machine.run(command(paths, verb, locations), stdin=SCRIPT.encode(), timeout=MOVE_S)
+    done = await run_long(machine, command(paths, verb, locations), stdin=SCRIPT.encode(), what=verb)
     return done.stdout.strip()

@@ -32,6 +32,14 @@ mkdir -p "$2"; cd "$2"
 cp --sparse=always "$1" half || { rm -f half; exit 1; }
 sync half; mv half "${1##*/}"; sync .
 """
+# Arguments: pg_controldata, the data directory.
+DROP_LATER = """\
+timeline=$(LC_ALL=C "$1" -D "$2" | sed -n "s/^Min recovery ending loc's timeline: *//p")
+[ "$timeline" -gt 0 ] || exit 0
+for file in "$2"/pg_wal/????????????????????????; do
+    [ "$((0x$(basename "$file" | cut -c 1-8)))" -le "$timeline" ] || rm "$file"
+done
+"""
 PRUNE = f'cd "$1" && ls -t | tail -n +{KEPT + 1} | xargs -r rm -rf'
 
 
@@ -91,3 +99,12 @@ async def save_wal(machine: Runner, paths: InstancePaths, wal: DiscardedWal) -> 
             what = f"{wal.instance}: the WAL that the restore would discard can't be saved: {done.stderr.strip()}"
             raise LabError(what, where=machine.name, hint=f"make room in {SAVED}, or link it to another disk")
     await machine.run(["sh", "-c", PRUNE, "prune", f"{SAVED}/{wal.instance}"], user="postgres", check=False)
+
+
+async def drop_later_timelines(machine: Runner, paths: InstancePaths) -> None:
+    """Remove what pg_rewind has left of a timeline above the primary's: the segment in which that timeline began.
+
+    With it the copy would count as the most advanced one in an election, and as diverged in the next restore.
+    """
+    argv = ["sh", "-ec", DROP_LATER, "pg_wal", f"{paths.programs}/pg_controldata", paths.data]
+    await machine.run(argv, user="postgres", timeout=FILE_S)

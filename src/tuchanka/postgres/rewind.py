@@ -13,11 +13,13 @@ from typing import Protocol
 from tuchanka.errors import TuchankaError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.postgres.data_files import handle
+from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.replicator import tls_options
 from tuchanka.providers.base import Copier, Runner
 
-REWIND_S = 3600.0
+LOGIN_S = 3600.0
+"""For so long the role's password is valid; pg_rewind connects at its start, and stays connected."""
 # pg_rewind gives up at the first file that its restore_command doesn't get (services/archive/fetch.pl).
 PATIENT = "ARCHIVE_FETCH=patient"
 LOCATIONS = "select pg_tablespace_location(oid) from pg_tablespace"
@@ -57,7 +59,7 @@ def make_sql(node: str, password: str) -> str:
         drop_sql(node)
         + f"create role \"{role(node)}\" login password '{password}';\n"
         + f"do $do$ begin execute format('alter role %I valid until %L', '{role(node)}', "
-        + f"now() + interval '{REWIND_S:.0f} seconds'); end $do$;\n{grants}checkpoint;\n"
+        + f"now() + interval '{LOGIN_S:.0f} seconds'); end $do$;\n{grants}checkpoint;\n"
     )
 
 
@@ -105,6 +107,6 @@ async def _rewind(
     command += ["--config-file", f"{paths.config}/postgresql.conf", "--progress"]
     if archived:
         command = ["env", PATIENT, *command, "--restore-target-wal"]
-    await machine.run(command, user="postgres", timeout=REWIND_S)
+    await run_long(machine, command, user="postgres", what="pg_rewind")
     await handle(machine, paths, "join")
     await machine.run(["sh", "-c", f"touch {signal} && sync -f {signal} && rm -f {mark}"], user="postgres")

@@ -6,10 +6,10 @@ from tuchanka import directories
 from tuchanka.directories import OWNER, Verb, parent_of
 from tuchanka.errors import LabError
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.postgres.long_work import run_long
 from tuchanka.providers.base import Runner
 
 MOUNT_S = 120.0
-REMOVE_S = 3600.0
 
 
 async def run_as_root(machine: Runner, verb: Verb, paths: Iterable[str]) -> None:
@@ -37,7 +37,7 @@ async def make_parents(machine: Runner, paths: InstancePaths) -> None:
 
 async def remove(machine: Runner, *paths: str) -> None:
     """Delete files and directories as postgres."""
-    await machine.run(["rm", "-rf", "--", *paths], user=OWNER, timeout=REMOVE_S)
+    await run_long(machine, ["rm", "-rf", "--", *paths], user=OWNER, what="the deletion")
 
 
 async def remove_config(machine: Runner, paths: InstancePaths) -> None:

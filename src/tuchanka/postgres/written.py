@@ -4,11 +4,10 @@ import re
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from tuchanka.errors import DeadlineExceeded
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.postgres.long_work import run_long
 from tuchanka.providers.base import Runner
 
-READ_S = 600.0
 WENT_ON_S = 60.0
 """A lost primary takes writes until it is fenced. One that does for so long after the failover is a second one."""
 BRIEF_S = 10.0
@@ -113,8 +112,5 @@ async def written_after(
         f"TZ=UTC LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={timeline} "
         f"--start={position} 2>/dev/null | LC_ALL=C awk -v stopped={int(stopped)} -v since='{since or 9}' '{COUNT}'"
     )
-    try:
-        done = await machine.run(["sh", "-c", script, "count"], timeout=READ_S, check=False)
-    except DeadlineExceeded:
-        return NO_TAIL
+    done = await run_long(machine, ["sh", "-c", script, "count"], what="the count of its commits", check=False)
     return replace(parse_count(done.stdout), since=since)
