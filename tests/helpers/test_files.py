@@ -19,11 +19,13 @@ from tuchanka.helpers.files import (
     CAUGHT_UP,
     FIRST_AID,
     IDENTITY,
+    LAST_RECORD,
     POSTGRES_WATCH,
     RULES,
     SERVER,
     SETTINGS,
     SHORTCUTS,
+    WAL_SLOTS,
     WATCH,
     Settings,
     agent,
@@ -36,7 +38,7 @@ NAMES = [field.name for field in fields(Helpers)]
 PARTS = {"first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address"}
 WRAPPED = {"first_aid", "paf_order", "paf_shortcuts", "forget_address"}
 OWN = {
-    "first_aid": {AGENT, SERVER, FIRST_AID},
+    "first_aid": {AGENT, SERVER, FIRST_AID, LAST_RECORD, WAL_SLOTS},
     "postgres_watch": {
         POSTGRES_WATCH,
         "/etc/systemd/system/postgres-watch.service",

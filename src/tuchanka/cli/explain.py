@@ -21,7 +21,10 @@ from tuchanka.cli.output import show, show_json
 from tuchanka.cli.status import made_clusters
 from tuchanka.errors import InputError, UnknownName
 from tuchanka.events.history import FILE
+from tuchanka.lab.lab import Deployment
 from tuchanka.lab.stack import journal_rules
+from tuchanka.operations.losses import find_losses
+from tuchanka.postgres.lost_commits import Loss
 from tuchanka.report.runs import ReportedTrial, read_report
 from tuchanka.report.story import SAID, Happening, Story, story
 from tuchanka.report.wording import clean, title
@@ -82,6 +85,13 @@ def moment_of(text: str, now: float) -> float:
         raise InputError(f"{text!r} is not a time", where="--since", hint=hint) from None
 
 
+async def _find_losses(lab: Deployment, instance: str, since: float) -> list[Loss]:
+    cluster = lab.topology.cluster_with_instance(instance)
+    return await find_losses(
+        lab, await lab.stack_of(cluster).observe(lab, cluster), cluster.instance(instance), since
+    )
+
+
 def _explain_failovers(context: typer.Context, since: float) -> None:
     lab = open_deployment(context)
     clusters = made_clusters(lab, lab.topology.clusters)
@@ -92,12 +102,15 @@ def _explain_failovers(context: typer.Context, since: float) -> None:
         for instance, points in failovers.items():
             began = min((entry.t for entry in points.values()), default=None)
             told = _failover_story(instance, points, began or 0.0)
-            data.append({"instance": instance, "began": began, **asdict(told)})
+            losses = run_to_end(_find_losses(lab, instance, began or since))
+            data.append({"instance": instance, "began": began, **asdict(told), "lost": [*map(asdict, losses)]})
             if not settings(context).json:
                 when = f"{datetime.fromtimestamp(began or since, UTC):%Y-%m-%d %H:%M:%S} UTC"
                 what = f"its last promotion, from {when}" if began else f"no promotion in the journals since {when}"
                 show(Text(f"{instance}: {what}", "bold"))
                 _show(told)
+                for loss in losses:
+                    show(Text(f"lost: {loss.amount}; their WAL is in {loss.directory} on {loss.node}", "red"))
     if settings(context).json:
         show_json(data)
 

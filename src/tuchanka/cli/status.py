@@ -22,6 +22,7 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.lab import service_health
 from tuchanka.lab.lab import Deployment, Lab
 from tuchanka.lab.service_health import MachineHealth
+from tuchanka.operations.losses import with_losses
 from tuchanka.topology.types import Cluster
 from tuchanka.tui.cluster_state import service_table, state_view
 from tuchanka.tui.mon import HANG_UP, INTERVAL_S, MARKS, Changes, Look, Mon, Seen, keys_pressed
@@ -61,6 +62,7 @@ class ClusterWatch:
         if thorough:
             names = [name for cluster in self.chosen for name in service_health.around(self.lab, cluster)]
             states, self._problems = await both(looks, service_health.problems(self.lab, names))
+            states = await together(*map(partial(with_losses, self.lab), self.chosen, states))
             self._services = await service_health.machines(self.lab, self._problems)
             self._states = {state.name: state for state in states}
             self._looked = time.monotonic()

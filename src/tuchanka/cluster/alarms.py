@@ -45,6 +45,7 @@ HELP = {
     "tuchanka_instance_other_servers": "Nodes on which another PostgreSQL server has the instance's port.",
     "tuchanka_instance_lag_bytes": "How much WAL the farthest standby lacks.",
     "tuchanka_copy_slots_failing": "Replication slots that have lost WAL, or soon will.",
+    "tuchanka_copy_lost_commits": "1 if a former primary has commits that a failover has lost.",
     "tuchanka_instance_waiting_bytes": "How much WAL waits for the archive.",
     "tuchanka_instance_jobs_stuck": "Jobs whose latest run failed, or didn't begin when it was due.",
     "tuchanka_vip_nodes": "How many nodes have the floating address; one is right.",
@@ -112,8 +113,9 @@ def figures(
         labels = {"cluster": state.name, "instance": instance.name}
         yield from (Figure(f"tuchanka_instance_{name}", labels, value) for name, value in _of(instance))
         for copy in instance.copies:
+            where = {"cluster": state.name, "copy": f"{instance.name} on {copy.node}"}
+            yield Figure("tuchanka_copy_lost_commits", where, float(any(one.kind == "lost" for one in copy.found)))
             if copy.in_recovery is not None or copy.refused:
-                where = {"cluster": state.name, "copy": f"{instance.name} on {copy.node}"}
                 slots = sum(one.kind == "slot" for one in copy.found)
                 hindered = any(one.kind not in {"slot", *NO_HINDRANCE} for one in copy.found)
                 yield Figure("tuchanka_copy_ready", where, float(not copy.refused and not hindered))
@@ -193,6 +195,11 @@ ALARMS = (
         *("StandbyAhead", "critical", "tuchanka_instance_standbys_ahead", ">", 0, 30),
         says="has a standby with WAL that the primary has not: commits may be missing on the primary",
         todo="'tuchanka status' says how much; 'tuchanka restore NODE' saves that WAL, and then discards it",
+    ),
+    Alarm(
+        *("CommitsLost", "critical", "tuchanka_copy_lost_commits", "==", 1, 30),
+        says="has commits that a failover has lost",
+        todo="'tuchanka status' counts them; 'tuchanka restore NODE' saves their WAL",
     ),
     Alarm(
         *("OtherServer", "critical", "tuchanka_instance_other_servers", ">", 0, 30),

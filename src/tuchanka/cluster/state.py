@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from tuchanka.events.journal import Fencing
+from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.readiness import Reason
 from tuchanka.providers.base import PowerState, WatchdogState
 
@@ -64,7 +65,8 @@ class Copy:
     the server answered and let nobody in, ``received`` how far a standby has the log, replayed or not. ``found`` is
     what a thorough look has against the copy. ``pending`` are the settings that were changed and hold after its next
     restart. ``closed``: it streams, and lets nobody in yet. ``other_server`` is the data directory of another server
-    that has the instance's port. ``diverged`` says what a standby has that the primary has not.
+    that has the instance's port. ``diverged`` says what a standby has that the primary has not. ``replaying``
+    is the WAL segment of a server that recovers, and takes no connections yet.
     """
 
     node: str
@@ -84,6 +86,7 @@ class Copy:
     closed: bool = False
     other_server: str = ""
     diverged: str = ""
+    replaying: str = ""
 
     @property
     def stopped(self) -> str:
@@ -232,6 +235,22 @@ class ClusterState:
             tuple((one.role, one.in_recovery, one.state) for instance in self.instances for one in instance.copies),
             tuple(vip.nodes for vip in self.vips),
         )
+
+    @property
+    def backlog(self) -> Mapping[str, int]:
+        """What is left of the work of each copy that catches up, as numbers that fall while it makes progress.
+
+        WAL on the copy's own disk is finite, so replaying it is progress. A stream is not: there the lag has to fall.
+        """
+        left = {}
+        for instance, copy in ((seen.name, copy) for seen in self.instances for copy in seen.copies):
+            if copy.replaying:
+                left[f"recovery of {instance} on {copy.node}"] = -int(copy.replaying[8:], 16)
+            elif copy.lag_bytes is not None:
+                left[f"lag of {instance} on {copy.node}"] = copy.lag_bytes >> 20
+            elif copy.in_recovery and copy.lsn and copy.state is None:
+                left[f"replay of {instance} on {copy.node}"] = -lsn(copy.lsn)
+        return left
 
     @property
     def running(self) -> bool:

@@ -28,6 +28,7 @@ from tuchanka.lab.stack import primary_node, stack_of
 from tuchanka.operations import standby, up, update
 from tuchanka.operations.outage import Gap, watch_outage
 from tuchanka.operations.switchover import switch_over
+from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
 from tuchanka.stacks.common.replication_tls import secure_replication
@@ -36,7 +37,7 @@ from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Cluster, Instance, Topology, Vip
 from tuchanka.waiting import apart, together, wait_until
 
-READY_S, CHECKPOINT_S = 60.0, 1800.0
+READY_S = 60.0
 AGAIN = "'tuchanka status' shows the whole, and the next apply goes on from there"
 
 
@@ -295,11 +296,10 @@ async def _checkpoint(lab: Deployment, instance: Instance, primary: str, node: s
 
     async def ask(name: str, statements: str) -> str:
         machine, programs = lab.machine(name), instance.paths.programs
-        return (
-            await psql(machine, instance.port, statements, programs=programs, timeout=CHECKPOINT_S)
-        ).stdout.strip()
+        return (await psql(machine, instance.port, statements, programs=programs)).stdout.strip()
 
-    position, replayed = lsn(await ask(primary, "checkpoint;\nselect pg_current_wal_flush_lsn();\n")), 0
+    await checkpoint(lab.machine(primary), instance.paths, instance.port)
+    position, replayed = lsn(await ask(primary, "select pg_current_wal_flush_lsn();\n")), 0
 
     async def has_replayed() -> bool:
         nonlocal replayed
@@ -308,8 +308,10 @@ async def _checkpoint(lab: Deployment, instance: Instance, primary: str, node: s
 
     if node != primary:
         what = f"the replay of a checkpoint on {node}"
-        await wait_until(has_replayed, deadline_s=READY_S, what=what, reached=lambda: replayed, hint=AGAIN)
-        await ask(node, "checkpoint;\n")
+        await wait_until(
+            has_replayed, deadline_s=READY_S, what=what, remaining=lambda: {node: position - replayed}, hint=AGAIN
+        )
+        await checkpoint(lab.machine(node), instance.paths, instance.port)
 
 
 async def _wait_ready(

@@ -11,7 +11,7 @@ from tuchanka.topology.types import OWN_VERSION, Instance, Topology, Vip
 CLUSTER = r"clusters\.[^.]+"
 INSTANCE = rf"{CLUSTER}\.instances\.[^.]+"
 IN_PLACE = re.compile(
-    rf"{INSTANCE}\.(settings\..+|accept|hba|ssl|listen_addresses|client_networks|synchronous.*|home)|sites\..+|heartbeat\.rate|drills\..+"
+    rf"{INSTANCE}\.(settings\..+|accept|hba|max_lag|ssl|listen_addresses|client_networks|synchronous.*|home)|sites\..+|heartbeat\.rate|drills\..+"
     rf"|profile|timing\..+|helpers\..+|{CLUSTER}\.patroni\.(?!watchdog).+|({CLUSTER}\.nodes\.[^.]+|witness)\.site"
 )
 OF_MEMBERS = re.compile(

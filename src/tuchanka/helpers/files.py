@@ -5,7 +5,7 @@ Nothing here knows the stack or its timing: values come as arguments.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from importlib import resources
 
 from tuchanka.files import File
@@ -17,6 +17,8 @@ IDENTITY = f"{FOLDER}/identity.pl"
 SERVER = f"{FOLDER}/server.pl"
 SHORTCUTS = f"{FOLDER}/paf_shortcuts.pl"
 FIRST_AID = f"{FOLDER}/first_aid.pl"
+LAST_RECORD = f"{FOLDER}/last_record.pl"
+WAL_SLOTS = f"{FOLDER}/wal_slots.pl"
 CAUGHT_UP = f"{FOLDER}/caught-up"
 SETTINGS = "/etc/tuchanka/helpers.conf"
 WATCH = "/usr/local/sbin/pacemaker-watch"
@@ -49,7 +51,8 @@ class Settings:
     watch over Pacemaker, all in seconds. ``primary_addresses`` maps each instance to the address of its primary,
     ``copies`` to its nodes by their numbers in corosync; ``floating_addresses`` are all of the cluster's.
     ``failback`` says whether an instance moves its primary back by itself; ``fence_agents`` are those that have a
-    watchdog behind them.
+    watchdog behind them. ``slots`` maps each instance to the addresses of its nodes, by their names; ``max_lag`` to
+    the bytes that a standby may lack and still be promoted.
     """
 
     hang_s: int
@@ -64,6 +67,8 @@ class Settings:
     floating_addresses: Sequence[str]
     failback: bool
     fence_agents: Sequence[str] = ()
+    slots: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    max_lag: Mapping[str, int] = field(default_factory=dict)
 
 
 def agent(helpers: Helpers) -> str:
@@ -97,7 +102,7 @@ def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
     if helpers.paf_shortcuts:
         files[SHORTCUTS] = File(text("paf_shortcuts.pl"))
     if helpers.first_aid:
-        files[FIRST_AID] = File(text("first_aid.pl"))
+        files |= {path: File(text(path.rpartition("/")[2])) for path in (FIRST_AID, LAST_RECORD, WAL_SLOTS)}
     if watched(helpers):
         files[POSTGRES_WATCH] = _program("postgres_watch.pl")
         files |= _unit("postgres-watch.service", drop_in="postgres-watch.conf")
@@ -121,6 +126,7 @@ def settings_lines(helpers: Helpers, settings: Settings) -> list[str]:
     if wrapped(helpers):
         parts = ("first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address")
         lines += [f"{part.upper()}={'yes' if getattr(helpers, part) else 'no'}" for part in parts]
+        lines += [f"MAX_LAG_{name}={most}" for name, most in sorted(settings.max_lag.items())]
     if helpers.first_aid:
         lines += [
             f"FIRST_AID_HANG_S={settings.hang_s}",
@@ -131,6 +137,10 @@ def settings_lines(helpers: Helpers, settings: Settings) -> list[str]:
             *(
                 f"COPIES_{name}={','.join(f'{number}:{node}' for number, node in nodes.items())}"
                 for name, nodes in sorted(settings.copies.items())
+            ),
+            *(
+                f"SLOTS_{name}={','.join(f'{node}:{address}' for node, address in nodes.items())}"
+                for name, nodes in sorted(settings.slots.items())
             ),
         ]
     if watched(helpers):

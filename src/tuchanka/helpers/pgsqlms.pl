@@ -313,16 +313,35 @@ if ( $tuchanka_aids && ( $recurs || $action =~ /^(?:demote|stop)$/ ) ) {
     $asked = $recurs && !$left;
 }
 
+# The nodes with a copy, and for the slots the addresses of the others; without the settings there is neither guard nor slot.
+my ($name) = ( $ENV{OCF_RESOURCE_INSTANCE} // '' ) =~ /^([^:]*)/;
+my @copies = map { s/^\d+://r } split /,/, $tuchanka_settings{"COPIES_$name"} // '';
+my @slots  = split /,/, $tuchanka_settings{"SLOTS_$name"} // '';
+my $guards = $tuchanka_aids && @copies && $action =~ /^(?:promote|demote)$/ && -e "$tuchanka_folder/last_record.pl";
+$ENV{OCF_RESKEY_maxlag} = $tuchanka_settings{"MAX_LAG_$name"} if $tuchanka_settings{"MAX_LAG_$name"};
+require "$tuchanka_folder/last_record.pl" if $guards;
+LastRecord::begin_demotion()              if $guards && $action eq 'demote';
+
 # PAF's verdict. A server that went wrong while PAF looked is helped, too: the monitor begins anew, once.
 END {
     if ( $action eq 'start' && $? == 0 && $$ == $self ) {
         local $? = 0;
         tuchanka_wait_for_others( $place, 1 );
     }
+    if ( $guards && $action eq 'demote' && $$ == $self ) {
+        local $? = 0;
+        LastRecord::end_demotion( $ENV{OCF_RESKEY_maxlag}, @copies );
+    }
     if ( $asked && $$ == $self ) {
         my $well = $? == 0 || $? == 8;    # OCF_SUCCESS, OCF_RUNNING_MASTER
         tuchanka_permit( $place, %passed ) if $watch && $well;
         tuchanka_note_successors($place) if $? == 8;
+        if ( $well && @slots && -e "$tuchanka_folder/wal_slots.pl" ) {
+            local $? = 0;
+            require "$tuchanka_folder/wal_slots.pl";
+            my $here = $passed{OCF_RESKEY_CRM_meta_on_node} // '';
+            WalSlots::keep_aside( "$place.slots", $lock, grep { !/^\Q$here\E:/ } @slots );
+        }
         if ( !$well && !$again ) {
             alarm 0;    # it would go on in the new program
             exec $^X, $0, @ARGV;
@@ -354,6 +373,10 @@ if ( $tuchanka_aids && $action eq 'promote' ) {
     FirstAid::settle(%tuchanka_settings);
     my $refusal = FirstAid::allow_promotion($lock);
     exit $refusal if $refusal;
+    if ( my $why = $guards && LastRecord::refusal() ) {
+        print STDERR "ocf-exit-reason:$why\n";
+        exit 1;
+    }
 }
 if ( $tuchanka_aids && $action eq 'start' ) {
     my ($instance) = ( $ENV{OCF_RESOURCE_INSTANCE} // '' ) =~ /^([^:]+)/;

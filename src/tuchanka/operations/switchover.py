@@ -6,6 +6,7 @@ from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Progress
 from tuchanka.lab.stack import Switch
 from tuchanka.operations.outage import Watched, watch_outage
+from tuchanka.providers.base import Runner
 from tuchanka.topology.types import Cluster, Instance
 
 
@@ -29,6 +30,9 @@ async def switch_over(
     switch = await stack.plan_switchover(lab, cluster, instance, to)
     if switch.done:
         return Watched(switch, time.monotonic(), None)
+    if await _has_unlogged(lab.machine(switch.source), instance):
+        with progress.step("unlogged", instance.name) as note:
+            note("has unlogged tables or sequences, which are empty after the switchover")
     with progress.step("catch up", switch.target) as note:
         await stack.catch_up(lab, cluster, switch, note)
 
@@ -38,3 +42,10 @@ async def switch_over(
         return switch
 
     return await watch_outage(lab, cluster, instance, act, progress, measure=measure)
+
+
+async def _has_unlogged(primary: Runner, instance: Instance) -> bool:
+    """Each unlogged relation has a file of its "init" fork, so no database has to be asked."""
+    folders = (f"{instance.paths.data}/{name}" for name in ("base", "pg_tblspc"))
+    found = await primary.run(["find", "-L", *folders, "-name", "*_init", "-print", "-quit"], check=False)
+    return bool(found.stdout)

@@ -51,6 +51,7 @@ Kind = Literal[
     "disk",
     "memory",
     "address",
+    "lost",
 ]
 # Replay that is so late makes a promotion wait, and readers see old data: long after any busy minute.
 LATE_S = 15.0
@@ -58,6 +59,8 @@ LATE_S = 15.0
 HOLDS_S = 10.0
 # So much is kept for a slot without a client before anybody has to look, where nothing limits it.
 MUCH_WAL = 1 << 30
+COPY_SLOT = "copy_on_"
+"""How the names of the slots begin that keep the WAL for another node's copy (``helpers/wal_slots.pl``)."""
 
 # PostgreSQL gives out no more transaction numbers 3 million before they repeat ("Routine Vacuuming").
 LAST_TRANSACTION = (1 << 31) - 3_000_000
@@ -340,6 +343,13 @@ def of_primary(server: Facts) -> Iterator[Reason]:
                 "slot",
                 f"has the slot {slot['name']}, which is about to lose its WAL",
                 f"bring its client back, or 'select pg_drop_replication_slot('{slot['name']}')'",
+            )
+        elif slot["name"].startswith(COPY_SLOT) and (slot["kept"] or 0) > (slot["safe"] or MUCH_WAL):
+            yield Reason(
+                "slot",
+                f"keeps {size(slot['kept'])} of WAL in the slot {slot['name']}; after "
+                f"{size(slot['safe'] or 0)} more, that copy needs a base backup",
+                "restore its node, or raise max_slot_wal_keep_size if the disk has the room",
             )
         elif not slot["active"] and (slot["kept"] or 0) > (slot["safe"] or MUCH_WAL):
             yield Reason(

@@ -44,6 +44,7 @@ REFUSAL = re.compile(r"(?:FATAL|ERROR): ++(?!the database system is )(.+)|(no pa
 
 # What a standby says that replays, and waits for the end of a transaction of its primary before it lets anybody in.
 NOT_YET = "the database system is not yet accepting connections"
+REPLAYS = re.compile(r"startup +recovering ([0-9A-F]{24})")
 # What is shown beside a refusal where the standby streams all the same.
 STREAMS = "streams"
 
@@ -64,6 +65,11 @@ def streams(instance: Instance) -> str:
     return f"pgrep -f '^postgres: ([0-9]+-)?{instance.name}: walreceiver streaming' >/dev/null"
 
 
+def replays(instance: Instance) -> str:
+    """Return the shell command that shows the WAL segment that a server replays, also before it takes connections."""
+    return f'pgrep -aP "$(head -n 1 {instance.paths.data}/postmaster.pid)" -f "startup +recovering"'
+
+
 def sections(cluster: Cluster, node: str) -> dict[str, str]:
     """Return section → the shell command that asks a copy of the node."""
     found = {}
@@ -72,7 +78,8 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
             psql = shlex.join(
                 command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets)
             )
-            asked = f"{AS_POSTGRES} {psql} 2>&1 <<'END' || {{ {streams(instance)} && echo {STREAMS}; }}{SQL}END"
+            by_titles = f"{replays(instance)}; {streams(instance)} && echo {STREAMS}"
+            asked = f"{AS_POSTGRES} {psql} 2>&1 <<'END' || {{ {by_titles}; }}{SQL}END"
             found[f"sql {instance.name}"] = limited(3, asked)
             found[f"other {instance.name}"] = other_server_command(instance.paths, instance.port)
             socket = f"{instance.paths.sockets}/.s.PGSQL.{instance.port}"
@@ -106,6 +113,8 @@ def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:
         elif said := REFUSAL.search(text):
             receives = "streaming" if text.endswith(STREAMS) else None
             answers[name] = {"refused": f"refuses its administrator: {said[1] or said[2]}", "receives": receives}
+        elif segment := REPLAYS.search(text):
+            answers[name] = {"replaying": segment[1]}
     return answers
 
 
@@ -128,7 +137,7 @@ def copies(
         answer = known.get(node, {})
         # The primary goes on naming a standby that is gone until its own wal_sender_timeout. A server that
         # doesn't let us in may well stream.
-        seen = standbys.get(node, {}) if answers.get(node) or instance.found else {}
+        seen = standbys.get(node, {}) if answers.get(node, {}).keys() - {"replaying"} or instance.found else {}
         found[node] = {
             "node": node,
             "in_recovery": answer.get("in_recovery"),
@@ -142,6 +151,7 @@ def copies(
             "refused": answers.get(node, {}).get("refused", ""),
             "closed": answer.get("closed", False),
             "received": answer.get("received"),
+            "replaying": answers.get(node, {}).get("replaying", ""),
             "other_server": answers.get(node, {}).get("other_server", ""),
             "diverged": describe_divergence(answer, source),
         }

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from tuchanka.helpers.files import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import timing_of, timing_with_exact_watchdogs, unfenced
 from tuchanka.stacks.pacemaker.timing.rules import LEVELS, least_fencing_ms, rules
 from tuchanka.topology.machines import UNMEASURED_FACTOR
@@ -77,6 +78,9 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
     """What is lost or blocked, what a failback needs, and that an election counts what comes from the archive."""
     yield from _replication(clusters)
     yield from _failback(topology, clusters)
+    limited = (instance_key(c, one) for c in clusters for one in c.instances if one.max_lag_bytes)
+    for key in () if wrapped(topology.helpers) else limited:
+        yield Remark("error", f"{key}.max_lag", "needs tuchanka's resource agent", "remove it, or turn a helper on")
     if not topology.helpers.paf_order and topology.archive is not None:
         what = "PAF elects by what a standby has received, and would overlook WAL from the archive"
         yield Remark("error", "helpers.paf_order", what, "write true, or remove [archive]")
@@ -95,6 +99,9 @@ def _replication(clusters: Sequence[Cluster]) -> Iterator[Remark]:
                     "acknowledged but had not yet streamed at the moment of a fault are lost"
                 )
                 instead = "accept that, or add [….synchronous] and enough nodes that it doesn't block commits"
+                if instance.max_lag_bytes is None:
+                    what += ", however many they are"
+                    instead = f'set max_lag = "16MiB" to limit the loss; {instead}'
                 yield Remark("warning", key, what, instead.replace("…", key))
             else:
                 yield from _synchronous(cluster, instance)

@@ -116,8 +116,9 @@ class Pacemaker:
         await control.wait_healthy(lab, cluster, note=note)
 
     async def stop(self, lab: Deployment, cluster: Cluster, nodes: Sequence[Node]) -> None:
-        """Stop the resources, then the rest."""
-        del lab
+        """Let the standbys that stay catch up; then stop the resources, then the rest."""
+        if len(nodes) < len(cluster.nodes):
+            await switchover.catch_up_without(lab, cluster, [node.name for node in nodes], lambda _: None)
         await control.stop_nodes(cluster, nodes)
 
     async def wait_healthy(self, lab: Deployment, cluster: Cluster, note: Note) -> PacemakerState:

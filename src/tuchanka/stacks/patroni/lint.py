@@ -92,7 +92,8 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
     if instance.synchronous is None:
         what = (
             "replication is asynchronous: a failover may lose up to maximum_lag_on_failover = "
-            f"{settings.maximum_lag_on_failover} bytes of acknowledged commits, and those of the last loop_wait"
+            f"{instance.max_lag_bytes or settings.maximum_lag_on_failover} bytes of acknowledged commits, "
+            "and those of the last loop_wait"
         )
         yield Remark("warning", key, what, f"accept that, or add [{key}.synchronous]")
         return

@@ -18,12 +18,16 @@ from tuchanka.sections import knock, limited
 from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.readiness import places, read_places
 from tuchanka.stacks.pacemaker.observe.crm import CIB
-from tuchanka.stacks.pacemaker.observe.state import Constraint
+from tuchanka.stacks.pacemaker.observe.state import Constraint, PacemakerCopy
 from tuchanka.topology.found import FoundInstance
 from tuchanka.topology.types import Cluster, Instance
 
 COROSYNC = "/etc/corosync/corosync.conf"
 COROSYNC_PORT = 5405
+LAST_RECORDS = "/var/lib/tuchanka/last-record"
+"""Has a file for each instance whose promotion the agent has refused (``last_record.pl``)."""
+ANYWAY = 100_000
+"""The score by which an administrator overrides that refusal, and ``max_lag``."""
 # The resource agent looks for the server where these say.
 WHERE = frozenset({"port", "unix_socket_directories"})
 WRITTEN, FILLED = ("/run", "/var/lib/pacemaker/cib"), ("/dev/shm", "/run", "/")  # noqa: S108 - asked about
@@ -58,7 +62,8 @@ class Inspected(readiness.Inspected):
     data may be newer than that of a copy which started without them. ``corosync`` is the node's corosync.conf, below
     the time of its change. ``unit`` is one of systemd's that starts the server when the node boots. ``places`` is
     what is wrong where else a takeover writes. ``removes``: logind removes the server's shared memory. ``strange``
-    are floating addresses in whose network the node is not.
+    are floating addresses in whose network the node is not. ``lacks_last``: the agent has refused to promote the
+    copy without the last WAL of a primary that was stopped cleanly.
     """
 
     logins: Mapping[str, str] = field(default_factory=dict)
@@ -68,6 +73,7 @@ class Inspected(readiness.Inspected):
     places: tuple[Reason, ...] = ()
     removes: bool = False
     strange: tuple[str, ...] = ()
+    lacks_last: bool = False
 
 
 def sections(cluster: Cluster, node: str) -> dict[str, str]:
@@ -103,6 +109,7 @@ def _of_instance(cluster: Cluster, one: Instance, node: str) -> dict[str, str]:
         # IPaddr2 looks for the interface through which the address is reached without a router.
         f"vips {one.name}": f"for one in {' '.join(str(vip.address) for vip in one.vips)}; do "
         'ip -oneline route get "$one" 2>&1 | grep -qE " via |unreachable" && echo "$one"; done',
+        f"lacks {one.name}": f"ls {LAST_RECORDS}/{one.name}",
         f"unseen {one.name}": f"test ! -e {alone} || cat {alone}",
     }
 
@@ -122,6 +129,7 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
             **{one.name: getattr(found, one.name) for one in fields(readiness.Inspected)},
             logins=_refusals(shown, name),
             unseen=shown.get(f"unseen {name}", "").strip(),
+            lacks_last=bool(shown.get(f"lacks {name}")),
             corosync=shown.get("corosync", ""),
             unit=shown.get(f"unit {name}", "").rpartition("/")[2],
             places=tuple(read_places(shown.get("places", ""))),
@@ -158,6 +166,18 @@ def read_constraints(text: str) -> tuple[Constraint, ...]:
     return tuple(found)
 
 
+def _of_withheld_promotion(instance: str, copy: Copy, here: Inspected) -> Iterator[Reason]:
+    """Yield why a standby is not promoted although its instance has no primary."""
+    if copy.role != "standby" or not isinstance(copy, PacemakerCopy) or (copy.score or 0) >= 0:
+        return
+    why = "it lacks the last WAL of the primary, which was stopped cleanly"
+    if not here.lacks_last:
+        why = "it was more than max_lag behind the primary, or not connected to it"
+    anyway = f"crm_attribute --node {copy.node} --name master-{instance} --update {ANYWAY}"
+    todo = f"bring the primary's node back ('tuchanka unstandby' or 'up'), or accept the loss with '{anyway}'"
+    yield Reason("behind", f"is not promoted: {why}", todo)
+
+
 def findings(
     instance: InstanceState,
     copy: Copy,
@@ -182,6 +202,8 @@ def findings(
             f"is not promoted: it started without {here.unseen}, where there may be newer data",
             f"'tuchanka restore {copy.node}' says what may be missing",
         )
+    if instance.primary is None and not found:
+        yield from _of_withheld_promotion(instance.name, copy, here)
     yield from readiness.of_server(copy, here.facts, inspected.get(instance.primary or "", Inspected()).facts)
     if moved := ", ".join(sorted(WHERE.intersection(here.facts.pending if here.facts else ()))):
         yield Reason(

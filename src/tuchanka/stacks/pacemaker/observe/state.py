@@ -7,6 +7,9 @@ from typing import ClassVar
 from tuchanka.cluster.state import ClusterState, Copy, NodeState
 from tuchanka.postgres.readiness import Reason
 
+MIB = 1 << 20
+"""The least ``max_lag``. A standby that has just connected has a negative score, too, until the next monitor."""
+OVER_MAX_LAG = Reason("score", "would not be promoted: it is more than max_lag behind", "see what slows its link")
 NO_SCORE = Reason("score", "has no promotion score yet", "the primary's next monitor gives it one")
 
 
@@ -51,6 +54,8 @@ class PacemakerCopy(Copy):
     @property
     def unelectable(self) -> Reason | None:
         """A loss of the primary before its next monitor would find nobody to promote."""
+        if (self.score or 0) < 0 and self.state == "streaming" and (self.lag_bytes or 0) >= MIB:
+            return OVER_MAX_LAG
         return NO_SCORE if (self.score or 0) <= 0 and not self.data_status.startswith("STREAMING") else None
 
     @property

@@ -1,7 +1,7 @@
 """Starts and stops clusters, puts nodes in standby, and clusters in maintenance, and waits until that holds."""
 
 import contextlib
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Literal
 
@@ -14,7 +14,7 @@ from tuchanka.lab.system import ENABLE
 from tuchanka.providers.base import Node, Power, make_ready
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
-from tuchanka.stacks.pacemaker.operate.switchover import standby_refusal
+from tuchanka.stacks.pacemaker.operate.switchover import catch_up_without, standby_refusal
 from tuchanka.stacks.pacemaker.render.files import services
 from tuchanka.stacks.pacemaker.restore.on_boot import ON_BOOT, SHOWN
 from tuchanka.topology.types import Cluster
@@ -127,11 +127,12 @@ async def wait_healthy(
     """
     last: tuple[str, ...] = ("not looked at yet",)
     reached: Hashable = None
+    backlog: Mapping[str, int] = {}
 
     async def healthy() -> PacemakerState | None:
-        nonlocal last, reached
+        nonlocal last, reached, backlog
         state = await observe(lab, cluster)
-        last, reached = problems(state, cluster), state.reached
+        last, reached, backlog = problems(state, cluster), state.reached, state.backlog
         with contextlib.suppress(IndexError):
             note(last[0])
         return None if last and not unless(state) else state
@@ -142,6 +143,7 @@ async def wait_healthy(
         interval_s=0.3,
         what=f"a healthy {cluster.name}",
         why_not=lambda: ", ".join(last),
+        remaining=lambda: backlog,
         reached=lambda: reached,
         hint="'tuchanka status' shows the whole",
     )
@@ -195,6 +197,7 @@ async def put_in_standby(lab: Deployment, cluster: Cluster, node: str, by: Conta
         DeadlineExceeded: it wasn't so in time.
     """
     if not by.state.node(node).standby:
+        await catch_up_without(lab, cluster, [node], note)
         await by.machine.run(["pcs", "node", "standby", node])
     return await _until(lab, cluster, lambda seen: left_on(seen, node), f"{node} in standby", note)
 

@@ -7,7 +7,7 @@ constraint, which `pcs resource move` makes, would stay where the command is kil
 
 import json
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
@@ -17,6 +17,7 @@ from tuchanka.files import write_atomically
 from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note
 from tuchanka.lab.stack import Switch, unfit_to_take_over
+from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
 from tuchanka.stacks.pacemaker.observe.nodes import observe
@@ -202,29 +203,59 @@ async def make_ready(lab: Deployment, cluster: Cluster, instance: Instance, swit
     Raises:
         SwitchoverRefused: the target did not catch up.
     """
-    why, end = "", time.monotonic() + paced(CATCH_UP_S)
-
-    async def there() -> bool:
-        nonlocal why
-        why = caught_up(await observe(lab, cluster), switch)
-        note(why)
-        return not why or time.monotonic() >= end
-
-    await wait_until(there, deadline_s=2 * CATCH_UP_S, interval_s=0.3, what=f"{switch.target} caught up")
-    if why:
-        raise SwitchoverRefused(
-            f"it would lose commits: after {paced(CATCH_UP_S):g} s {why}",
-            where=instance.name,
-            hint="see 'tuchanka status'",
-        )
+    await _catch_up(lab, cluster, switch, note)
     # The primary's shutdown checkpoint is part of the gap, and so is the standby's restart point.
-    await together(
-        *(psql(lab.machine(node), instance.port, "checkpoint;\n") for node in (switch.source, switch.target))
-    )
+    began, nodes = time.monotonic(), (switch.source, switch.target)
+    await together(*(checkpoint(lab.machine(node), instance.paths, instance.port) for node in nodes))
+    if time.monotonic() - began > BEGIN_S:  # the standby may have fallen behind meanwhile
+        await _catch_up(lab, cluster, switch, note)
     ask = END_STUCK.format(nodes=",".join(instance.nodes), position=switch.position)
     ended = (await psql(lab.machine(switch.source), instance.port, ask)).stdout.split("\n")
     if names := ", ".join(filter(None, ended)):
         note(f"ended {names}: it did not confirm the WAL that it was sent")
+
+
+async def _catch_up(lab: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
+    """Wait as long as the target's lag falls.
+
+    Raises:
+        SwitchoverRefused: it has not fallen for ``CATCH_UP_S``.
+    """
+    why, backlog = "", dict[str, int]()
+
+    async def has_caught_up() -> bool:
+        nonlocal why, backlog
+        state = await observe(lab, cluster)
+        own = f" of {switch.instance} on {switch.target}"
+        why, backlog = caught_up(state, switch), {part: n for part, n in state.backlog.items() if part.endswith(own)}
+        note(why)
+        return not why
+
+    what = f"{switch.target} caught up"
+    try:
+        await wait_until(has_caught_up, deadline_s=CATCH_UP_S, interval_s=0.3, what=what, remaining=lambda: backlog)
+    except DeadlineExceeded as error:
+        what = f"it would lose commits: after {paced(CATCH_UP_S):g} s without progress {why}"
+        raise SwitchoverRefused(what, where=switch.instance, hint="see 'tuchanka status'") from error
+
+
+async def catch_up_without(lab: Deployment, cluster: Cluster, leaving: Collection[str], note: Note) -> None:
+    """Before these nodes leave, wait until a standby that stays has what each of their primaries has.
+
+    The agent would keep the commits anyway, but no client could write while the standby catches up.
+
+    Raises:
+        SwitchoverRefused: the best standby does not catch up.
+    """
+    state = await observe(lab, cluster)
+    for instance in cluster.instances:
+        seen = state.instance(instance.name)
+        source = seen.copy(seen.primary or "")
+        staying = [copy for copy in seen.copies if copy.node not in leaving and copy.state == "streaming"]
+        if source and source.lsn and source.node in leaving and staying:
+            best = min(staying, key=lambda copy: copy.lag_bytes or 0)
+            if (best.lag_bytes or 0) > CAUGHT_UP_BYTES:
+                await _catch_up(lab, cluster, Switch(instance.name, source.node, best.node, source.lsn), note)
 
 
 async def move(lab: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:

@@ -34,6 +34,13 @@ from tuchanka.topology.types import Cluster, Topology
 COROSYNC_KEY = "/etc/corosync/authkey"
 COROSYNC_STATE = "/run/corosync"
 WATCHDOG = "/dev/watchdog"
+AROUND_POSTGRESQL = """\
+# PostgreSQL runs inside this unit. A backend that the kernel kills for lack of memory must not stop Pacemaker, and
+# journald must not drop the server's lines, nor Pacemaker's with them.
+[Service]
+OOMPolicy=continue
+LogRateLimitIntervalSec=0
+"""
 
 
 def services(cluster: Cluster) -> list[str]:
@@ -106,6 +113,7 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     files["/etc/systemd/system/corosync.service.d/died.conf"] = File(died)
     if node:
         files[f"/etc/systemd/system/corosync.service.d/{LATE_ADDRESS}"] = wait_for_address(cluster.node(node).address)
+    files[f"{UNITS}/pacemaker.service.d/around-postgres.conf"] = File(AROUND_POSTGRESQL)
     if witness:
         qdevice = fill("tuchanka.stacks.pacemaker.render", "qdevice.j2", least_ms=HEARTBEAT_LEAST_MS)
         files["/etc/default/corosync-qdevice"] = File(qdevice)

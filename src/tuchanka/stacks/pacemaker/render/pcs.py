@@ -44,6 +44,11 @@ def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
         floating_addresses=[str(vip.address) for instance in cluster.instances for vip in instance.vips],
         failback=any(instance.failback == "automatic" for instance in cluster.instances),
         fence_agents=wrapped_agents(cluster, timing),
+        slots={
+            instance.name: {node: str(cluster.node(node).address) for node in instance.nodes}
+            for instance in cluster.instances
+        },
+        max_lag={one.name: one.max_lag_bytes for one in cluster.instances if one.max_lag_bytes},
     )
     return helper_files(timing.helpers, settings)
 

@@ -11,11 +11,12 @@ from typing import get_args
 from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError
 from tuchanka.instance_paths import PGPASS, InstancePaths
 from tuchanka.postgres import pg_ctl, replicator, trial_start
-from tuchanka.postgres.base_backup import BACKUP_S, base_backup
+from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.data_files import handle
 from tuchanka.postgres.discarded_wal import save_wal
 from tuchanka.postgres.identity import forget_identifier
-from tuchanka.postgres.recover import recover
+from tuchanka.postgres.long_work import run_long
+from tuchanka.postgres.recover import RECOVER_S, recover
 from tuchanka.postgres.trial_start import NOT_THE_DATA
 from tuchanka.providers.base import Runner
 from tuchanka.stacks.pacemaker.restore.plan import Method, RestoreStep
@@ -86,7 +87,7 @@ async def must_be_readable(source: Runner, paths: InstancePaths) -> None:
         LabError: there is one, which would end a base backup.
     """
     command = ["sh", "-c", UNREADABLE, "readable", paths.data]
-    done = await source.run(command, user="postgres", timeout=BACKUP_S, check=False)
+    done = await run_long(source, command, user="postgres", what="the search for unreadable files", check=False)
     if done.stdout.strip():
         raise unreadable(source.name, paths.instance, done.stdout.splitlines()[0])
 
@@ -124,7 +125,7 @@ async def change_data(machine: Runner, paths: InstancePaths, step: RestoreStep) 
         case "save-wal" if step.wal:
             await save_wal(machine, paths, step.wal)
         case "stop-server":
-            await pg_ctl.stop(machine, paths, timeout=BACKUP_S)
+            await pg_ctl.stop(machine, paths, timeout=RECOVER_S)
         case "restart":
             # Half copies of killed restores go; and a server that is started by hand is a standby, never a primary.
             await handle(machine, paths, "drop-copies")

@@ -12,6 +12,7 @@ from tuchanka.postgres.recover import recover
 from tuchanka.postgres.wal import NO_LOG, SEGMENT_BYTES, Log
 from tuchanka.providers.base import Node
 from tuchanka.sizes import size
+from tuchanka.stacks.pacemaker.observe.readiness import LAST_RECORDS
 from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node
 from tuchanka.stacks.pacemaker.render.files import services
 from tuchanka.stacks.pacemaker.restore.copy_facts import hash_log, look_at_copy
@@ -252,6 +253,7 @@ async def carry_out(lab: Deployment, cluster: Cluster, cold: ColdPlan, progress:
             note(f"{name}: goes first: {why}")
             # Chosen as the only one, it is the primary's data from now on.
             await lab.machine(cold.best[name]).run(["rm", "-f", cluster.instance(name).paths.stray], user="postgres")
+            await lab.machine(cold.best[name]).run(["rm", "-f", f"{LAST_RECORDS}/{name}"])
             await together(
                 *(
                     recover(lab.machine(node), cluster.instance(name).paths)

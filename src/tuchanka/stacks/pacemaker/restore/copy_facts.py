@@ -6,10 +6,10 @@ Asked by commands on the copy's machine, from outside or by the machine itself.
 from collections.abc import Iterable
 from dataclasses import replace
 
-from tuchanka.errors import DeadlineExceeded
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.postgres import replicator, storage
 from tuchanka.postgres.controldata import ControlData, lsn, parse_controldata, parse_history, position_text
+from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.pg_ctl import runs
 from tuchanka.postgres.wal import NO_LOG, Log, Segment, end_of_run, newest_run, parse_waldump, segment_name, segments
 from tuchanka.postgres.written import NO_TAIL, STOPPED_BYTES, Tail, written_after
@@ -18,7 +18,6 @@ from tuchanka.sections import read_sections
 from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room
 
 LOOK_S = 60.0
-READ_LOG_S = 600.0
 # Where a folder isn't there yet, its disk is that of the nearest one above that is.
 NEAREST = 'nearest() { there=$1; while [ ! -e "$there" ]; do there=${there%/*}; there=${there:-/}; done; }'
 DISKS = (
@@ -111,10 +110,7 @@ async def read_log(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log
         f"LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={data.timeline} "
         f"--start={begin} --end={end} --rmgr=XLOG 2>&1 | grep -e CHECKPOINT_ -e error:"
     )
-    try:
-        done = await machine.run(["sh", "-c", command], timeout=READ_LOG_S, check=False)
-    except DeadlineExceeded:
-        return NO_LOG
+    done = await run_long(machine, ["sh", "-c", command], what="the reading of its WAL", check=False)
     return parse_waldump(done.stdout)
 
 

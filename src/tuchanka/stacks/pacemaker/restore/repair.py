@@ -18,9 +18,9 @@ from tuchanka.lab.lab import Deployment
 from tuchanka.lab.progress import Note, Progress
 from tuchanka.lab.stack import primary_node
 from tuchanka.postgres import replicator, trial_start
-from tuchanka.postgres.base_backup import BACKUP_S
 from tuchanka.postgres.controldata import lsn, parse_history
 from tuchanka.postgres.data_files import handle
+from tuchanka.postgres.discarded_wal import drop_later_timelines
 from tuchanka.postgres.identity import refuse_other_server
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.replicator import tablespaces
@@ -59,7 +59,7 @@ from tuchanka.stacks.pacemaker.restore.plan import (
 )
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import wait_until
+from tuchanka.waiting import UNLIMITED_S, wait_until
 
 # The control file's timeline is the old one until the first checkpoint after a promotion; the log's own is right.
 # (Before PostgreSQL 16 the whole of a file that may be missing can't be asked for without its length.)
@@ -157,6 +157,7 @@ async def _do(lab: Deployment, cluster: Cluster, machine: Node, step: RestoreSte
             archived = lab.topology.archive is not None and instance.archive
             address = _address(lab, source)
             await rewind(machine, lab.machine(source), paths, address=address, port=instance.port, archived=archived)
+            await drop_later_timelines(machine, paths)
         case "delta":
             address = _address(lab, await primary_node(lab, cluster, instance))
             await handle(machine, paths, "prepare", await tablespaces(machine, address, instance.port))
@@ -192,8 +193,12 @@ async def _tell_pacemaker(lab: Deployment, cluster: Cluster, node: str, step: Re
 
 
 async def _wait_streaming(lab: Deployment, cluster: Cluster, machine: Node, instance: Instance, note: Note) -> None:
+    backlog: Mapping[str, int] = {}
+
     async def streams() -> bool:
-        copy = (await observe(lab, cluster)).instance(instance.name).copy(machine.name)
+        nonlocal backlog
+        state = await observe(lab, cluster)
+        copy, backlog = state.instance(instance.name).copy(machine.name), state.backlog
         note(f"{instance.name}: {(copy and copy.state) or 'not streaming yet'}")
         return copy is not None and copy.state == "streaming"
 
@@ -202,6 +207,7 @@ async def _wait_streaming(lab: Deployment, cluster: Cluster, machine: Node, inst
         deadline_s=HEALTHY_S,
         interval_s=0.3,
         what=f"{instance.name} streaming on {machine.name}",
+        remaining=lambda: backlog,
         hint="the old data stays where it is; restore again later",
     )
 
@@ -215,7 +221,9 @@ async def _watched(work: Coroutine[Any, Any, None], machine: Node, folder: str, 
             note(f"{size(int(done.stdout.split()[0]))} copied")
         return False
 
-    reports = asyncio.create_task(wait_until(report, deadline_s=BACKUP_S, interval_s=1, what="the end of the copy"))
+    reports = asyncio.create_task(
+        wait_until(report, deadline_s=UNLIMITED_S, interval_s=1, what="the end of the copy")
+    )
     try:
         await work
     finally:
@@ -382,10 +390,12 @@ async def _streams(lab: Deployment, cluster: Cluster, node: str, names: tuple[st
     happens to a node that was lost while the coordinator was fetching its configuration; the next time it is let in.
     """
     watch = StreamingWatch(waiting=list(names))
+    backlog: Mapping[str, int] = {}
 
     async def settled() -> bool:
+        nonlocal backlog
         state = await observe(lab, cluster)
-        here = state.node(node)
+        here, backlog = state.node(node), state.backlog
         if here.power == "on" and not here.stack_running and not here.unclean:
             note("Pacemaker has ended itself: starting it again")
             await start_node(cluster, lab.machine(node))
@@ -394,7 +404,7 @@ async def _streams(lab: Deployment, cluster: Cluster, node: str, names: tuple[st
 
     deadline_s = HEALTHY_S + timing_of(lab.topology, cluster).start_timeout_s
     try:
-        await wait_until(settled, deadline_s=deadline_s, interval_s=0.3, what="streaming")
+        await wait_until(settled, deadline_s=deadline_s, interval_s=0.3, what="streaming", remaining=lambda: backlog)
     except DeadlineExceeded:
         return watch.waiting
     return watch.hopeless

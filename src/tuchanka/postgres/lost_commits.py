@@ -1,0 +1,69 @@
+"""Counts the commits that a failover has lost, in the WAL of the former primary or in what a restore has saved."""
+
+import re
+from dataclasses import dataclass
+from datetime import datetime
+
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.postgres.controldata import lsn
+from tuchanka.postgres.discarded_wal import SAVED
+from tuchanka.providers.base import Runner
+from tuchanka.sizes import size
+
+READ_S = 3
+"""``status`` has to answer soon, so a longer WAL is counted only in part."""
+# Arguments: pg_waldump, the directory, the timeline, the position.
+COMMITS = f"""\
+export TZ=UTC LC_ALL=C
+{{ timeout {READ_S} "$1" --path="$2" --timeline="$3" --start="$4" --rmgr=Transaction; echo "end $?"; }} |
+    awk '/desc: COMMIT/ {{ if (!count++) print; last = $0 }} /^end / {{ print last; print count + 0, $2 }}'
+"""
+COMMIT = re.compile(r"lsn: (\w+/\w+),.*desc: COMMIT.*? (\d{4}-\d\d-\d\d [\d:.]+)")
+TIMED_OUT = "124"
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """Commits that only the WAL in ``directory`` on ``node`` has.
+
+    ``bytes`` of WAL and ``seconds`` lie between the first and the last of them; ``complete`` is false where not all
+    of the WAL was read.
+    """
+
+    node: str
+    directory: str
+    commits: int
+    bytes: int
+    seconds: float
+    complete: bool
+
+    @property
+    def amount(self) -> str:
+        """How much it is, in words."""
+        least, plural = "" if self.complete else "at least ", "" if self.commits == 1 else "s"
+        return f"{least}{self.commits} commit{plural} in {size(self.bytes)} of WAL and {self.seconds:.1f} s"
+
+
+def read_loss(text: str, node: str, directory: str, begin: str) -> Loss | None:
+    """Read what ``COMMITS`` wrote; ``None`` where no commit follows the position ``begin``. Pure."""
+    found = COMMIT.findall(text)
+    if not found:
+        return None
+    (_, first), (position, last), (count, status) = found[0], found[-1], text.split()[-2:]
+    seconds = (datetime.fromisoformat(last) - datetime.fromisoformat(first)).total_seconds()
+    return Loss(node, directory, int(count), lsn(position) - lsn(begin), max(seconds, 0), status != TIMED_OUT)
+
+
+async def count_loss(machine: Runner, paths: InstancePaths, directory: str, timeline: int, begin: str) -> Loss | None:
+    """Count the commits of a timeline after a position, in the WAL segments of a directory."""
+    argv = ["sh", "-c", COMMITS, "pg_waldump", f"{paths.programs}/pg_waldump", directory, str(timeline), begin]
+    return read_loss((await machine.run(argv, user="postgres", check=False)).stdout, machine.name, directory, begin)
+
+
+async def count_saved_losses(machine: Runner, paths: InstancePaths, since: float) -> list[Loss]:
+    """Count the commits in what restores have saved on the machine since a time, in seconds since 1970."""
+    argv = ["find", f"{SAVED}/{paths.instance}", "-mindepth", "1", "-maxdepth", "1", "-newermt", f"@{since:.0f}"]
+    listed = (await machine.run(argv, user="postgres", check=False)).stdout
+    saved = sorted(re.findall(r"^(.*/(\d+)-(\w+)-(\w+)-\d+)$", listed, re.MULTILINE))
+    found = [await count_loss(machine, paths, path, int(line), f"{high}/{low}") for path, line, high, low in saved]
+    return [loss for loss in found if loss]

@@ -1,0 +1,1 @@
+helpers/last_record.pl, as it is

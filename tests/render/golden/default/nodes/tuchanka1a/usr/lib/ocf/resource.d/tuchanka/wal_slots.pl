@@ -1,0 +1,1 @@
+helpers/wal_slots.pl, as it is
