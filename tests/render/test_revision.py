@@ -1,0 +1,28 @@
+"""An older tuchanka refuses newer machines only if ``REVISION`` grows with every change of the machines' files."""
+
+import hashlib
+import json
+from pathlib import Path
+
+from tests.golden import updating
+from tests.render.recorded import AS_THEY_ARE, recorded
+from tests.render.test_golden import EXAMPLES
+from tuchanka.lab.revision import REVISION
+from tuchanka.stages.machines import tree
+from tuchanka.topology.load import load
+
+RECORD = Path(__file__).with_name("revision.txt")
+
+
+def hash_files() -> str:
+    """Return a hash of the examples' files, without the Python programs, which change with most commits."""
+    trees = [tree(load(example)) for example in (None, *EXAMPLES)]
+    copied = sorted({text for files in trees for text in files.values() if text in AS_THEY_ARE})
+    return hashlib.sha256(json.dumps([*map(recorded, trees), copied], sort_keys=True).encode()).hexdigest()
+
+
+def test_the_revision_grows_when_the_files_of_the_machines_change():
+    now = f"{REVISION} {hash_files()}\n"
+    if updating() and int(RECORD.read_text().split()[0]) < REVISION:
+        RECORD.write_text(now)
+    assert RECORD.read_text() == now, "increase REVISION in lab/revision.py, then run this test with UPDATE_GOLDEN=1"
