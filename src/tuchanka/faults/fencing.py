@@ -116,14 +116,15 @@ NEIGHBOURS = Loss(
 
 
 async def cut_off_with_frozen_sbd(target: Target) -> float:
-    """Freeze sbd, which would reset its node at the loss of quorum, and then cut the node off."""
-    sbd = next(program for program in PROGRAMS if program.name == "sbd")
-    await send_signal("freeze", sbd)(target)
+    """Freeze the two programs that would reboot their node at the loss of quorum, and then cut the node off."""
+    programs = {program.name: program for program in PROGRAMS}
+    for name in ("pacemaker-controld", "sbd"):
+        await send_signal("freeze", programs[name])(target)
     return await NEIGHBOURS.apply(target)
 
 
 async def reconnect_and_wake(target: Target) -> None:
-    """End the cut, and let sbd go on where the node was not reset."""
+    """End the cut, and wake the programs where the node was not reset."""
     await reconnect(target)
     await wake(target)
 
@@ -308,7 +309,7 @@ FAULTS = (
         stack="pacemaker",
         scope="node",
         needs=(Runner, *NEIGHBOURS.needs),
-        does=f"sends SIGSTOP to sbd; then {NEIGHBOURS.does}",
+        does=f"sends SIGSTOP to Pacemaker's controller and to sbd; then {NEIGHBOURS.does}",
         expect="the primary serves until its watchdog resets the node; the others wait for that, and promote",
         proves="that the wait for a lost node outlasts its watchdog, also a watchdog that resets late",
         apply=cut_off_with_frozen_sbd,

@@ -33,7 +33,7 @@ CLUSTER = "tuchanka2"
 STANDBY_SIGNAL = "/var/lib/postgresql/17/krogan2/standby.signal"
 CHIP_S = 9.6
 """For 5 s the driver sets 8 ticks of 0.6 s, and the chip counts them twice."""
-STOP_SBD = "sbd=$(pgrep -x sbd); (sleep 4; kill -STOP $sbd) < /dev/null > /dev/null 2>&1 &"
+STOP_SBD = "pids=$(pgrep -x 'sbd|pacemaker-contr'); (sleep 4; kill -STOP $pids) < /dev/null > /dev/null 2>&1 &"
 COMMAND_S = 1800.0
 PATIENT_PROGRAM = f"""\
 import sys
@@ -101,7 +101,7 @@ async def cut_link(lab: Lab, old: str, new: str, *, sbd_hangs: bool) -> tuple[St
         return next((stop for stop in powerlog.read(LabPaths(lab.path).machine(old).log) if stop.t > cut), None)
 
     assert not await is_promoted()
-    if sbd_hangs:  # shortly before the loss of quorum, at which sbd itself would reset the node
+    if sbd_hangs:  # shortly before the loss of quorum, at which sbd or Pacemaker would reboot the node
         await lab.machine(old).run(["sh", "-c", STOP_SBD])
     cut = await lab.machine(old).link(up=False)
     await wait_until(is_promoted, deadline_s=150, interval_s=0.1, what="the promotion")
