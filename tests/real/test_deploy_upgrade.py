@@ -34,7 +34,7 @@ CHANGES = r"✓ (?!compare|heartbeat|try|ports|apt|healthy)"
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return Path(os.environ.get("RELEASED_PROGRAM") or install(RELEASED, tmp_path_factory.mktemp("released")))
+    return install(RELEASED, tmp_path_factory.mktemp("released"))
 
 
 @pytest.fixture(params=STACKS)

@@ -1,6 +1,7 @@
 """Labs that earlier versions have made, and still run, are taken over with their rows. Needs git and the network."""
 
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -18,6 +19,8 @@ RELEASED = ("ccd52552", "83204077", "29583c3")
 
 def install(commit: str, folder: Path) -> Path:
     """Return the program as that commit had it."""
+    if commit == "5424ffcf" and (program := os.environ.get("RELEASED_PROGRAM")):
+        return Path(program)
     if subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True, check=False).returncode:
         pytest.skip(f"this checkout doesn't have {commit}")
     run("git", "clone", "--quiet", "--no-checkout", ROOT, "clone", cwd=folder)
@@ -47,3 +50,21 @@ def test_it_is_looked_at_loses_its_primary_and_is_restored(watched: Watched, com
         assert lab.primary == lost
         assert [lab.sql(node, "select count(*) from kept") for node in NODES] == 2 * ["1000"]
     assert [difference for difference in plan["differences"] if difference["origin"] == "hand"] == []
+
+
+@pytest.mark.parametrize(("commit", "options"), [("5424ffcf", ()), ("29583c3", ("--take-over",))])
+def test_apply_brings_it_up_to_date(watched: Watched, commit: str, options: tuple[str, ...], tmp_path: Path) -> None:
+    assert watched
+    program = install(commit, tmp_path)
+    with new_lab() as lab:
+        RealLab(lab.folder, program).up()
+        wait_for(lab.is_healthy, "a healthy cluster", every=1)
+        lab.sql(lab.primary, "create table kept as select generate_series(1, 1000) as n")
+        lab.run("apply", "--yes", *options, CLUSTER, seconds=UP_S)
+        assert "nothing differs" in lab.run("plan", CLUSTER, seconds=UP_S).stdout
+        lost, successor = lab.primary, lab.standby
+        assert lab.sql(lost, "select bool_and(ssl) from pg_stat_replication join pg_stat_ssl using (pid)") == "t"
+        lab.run("power-off", lost)
+        wait_for(lambda: lab.sql(successor, "select pg_is_in_recovery()") == "f", "the failover", every=0.5)
+        lab.run("restore", lost, seconds=UP_S)
+        assert [lab.sql(node, "select count(*) from kept") for node in NODES] == 2 * ["1000"]
