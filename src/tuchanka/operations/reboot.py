@@ -3,7 +3,7 @@
 from tuchanka.cluster.health import problems
 from tuchanka.errors import DeadlineExceeded, LabError, MachineError
 from tuchanka.lab.lab import Deployment, needed_by
-from tuchanka.lab.progress import Progress
+from tuchanka.lab.progress import Note, Progress
 from tuchanka.operations import up
 from tuchanka.providers.base import Node, Power, make_ready
 from tuchanka.topology.types import Cluster
@@ -39,25 +39,31 @@ async def reboot_machine(machine: Node, progress: Progress) -> None:
         before = (await machine.run(["cat", BOOT_ID])).stdout
         # With a delay, so that this command still gets its answer.
         await machine.run(["systemd-run", "--quiet", "--on-active=1", "--timer-property=AccuracySec=1", "reboot"])
-        why = "it has not shut down"
+        await wait_for_boot(machine, before, note, then="'tuchanka unstandby' brings a node back")
 
-        async def has_booted() -> bool:
-            nonlocal why
-            try:
-                return (await machine.run(["cat", BOOT_ID])).stdout != before
-            except (MachineError, DeadlineExceeded) as error:
-                note(why := error.what)
-                return False
 
-        await wait_until(
-            has_booted,
-            deadline_s=60 * BOOT_MINUTES,
-            interval_s=2,
-            what=f"the boot of {machine.name}",
-            why_not=lambda: why,
-            hint="look at its console; when it runs, 'tuchanka unstandby' brings a node back",
-        )
-        await machine.wait_ready()
+async def wait_for_boot(machine: Node, old_boot: str, note: Note, *, then: str) -> None:
+    """Wait until the machine has another boot ID, and takes commands; ``then`` is the advice for a late boot."""
+    why = "it is still running"
+
+    async def has_booted() -> bool:
+        nonlocal why
+        try:
+            return (await machine.run(["cat", BOOT_ID])).stdout != old_boot
+        except (MachineError, DeadlineExceeded) as error:
+            note(why := error.what)
+            return False
+
+    note("waiting for its boot")
+    await wait_until(
+        has_booted,
+        deadline_s=60 * BOOT_MINUTES,
+        interval_s=2,
+        what=f"the boot of {machine.name}",
+        why_not=lambda: why,
+        hint=f"look at its console; when it runs, {then}",
+    )
+    await machine.wait_ready()
 
 
 def clusters_needing(lab: Deployment, machine: str) -> tuple[Cluster, ...]:

@@ -7,14 +7,13 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from importlib import resources
 
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.errors import DeadlineExceeded, LabError
 from tuchanka.files import printable
 from tuchanka.lab.asking import ask
 from tuchanka.lab.progress import Note
 from tuchanka.lab.watchdogs import Device, Measurement
-from tuchanka.operations.reboot import BOOT_ID, BOOT_MINUTES
+from tuchanka.operations.reboot import BOOT_ID, wait_for_boot
 from tuchanka.providers.base import Node
-from tuchanka.waiting import wait_until
 
 DEVICE = "/dev/watchdog"
 REPORT = "/var/lib/tuchanka-watchdog-report"
@@ -78,7 +77,7 @@ async def measure(server: Node, timeout_s: int, note: Note) -> Measurement:
         if not SECONDS.search(output):
             why = printable(errors.strip().rpartition("\n")[2]) or "the connection was lost"
             raise LabError(f"the watchdog can't be measured: {why}", where=server.name, hint="check its driver")
-        await _wait_for_boot(server, boot, note)
+        await wait_for_boot(server, boot, note, then="repeat the command")
         reset_s = reset_after_s(output, (await server.run(["cat", REPORT], check=False)).stdout)
     await server.run(["rm", "-f", REPORT])
     if reset_s is not None and reset_s < timeout_s - EARLY_S:
@@ -115,26 +114,3 @@ async def _arm(server: Node, timeout_s: int) -> tuple[str, str]:
             process.kill()
         await process.wait()
     return output.decode(errors="replace"), errors.decode(errors="replace")
-
-
-async def _wait_for_boot(server: Node, old_boot: str, note: Note) -> None:
-    why = "it was not reset"
-
-    async def has_booted() -> bool:
-        nonlocal why
-        try:
-            return (await server.run(["cat", BOOT_ID])).stdout != old_boot
-        except (MachineError, DeadlineExceeded) as error:
-            why = error.what
-            return False
-
-    note("waiting for its boot")
-    await wait_until(
-        has_booted,
-        deadline_s=60 * BOOT_MINUTES,
-        interval_s=2,
-        what=f"the boot of {server.name}",
-        why_not=lambda: why,
-        hint="look at its console; when it runs, repeat the command",
-    )
-    await server.wait_ready()
