@@ -164,6 +164,7 @@ def test_whatever_is_seen_the_primary_and_what_streams_are_left_alone(seen: tupl
     assert {step.action for step in steps if step.instance} <= {
         *METHODS,
         "recover",
+        "save-wal",
         "delete-data",
         "keep-copy",
         "forget-score",

@@ -1,10 +1,13 @@
 """Tells an instance's own server and data from others. ``helpers/identity.pl`` does the same for the agent."""
 
 import shlex
+from typing import TYPE_CHECKING
 
 from tuchanka.errors import LabError
 from tuchanka.instance_paths import InstancePaths
-from tuchanka.providers.base import Runner
+
+if TYPE_CHECKING:  # 'measure' imports this module, and nothing of the providers
+    from tuchanka.providers.base import Runner
 
 RECORDS = "/var/lib/tuchanka/identity"
 """Has a file for each instance, in which the resource agent has recorded the system identifier."""
@@ -25,13 +28,13 @@ def describe_other_server(directory: str) -> str:
     return f"has another PostgreSQL server on its port, with the data directory {directory}"
 
 
-async def refuse_other_server(machine: Runner, paths: InstancePaths, port: int) -> None:
+async def refuse_other_server(machine: "Runner", paths: InstancePaths, port: int) -> None:
     """Raise ``LabError`` if the server on the instance's port has another data directory."""
     found = await machine.run(["sh", "-c", other_server_command(paths, port), "identity"], check=False)
     if directory := found.stdout.strip():
         raise LabError(f"{paths.instance} {describe_other_server(directory)}", where=machine.name, hint=STOP_IT)
 
 
-async def forget_identifier(machine: Runner, instance: str) -> None:
+async def forget_identifier(machine: "Runner", instance: str) -> None:
     """Let the agent accept the data that is there next; tuchanka is about to replace it, or has replaced it."""
     await machine.run(["rm", "-f", f"{RECORDS}/{instance}"])
