@@ -36,6 +36,8 @@ CONDITIONS = {
     "all with bash": f"hostname pg1; {LIVED_IN}",
     "all with tcsh": LIVED_IN,
 }
+COVERED = ("stock", "greeting", "requiretty", "two sessions")
+"""Other cases include these conditions; alone they only show which of them has failed."""
 WORDS = ["a b", "'", '"$HOME"', "*", "", "\\", "\\\\n", "line\nbreak", "wow!x", "%s", "ü", "`id`"]
 
 
@@ -70,7 +72,9 @@ async def check_commands(node: Server) -> None:
         await node.run(["sleep", "4321"], timeout=0.5)
 
 
-@pytest.mark.parametrize("condition", CONDITIONS)
+@pytest.mark.parametrize(
+    "condition", [pytest.param(name, marks=pytest.mark.long) if name in COVERED else name for name in CONDITIONS]
+)
 def test_commands_and_their_output_pass_unchanged(tmp_path: Path, condition: str) -> None:
     with reached(tmp_path, CONDITIONS[condition]) as (node, running):
         argv = asyncio.run(node.command(["sh", "-c", 'read -r line; echo "$line"; read -r line; printf end; exit 4']))

@@ -28,6 +28,7 @@ def reader(disturbed: RealLab, tmp_path: Path) -> Reader:
     return Reader(["env", f"PATH={tmp_path}/.venv/bin:{os.environ['PATH']}", "sh", "-c"], tmp_path)
 
 
+@pytest.mark.long
 def test_the_tutorial_and_connect(reader: Reader, lab: RealLab):
     lab.run("switchover", INSTANCE, "--to", NODES[0])
     try:
