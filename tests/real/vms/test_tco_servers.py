@@ -29,7 +29,8 @@ from tuchanka.waiting import at_pace, wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-CLUSTER = "tuchanka2"
+CLUSTER, PRIMARY, STANDBY = "tuchanka2", "tuchanka2a", "tuchanka2b"
+SCORE = ("crm_attribute", "--quiet", "--query", "--lifetime=forever", f"--node={STANDBY}", "--name=master-krogan2")
 STANDBY_SIGNAL = "/var/lib/postgresql/17/krogan2/standby.signal"
 CHIP_S = 9.6
 """For 5 s the driver sets 8 ticks of 0.6 s, and the chip counts them twice."""
@@ -85,7 +86,7 @@ def test_the_measured_time_is_the_chips(servers: Servers) -> None:
     assert shown["clusters"][CLUSTER]["applied_factor"] == 2
 
 
-async def cut_link(lab: Lab, old: str, new: str, *, sbd_hangs: bool) -> tuple[Stop, float]:
+async def cut_link(lab: Lab, old: str, new: str) -> tuple[Stop, float]:
     """Return the reset of ``old``, and until when ``new`` was seen as a standby; both by this host's clock."""
     still_standby = 0.0
 
@@ -109,17 +110,18 @@ async def cut_link(lab: Lab, old: str, new: str, *, sbd_hangs: bool) -> tuple[St
     sys.stdout.write(
         f"reset ({reset.reason}) after {reset.t - cut:.1f} s, a standby until {still_standby - cut:.1f} s\n"
     )
-    await lab.machine(old).link(up=True)
-    await lab.machine(old).wait_ready()
     return reset, still_standby
 
 
-@pytest.mark.parametrize("sbd_hangs", [False, True])
-def test_a_cut_link_gives_no_overlap(servers: Servers, sbd_hangs: bool) -> None:
-    if not (state := servers.tuchanka("status", may_fail=True)[0])["healthy"]:
-        servers.tuchanka("up")
-        state = servers.tuchanka("status")[0]
-    roles = {copy["role"]: copy["node"] for copy in state["instances"][0]["copies"]}
-    reset, still_standby = asyncio.run(cut_link(servers.lab, roles["primary"], roles["standby"], sbd_hangs=sbd_hangs))
-    assert reset.t < still_standby
-    assert reset.reason == "watchdog" or not sbd_hangs
+def test_a_cut_link_gives_no_overlap(servers: Servers) -> None:
+    """Emulated nodes answer too late for a healthy ``status``, so Pacemaker's score says when the standby is ready."""
+
+    async def has_score() -> bool:
+        return (await servers.lab.machine(STANDBY).run(SCORE, check=False)).stdout.strip() == "1000"
+
+    async def cut() -> tuple[Stop, float]:
+        await wait_until(has_score, deadline_s=150, interval_s=5, what="the standby's score")
+        return await cut_link(servers.lab, PRIMARY, STANDBY)
+
+    reset, still_standby = asyncio.run(cut())
+    assert (reset.reason, reset.t < still_standby) == ("watchdog", True)
