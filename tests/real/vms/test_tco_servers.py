@@ -102,8 +102,8 @@ async def cut_link(lab: Lab, old: str, new: str) -> tuple[Stop, float]:
         return next((stop for stop in powerlog.read(LabPaths(lab.path).machine(old).log) if stop.t > cut), None)
 
     assert not await is_promoted()
-    if sbd_hangs:  # shortly before the loss of quorum, at which sbd or Pacemaker would reboot the node
-        await lab.machine(old).run(["sh", "-c", STOP_SBD])
+    # The hang begins shortly before the loss of quorum, at which sbd or Pacemaker would reboot the node.
+    await lab.machine(old).run(["sh", "-c", STOP_SBD])
     cut = await lab.machine(old).link(up=False)
     await wait_until(is_promoted, deadline_s=150, interval_s=0.1, what="the promotion")
     reset = await wait_until(find_reset, deadline_s=60, what="the reset")
@@ -114,7 +114,7 @@ async def cut_link(lab: Lab, old: str, new: str) -> tuple[Stop, float]:
 
 
 def test_a_cut_link_gives_no_overlap(servers: Servers) -> None:
-    """Emulated nodes answer too late for a healthy ``status``, so Pacemaker's score says when the standby is ready."""
+    """Emulated nodes are too slow for a healthy ``status``; Pacemaker's score says when the standby is ready."""
 
     async def has_score() -> bool:
         return (await servers.lab.machine(STANDBY).run(SCORE, check=False)).stdout.strip() == "1000"
