@@ -110,6 +110,8 @@ def _is_bare(lab: Deployment, topology: Topology, name: str, new: Collection[str
 
 def is_emptied(topology: Topology, wanted: Wanted, observed: Observed) -> bool:
     """Say whether a machine has nothing of ours any more, as after a new installation of its system. Pure."""
+    if not topology.on_servers and not topology.is_node(wanted.machine):
+        return False  # the lab's stages tell; the witness of an old lab has no file that is as this version writes it
     own = wanted.files.keys() - system_files(topology, topology.machine(wanted.machine)).keys()
     versions = (wanted.files, *wanted.earlier)
     ours = {(path, digest(file.content)) for files in versions for path, file in files.items() if path in own}
