@@ -60,6 +60,7 @@ OF_HELPERS = (
 USAGES = {
     # Nodes with different tokens lose each other. The device keeps its heartbeat until it is restarted.
     COROSYNC: Usage("qdevice", together=RELOAD, activation="systemctl restart corosync-qdevice", fences=True),
+    "/etc/default/corosync-qnetd": Usage("qdevice", activation="systemctl try-restart corosync-qnetd"),
     "/etc/default/corosync-q": Usage("qdevice", activation=""),
     "/etc/corosync/": Usage("stack"),
     # sbd can't be restarted without corosync.
