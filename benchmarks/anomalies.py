@@ -10,9 +10,9 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from tuchanka.analysis.transactions.judge import Judge
-from tuchanka.analysis.transactions.reading import read_history
-from tuchanka.workload.work import Lists
+from tuchanka.measure.analysis.transactions.judge import Judge
+from tuchanka.measure.analysis.transactions.reading import read_history
+from tuchanka.measure.transactions.work import Lists
 
 SESSIONS, MODEL = 8, "strict-serializable"
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from measure import COMMAND, tuchanka
-from tuchanka.cli.main import main as run_command
+from tuchanka.ui.cli.main import main as run_command
 
 PRIMARY, STANDBY = "tuchanka2a", "tuchanka2b"
 WORDS = """

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from results import of_trials, record
 
-from tuchanka.providers.paths import LabPaths
+from tuchanka.machines.providers.paths import LabPaths
 
 COMMAND = Path(sys.executable).with_name("tuchanka")
 ROUNDS = 5

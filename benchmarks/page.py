@@ -15,10 +15,10 @@ from urllib.request import ProxyHandler, build_opener
 
 from playwright.async_api import async_playwright
 
-from tuchanka.cli.context import built_from
-from tuchanka.lab.blueprint import watchdog_s
-from tuchanka.lab.folder import LabFolder
-from tuchanka.providers import registry
+from tuchanka.cluster.contract.blueprint import watchdog_s
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.machines.providers import registry
+from tuchanka.ui.cli.context import built_from
 
 IDLE_S = 30.0
 # The frame after the one in which it was put there.

@@ -12,10 +12,10 @@ from pgbench import changed
 from results import record
 
 from measure import tuchanka
-from tuchanka.analysis.patience import KINDS, Interruption, limits, shares
-from tuchanka.campaign.patience import kept
-from tuchanka.report.patience import limit_lines, patience_chart
+from tuchanka.measure.analysis.patience import KINDS, Interruption, limits, shares
 from tuchanka.topology.load import default_text
+from tuchanka.trials.campaign.patience import kept
+from tuchanka.ui.report.patience import limit_lines, patience_chart
 
 CLUSTER = "tuchanka2"
 

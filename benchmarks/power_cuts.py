@@ -19,13 +19,13 @@ from pathlib import Path
 
 from results import record
 
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import CommandFailed
 from tuchanka.instance_paths import InstancePaths
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.lab import Lab
-from tuchanka.providers import registry
-from tuchanka.providers.base import ENVIRONMENT, Machine, make_ready
-from tuchanka.stages import machines
+from tuchanka.machines.base import ENVIRONMENT, Machine, make_ready
+from tuchanka.machines.providers import registry
+from tuchanka.manage.install import machines
 from tuchanka.topology.load import load
 from tuchanka.waiting import at_pace, paced, together
 

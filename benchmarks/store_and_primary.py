@@ -18,12 +18,12 @@ from typing import Literal
 
 from results import of_trials, record
 
-from tuchanka.cli.main import main
-from tuchanka.faults.catalogue import CATALOGUE
-from tuchanka.faults.fault import Fault, Target
-from tuchanka.faults.services.archive import store_of
-from tuchanka.faults.storage import ask, primary_machine
-from tuchanka.providers.base import Pause, Power, make_ready
+from tuchanka.machines.base import Pause, Power, make_ready
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.fault import Fault, Target
+from tuchanka.trials.faults.services.archive import store_of
+from tuchanka.trials.faults.storage import ask, primary_machine
+from tuchanka.ui.cli.main import main
 
 BEFORE_S = 5.0
 Failure = Literal["off", "hung"]

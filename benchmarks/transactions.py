@@ -10,11 +10,11 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from results import record
-from stacks import KINDS, Run, measure, reports_of
 
-from tuchanka.events import TransactionsJudged, TrialEnded, TrialStarted
-from tuchanka.events.history import FILE, load
-from tuchanka.workload.work import ISOLATIONS
+from stacks import KINDS, Run, measure, reports_of
+from tuchanka.measure.events import TransactionsJudged, TrialEnded, TrialStarted
+from tuchanka.measure.events.history import FILE, load
+from tuchanka.measure.transactions.work import ISOLATIONS
 
 FAULTS = ("power-off", "unlink", "switchover", "freeze-machine")
 WORKLOAD = ("--workload=append:20", "--isolation=all")

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 
 from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, MachineError, UnknownName, in_words
 from tuchanka.files import File
-from tuchanka.providers.base import BmcBehaviour, Completed, Cut, Missing, PowerState, WatchdogState
-from tuchanka.providers.recipe import Recipe
+from tuchanka.machines.base import BmcBehaviour, Completed, Cut, Missing, PowerState, WatchdogState
+from tuchanka.machines.providers.recipe import Recipe
 
 
 @dataclass(frozen=True, slots=True)

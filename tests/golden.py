@@ -1,6 +1,6 @@
 """Golden files: plain files that hold what is expected. ``UPDATE_GOLDEN=1`` writes them anew:
 
-    UPDATE_GOLDEN=1 .venv/bin/pytest -q tests/render tests/report tests/diagram tests/faults
+    UPDATE_GOLDEN=1 .venv/bin/pytest -q tests/render tests/ui/report tests/ui/diagram tests/trials/faults
 
 Trees of files are held with each distinct content once: it stands at the first path that has it, and beside the trees
 ``NAME.map`` says for every path where its content is ("path -> where", sorted by path).

@@ -9,7 +9,7 @@ import pytest
 
 from tuchanka import logbook
 from tuchanka.errors import DeadlineExceeded, HostError, InputError, LabError
-from tuchanka.providers import programs
+from tuchanka.machines import programs
 from tuchanka.waiting import truth, wait_until
 
 

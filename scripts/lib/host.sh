@@ -11,7 +11,7 @@ inotify_wanted=512
 needed_first="python3-venv ca-certificates mmdebstrap apt debian-archive-keyring util-linux"
 
 # The lists of what is needed: of all labs, and of each provider's.
-listed() { cat "$root/src/tuchanka/doctor/packages.txt" "$root"/src/tuchanka/providers/*/packages.txt; }
+listed() { cat "$root/src/tuchanka/machines/doctor/packages.txt" "$root"/src/tuchanka/machines/providers/*/packages.txt; }
 
 say() { printf 'tuchanka: %s\n' "$*" >&2; }
 

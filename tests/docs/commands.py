@@ -5,8 +5,8 @@ from typing import Any
 
 from typer.main import get_command
 
-from tuchanka.cli.main import globals_first, program
-from tuchanka.cli.options import Globals
+from tuchanka.ui.cli.main import globals_first, program
+from tuchanka.ui.cli.options import Globals
 
 PROGRAM: Any = get_command(program())
 

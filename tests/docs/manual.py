@@ -10,7 +10,7 @@ from typing import Any
 from typer.core import TyperArgument, TyperGroup, TyperOption
 from typer.main import get_command
 
-from tuchanka.cli.main import program
+from tuchanka.ui.cli.main import program
 
 BOLD = re.compile(r"\[bold\](.*?)\[/\]")
 FILES = {

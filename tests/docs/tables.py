@@ -14,23 +14,23 @@ from typer.core import TyperArgument
 from tests.docs.commands import COMMANDS, PROGRAM
 from tests.docs.figures import COMPARED, STACKS, losses, measured, outages
 from tests.docs.keys import topology_keys
-from tuchanka.analysis.checks.catalogue import EXAMINERS
-from tuchanka.analysis.transactions.judge import ANOMALIES, MODELS, STRONG
-from tuchanka.campaign.promises import CHECKED_BY
 from tuchanka.cluster.alarms import ALARMS, HELP
-from tuchanka.events import KINDS
-from tuchanka.faults.catalogue import CATALOGUE
-from tuchanka.faults.catalogue import reactions as reactions_of
-from tuchanka.faults.fault import Family
+from tuchanka.manage.install.machines import tree
+from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
+from tuchanka.measure.analysis.transactions.judge import ANOMALIES, MODELS, STRONG
+from tuchanka.measure.events import KINDS
 from tuchanka.postgres.effective import GUARDED
 from tuchanka.prediction import Prediction
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, timing_of
 from tuchanka.stacks.pacemaker.timing.predict import fenced_when_paused_s, predict, predict_power_off, safety_margin_s
 from tuchanka.stacks.pacemaker.timing.rules import RULES, SUSE_RULES
 from tuchanka.stacks.pacemaker.timing.timeouts import CAUTIOUS, PROFILES, Timing
-from tuchanka.stages.machines import tree
 from tuchanka.topology.load import load
 from tuchanka.topology.values import CONTROLLED
+from tuchanka.trials.campaign.promises import CHECKED_BY
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.catalogue import reactions as reactions_of
+from tuchanka.trials.faults.fault import Family
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SOURCE = re.compile(r"\s*Source: .*", re.DOTALL)

@@ -10,8 +10,8 @@ from pathlib import Path
 from typer.exceptions import TyperException
 
 from tests.docs.commands import COMMANDS, parse
-from tuchanka.cli.main import FLAGS
-from tuchanka.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.ui.cli.main import FLAGS
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "reference" / "commands.md").read_text(encoding="utf-8")

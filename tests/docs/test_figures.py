@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.analysis.phases import PART_OF, PHASES, POINTS
-from tuchanka.lint.topology import lint
+from tuchanka.manage.lint.topology import lint
+from tuchanka.measure.analysis.phases import PART_OF, PHASES, POINTS
 from tuchanka.stacks.pacemaker.timing.predict import predict_power_off
 from tuchanka.stacks.pacemaker.timing.timeouts import CAUTIOUS
 from tuchanka.topology.load import parse

@@ -4,12 +4,12 @@ import re
 from pathlib import Path
 from typing import get_args
 
-from tuchanka.faults.catalogue import CATALOGUE
-from tuchanka.faults.fault import Family
-from tuchanka.lab.folder import DEFAULT_ROOT, LabFolder
-from tuchanka.providers.images import CACHE
-from tuchanka.providers.paths import RUN
-from tuchanka.stages.pipeline import STAGES
+from tuchanka.cluster.deployment.folder import DEFAULT_ROOT, LabFolder
+from tuchanka.machines.providers.images import CACHE
+from tuchanka.machines.providers.paths import RUN
+from tuchanka.manage.install.pipeline import STAGES
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.fault import Family
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"

@@ -5,8 +5,8 @@ The answers are those of PostgreSQL 15, 17 and 18, asked with ALTER SYSTEM.
 
 import pytest
 
+from tuchanka.machines.providers.recipe import POSTGRESQL
 from tuchanka.postgres.known import objection, parameters
-from tuchanka.providers.recipe import POSTGRESQL
 
 
 @pytest.mark.parametrize("version", POSTGRESQL)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.heartbeat.server import Server, binaries, created
+from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import until
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.postgres import pg_ctl

@@ -10,13 +10,13 @@ import pytest
 from tests.fake_machines import FakeMachine, FakeProvider, Script, Step
 from tuchanka.errors import CommandFailed
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Completed
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.long_work import MARK
 from tuchanka.postgres.pg_ctl import START
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.recover import recover
 from tuchanka.postgres.rewind import rewind
-from tuchanka.providers.base import Completed
 
 PATHS = InstancePaths(17, "krogan2")
 POSTGRES = Path(__file__).parents[2] / "src" / "tuchanka" / "postgres"

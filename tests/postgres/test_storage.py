@@ -13,19 +13,19 @@ import pytest
 
 from tests.conftest import ROOT
 from tuchanka import directories
-from tuchanka.archive import apart
-from tuchanka.deploy import copies, kept
-from tuchanka.deploy.node import write_files
-from tuchanka.deploy.trial import try_configuration
-from tuchanka.deploy.wanted import wanted_on
+from tuchanka.cluster.archive import apart
 from tuchanka.errors import CommandFailed, InputError, LabError
 from tuchanka.files import File
 from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
+from tuchanka.machines.providers.machine import Executor
+from tuchanka.manage.apply import copies, kept
+from tuchanka.manage.apply.node import write_files
+from tuchanka.manage.apply.trial import try_configuration
+from tuchanka.manage.apply.wanted import wanted_on
+from tuchanka.manage.install.machines import finish
 from tuchanka.postgres import data_files, pg_ctl, replicator, storage
 from tuchanka.postgres.psql import AS_POSTGRES
-from tuchanka.providers.machine import Executor
 from tuchanka.stacks.common.instance import initdb, refuse_data
-from tuchanka.stages.machines import finish
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 

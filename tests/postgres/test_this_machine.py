@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from tuchanka.errors import CommandFailed, TuchankaError
+from tuchanka.machines.base import Completed
 from tuchanka.postgres.this_machine import ThisMachine
-from tuchanka.providers.base import Completed
 
 
 def test_this_machine_runs_commands_and_says_how_they_ended():

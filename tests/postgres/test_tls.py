@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT
-from tuchanka.deploy.wanted import settings_in
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.secrets import authority, certificate_files
-from tuchanka.lab.stack import machine_files
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.secrets import authority, certificate_files
+from tuchanka.manage.apply.wanted import settings_in
 from tuchanka.postgres.config import NONLOCAL_BIND
 from tuchanka.stacks.common.replication_tls import NO_ROOT, join_certificates
 from tuchanka.topology.load import parse

@@ -12,7 +12,7 @@ from tests.random.administrator import Room
 from tests.random.mortal import Done, Story, Wrong, tuchanka
 from tests.random.steps import load
 from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, UP_S, RealLab
-from tuchanka.lab.folder import LabFolder
+from tuchanka.cluster.deployment.folder import LabFolder
 from tuchanka.topology.load import load as read_topology
 
 WITH_ARCHIVE = Path(__file__).parents[2] / "examples" / "archive.toml"

@@ -16,11 +16,11 @@ from pathlib import Path
 
 from tests.real.servers import NODE, Container, image
 from tests.real.servers import topology as of_versions
+from tuchanka.cluster.contract.blueprint import profile_timeouts
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.secrets import ensure_secrets
 from tuchanka.files import File
-from tuchanka.lab.blueprint import profile_timeouts
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.secrets import ensure_secrets
-from tuchanka.lab.stack import machine_files
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.psql import AS_POSTGRES, psql
 from tuchanka.stacks.common.instance import initdb, replicator_sql

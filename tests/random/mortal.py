@@ -14,9 +14,9 @@ from functools import partial
 from pathlib import Path
 
 from tests.real import forks
+from tuchanka.machines.base import Completed
+from tuchanka.machines.providers.machine import Executor
 from tuchanka.postgres.session import Session
-from tuchanka.providers.base import Completed
-from tuchanka.providers.machine import Executor
 
 HANGS_S = 600
 KILLED = "killed, and left so"

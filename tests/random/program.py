@@ -5,14 +5,15 @@ from pathlib import Path
 from typing import Any
 
 from tests.real.servers import NODE, Container, Servers
+from tuchanka.cluster.contract import stack
+from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.deployment import folder
+from tuchanka.cluster.deployment.model import Deployment, Lab
+from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, QuorumState
-from tuchanka.lab import folder, stack
-from tuchanka.lab.lab import Deployment, Lab
-from tuchanka.lab.progress import Progress
-from tuchanka.lab.stack import Refill
+from tuchanka.machines.providers import registry
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.psql import psql
-from tuchanka.providers import registry
 from tuchanka.topology.types import Cluster, Instance
 
 

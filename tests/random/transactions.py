@@ -18,14 +18,14 @@ from tests.random.cluster import DATABASE, Cluster
 from tests.random.mortal import Wrong
 from tests.random.steps import Step
 from tests.random.world import World
-from tuchanka.analysis.transactions.story import verdict_lines
-from tuchanka.client.target import Target
-from tuchanka.measure import words
-from tuchanka.providers.linux import enter_network_namespace
-from tuchanka.providers.paths import LabPaths
-from tuchanka.workload.beside import Promise, verdict
-from tuchanka.workload.clients import Clients, Record, Work
-from tuchanka.workload.work import Table, Wanted
+from tuchanka.machines.providers.linux import enter_network_namespace
+from tuchanka.machines.providers.paths import LabPaths
+from tuchanka.measure.analysis.transactions.story import verdict_lines
+from tuchanka.measure.client.target import Target
+from tuchanka.measure.session import words
+from tuchanka.measure.transactions.beside import Promise, verdict
+from tuchanka.measure.transactions.clients import Clients, Record, Work
+from tuchanka.measure.transactions.work import Table, Wanted
 
 WANTED, SESSIONS = Wanted("append", 20), 4
 TABLE = Table("append", "public.lists")

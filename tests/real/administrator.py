@@ -11,13 +11,13 @@ from pathlib import Path
 import typer
 from typer.core import TyperCommand
 
-from tuchanka.cli.context import held_servers, run
-from tuchanka.cli.options import Globals
-from tuchanka.deploy import changes
+from tuchanka.cluster.deployment.folder import STAGES, keep_topology
+from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.errors import TuchankaError
-from tuchanka.lab.folder import STAGES, keep_topology
-from tuchanka.lab.servers import Servers
-from tuchanka.stages import machines, renewal
+from tuchanka.manage.apply import changes
+from tuchanka.manage.install import machines, renewal
+from tuchanka.ui.cli.context import held_servers, run
+from tuchanka.ui.cli.options import Globals
 
 
 def obey(lab: Servers, file: Path, verb: str, *words: str) -> None:

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import IO
 
 from tuchanka.cli.entry import main
-from tuchanka.cli.main import COMMANDS
+from tuchanka.ui.cli.main import COMMANDS
 
 _forks = multiprocessing.get_context("forkserver")
-set_forkserver_preload(["__main__", *(f"tuchanka.cli.{one}" for modules in COMMANDS.values() for one in modules)])
+set_forkserver_preload(["__main__", *(f"tuchanka.ui.cli.{one}" for modules in COMMANDS.values() for one in modules)])
 
 
 def run(

@@ -18,12 +18,12 @@ from typing import Any, Self, TypeVar
 from tests.patience import HANGS_S
 from tests.real import forks
 from tests.real.leftovers import leftovers, pids
-from tuchanka.lab.folder import DEFAULT_ROOT, lock_file
-from tuchanka.providers.base import ENVIRONMENT, Machine
-from tuchanka.providers.images import BUILD_S
-from tuchanka.providers.machine import plain
-from tuchanka.providers.paths import LabPaths
-from tuchanka.providers.registry import make
+from tuchanka.cluster.deployment.folder import DEFAULT_ROOT, lock_file
+from tuchanka.machines.base import ENVIRONMENT, Machine
+from tuchanka.machines.providers.images import BUILD_S
+from tuchanka.machines.providers.machine import plain
+from tuchanka.machines.providers.paths import LabPaths
+from tuchanka.machines.providers.registry import make
 from tuchanka.topology.load import load
 
 PROGRAM = Path(sys.executable).with_name("tuchanka")

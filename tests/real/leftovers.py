@@ -8,8 +8,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from tuchanka.lab.folder import lock_file
-from tuchanka.providers.paths import LabPaths
+from tuchanka.cluster.deployment.folder import lock_file
+from tuchanka.machines.providers.paths import LabPaths
 
 PROC = Path("/proc")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.real.lab import RealLab, wait_for
-from tuchanka.lab.folder import DEFAULT_ROOT
+from tuchanka.cluster.deployment.folder import DEFAULT_ROOT
 from tuchanka.services.heartbeat import DATABASE, USER
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Instance, Topology

@@ -14,17 +14,17 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
+from tuchanka.cluster.contract.stack import Stack, machine_files
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.secrets import authority_files, certificate_files
 from tuchanka.instance_paths import InstancePaths
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.lab import Lab
-from tuchanka.lab.secrets import authority_files, certificate_files
-from tuchanka.lab.stack import Stack, machine_files
+from tuchanka.machines.base import ENVIRONMENT, Provider
+from tuchanka.machines.providers.machine import Executor, not_ended
+from tuchanka.machines.providers.provider import LabProvider
+from tuchanka.machines.providers.registry import make
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.psql import AS_POSTGRES, psql
-from tuchanka.providers.base import ENVIRONMENT, Provider
-from tuchanka.providers.machine import Executor, not_ended
-from tuchanka.providers.provider import LabProvider
-from tuchanka.providers.registry import make
 from tuchanka.stacks.common.instance import initdb, replicator_sql
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Cluster, Instance, Topology

@@ -14,7 +14,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.patience import until
 from tests.real.test_adopt import BAR, BED, UNBAR, Bed, roles
-from tuchanka.lab.disk_sizes import round_down
+from tuchanka.cluster.deployment.disk_sizes import round_down
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 

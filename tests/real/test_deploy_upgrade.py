@@ -19,7 +19,7 @@ from tests.patience import until
 from tests.real.client import client, make_database
 from tests.real.test_adopt import BED, Bed, roles
 from tests.real.test_old_labs import install
-from tuchanka.lab.revision import REVISION
+from tuchanka.cluster.deployment.revision import REVISION
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 

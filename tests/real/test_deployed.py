@@ -19,16 +19,16 @@ from tests.patience import until
 from tests.real.bed.__main__ import KEPT
 from tests.real.test_adopt import BED, Bed, roles
 from tests.real.test_deploy import APPLY
-from tuchanka.faults.resources import FORK_BOMB
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.secrets import authority, authority_files, certificate_files, ensure_secrets
-from tuchanka.operations.packages import add_packages, lacking_packages
-from tuchanka.providers.servers import server
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.secrets import authority, authority_files, certificate_files, ensure_secrets
+from tuchanka.machines.servers import server
+from tuchanka.machines.systems.debian import add_packages, lacking_packages
+from tuchanka.manage.install.machines import prepare
 from tuchanka.services import registry, store
 from tuchanka.services.accounts import names
 from tuchanka.services.accounts.servers import keytab_text
-from tuchanka.stages.machines import prepare
 from tuchanka.topology.load import parse
+from tuchanka.trials.faults.resources import FORK_BOMB
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from tests.real.lab import CLUSTER, RealLab
-from tuchanka.faults.catalogue import CATALOGUE
-from tuchanka.faults.targets import unfit
 from tuchanka.topology.load import load
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.targets import unfit
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

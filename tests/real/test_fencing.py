@@ -107,7 +107,9 @@ def test_no_password_of_a_bmc_is_in_an_argument_or_can_be_read(fenced: FencedLab
 
 @pytest.mark.long
 def test_the_bmcs_come_back_after_a_kill_and_go_with_the_lab(fenced: FencedLab) -> None:
-    subprocess.run(["pkill", "-KILL", "-f", f"tuchanka.providers.bmc.daemon .*{fenced.paths.label}"], check=True)
+    subprocess.run(
+        ["pkill", "-KILL", "-f", f"tuchanka.machines.providers.bmc.daemon .*{fenced.paths.label}"], check=True
+    )
     assert fenced.run("fence", NODES[0], "--dry-run", status=None).returncode == 1
     fenced.up()
     wait_for(lambda: fenced.run("fence", NODES[0], "--dry-run", status=None).returncode == 0, "the BMCs")

@@ -9,7 +9,7 @@ import pytest
 from tests.patience import HANGS_S
 from tests.real.lab import ADDRESSES, NODES, WATCHDOG_S, RealLab, machine, wait_for
 from tuchanka.errors import DeadlineExceeded, MachineError
-from tuchanka.providers.base import make_ready
+from tuchanka.machines.base import make_ready
 from tuchanka.waiting import wait_until, within
 
 pytestmark = pytest.mark.lab

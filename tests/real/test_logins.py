@@ -13,12 +13,12 @@ import pytest
 
 from tests.patience import HANGS_S, until
 from tests.real.loopback import EXAMPLE, Sshd, sshd, write_ssh_config
-from tuchanka.deploy.directories import find_repairs
+from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.files import File
-from tuchanka.lab.progress import Silent
-from tuchanka.providers.base import ENVIRONMENT
-from tuchanka.providers.servers import Server, server
+from tuchanka.machines.base import ENVIRONMENT
+from tuchanka.machines.servers import Server, server
+from tuchanka.manage.apply.directories import find_repairs
 from tuchanka.sections import read_sections, side_by_side
 from tuchanka.topology.load import load
 from tuchanka.waiting import together

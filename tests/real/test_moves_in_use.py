@@ -9,16 +9,16 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.servers import NODE, ask, instances, servers, start
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Note, Silent
 from tuchanka.errors import LabError
-from tuchanka.lab.lab import Lab
-from tuchanka.lab.progress import Note, Silent
-from tuchanka.moves import engine, hand_over, record
-from tuchanka.moves.copying import remove
-from tuchanka.moves.hand_over import compare_rows, pin_together, sessions_with
-from tuchanka.moves.plan import begin_move, find_request
-from tuchanka.moves.record import Move
-from tuchanka.moves.side import side_of
-from tuchanka.moves.statements import OURS
+from tuchanka.manage.moves import engine, hand_over, record
+from tuchanka.manage.moves.copying import remove
+from tuchanka.manage.moves.hand_over import compare_rows, pin_together, sessions_with
+from tuchanka.manage.moves.plan import begin_move, find_request
+from tuchanka.manage.moves.record import Move
+from tuchanka.manage.moves.side import side_of
+from tuchanka.manage.moves.statements import OURS
 from tuchanka.postgres import pg_ctl, pg_upgrade
 from tuchanka.postgres.session import session
 from tuchanka.waiting import wait_until

@@ -9,14 +9,14 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.servers import NODE, ask, instances, servers, stop
-from tuchanka.deploy.adopted import adopted_differences
-from tuchanka.deploy.node import REPLACED, reset_and_reload, write_files
-from tuchanka.deploy.observe import observe
-from tuchanka.deploy.plan import machine_differences
-from tuchanka.deploy.trial import try_configuration
-from tuchanka.deploy.wanted import settings_file, wanted_on
+from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import InputError
-from tuchanka.lab.lab import Lab
+from tuchanka.manage.apply.adopted import adopted_differences
+from tuchanka.manage.apply.node import REPLACED, reset_and_reload, write_files
+from tuchanka.manage.apply.observe import observe
+from tuchanka.manage.apply.plan import machine_differences
+from tuchanka.manage.apply.trial import try_configuration
+from tuchanka.manage.apply.wanted import settings_file, wanted_on
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.recover import recover
 

@@ -46,7 +46,7 @@ def test_secrets_can_be_read_by_root_alone(lab: RealLab) -> None:
 def test_no_process_has_a_secret_in_its_arguments_or_environment(
     lab: RealLab, watched: Watched, trial: Trial
 ) -> None:
-    for watch, user in ((watched.processes, "pg_basebackup"), (trial.processes, "tuchanka.heartbeat")):
+    for watch, user in ((watched.processes, "pg_basebackup"), (trial.processes, "tuchanka.measure.heartbeat")):
         seen = [text.decode(errors="replace") for text in watch.seen]
         assert any(user in text for text in seen)  # who needs a password was looked at, too
         assert_without_secrets(lab, "\n".join(seen), "/proc")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.real.lab import NODES, UP_S, RealLab, machine
-from tests.serve.served import browsing, needs_chromium, serving
+from tests.ui.serve.served import browsing, needs_chromium, serving
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, needs_chromium]
 

@@ -13,9 +13,9 @@ from tests.patience import HANGS_S
 from tests.real.lab import ProcessWatch, RealLab, wait_for
 from tuchanka.errors import CommandFailed, DeadlineExceeded, MachineError
 from tuchanka.files import File
-from tuchanka.providers import ssh
-from tuchanka.providers.registry import make
-from tuchanka.providers.ssh import Destination, SshNode
+from tuchanka.machines import ssh
+from tuchanka.machines.providers.registry import make
+from tuchanka.machines.ssh import Destination, SshNode
 from tuchanka.topology.load import load
 from tuchanka.waiting import together, truth, wait_until
 
@@ -112,7 +112,7 @@ def test_more_commands_than_sshd_takes_at_once_wait_for_each_other(node: SshNode
 
 @pytest.mark.parametrize("node", ["inside"], indirect=True)
 def test_a_command_that_sshd_gives_no_session_is_begun_again(node: SshNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tuchanka.providers.ssh.SESSIONS", 18)
+    monkeypatch.setattr("tuchanka.machines.ssh.SESSIONS", 18)
     assert asyncio.run(twenty(node)) == [str(n) for n in range(20)]
 
 
@@ -153,8 +153,8 @@ def test_a_cancelled_command_is_killed_and_a_daemon_of_an_ended_one_is_not(node:
 
 CALLER = """
 import asyncio, pathlib, sys
-from tuchanka.providers.ssh import SshNode
-from tuchanka.providers.ssh import Destination
+from tuchanka.machines.ssh import SshNode
+from tuchanka.machines.ssh import Destination
 name, config, socket, *rest = sys.argv[1:]
 split = rest.index("become")
 way = Destination(name, pathlib.Path(config), pathlib.Path(socket), tuple(rest[:split]), tuple(rest[split + 1:]))

@@ -9,7 +9,7 @@ import pytest
 
 from tests.imports import imports as imported
 from tests.render.test_default import TOPOLOGY
-from tuchanka.lab.stack import machine_files
+from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.node_program import ROOT, imports, program
 from tuchanka.stacks.pacemaker.render.files import PROGRAM
 from tuchanka.stacks.pacemaker.restore import node_command

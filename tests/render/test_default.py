@@ -11,14 +11,14 @@ import pytest
 
 from tests.render.corosync import parse
 from tests.render.recorded import recorded
-from tuchanka.lab import secrets
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.stack import machine_files
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment import secrets
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.manage.install.machines import tree
 from tuchanka.postgres.config import synchronous_standby_names
 from tuchanka.postgres.effective import GUARDED, effective
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.stacks.pacemaker.timing.derive import derive
-from tuchanka.stages.machines import tree
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Cluster, Instance, Synchronous
 

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.lint.topology import lint
+from tuchanka.manage.install.machines import tree
+from tuchanka.manage.lint.topology import lint
 from tuchanka.stacks.pacemaker.restore.node_command import SETTINGS
-from tuchanka.stages.machines import tree
 from tuchanka.topology.load import load
 from tuchanka.topology.types import ALL
 

@@ -13,7 +13,7 @@ import pytest
 
 from tests.golden import check_golden_trees, parted
 from tests.render.recorded import recorded
-from tuchanka.stages.machines import tree
+from tuchanka.manage.install.machines import tree
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
 

@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.render.corosync import parse as parse_corosync
-from tuchanka.lint.topology import lint
-from tuchanka.stages.machines import tree
+from tuchanka.manage.install.machines import tree
+from tuchanka.manage.lint.topology import lint
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 

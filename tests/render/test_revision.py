@@ -7,8 +7,8 @@ from pathlib import Path
 from tests.golden import updating
 from tests.render.recorded import AS_THEY_ARE, recorded
 from tests.render.test_golden import EXAMPLES
-from tuchanka.lab.revision import REVISION
-from tuchanka.stages.machines import tree
+from tuchanka.cluster.deployment.revision import REVISION
+from tuchanka.manage.install.machines import tree
 from tuchanka.topology.load import load
 
 RECORD = Path(__file__).with_name("revision.txt")

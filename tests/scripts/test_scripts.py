@@ -138,7 +138,7 @@ def readable_copy() -> Iterator[Path]:
         copy = Path(name)
         copy.chmod(0o755)
         shutil.copytree(ROOT / "scripts", copy / "scripts")
-        shutil.copytree(ROOT / "src/tuchanka/doctor", copy / "src/tuchanka/doctor")
+        shutil.copytree(ROOT / "src/tuchanka/machines/doctor", copy / "src/tuchanka/machines/doctor")
         yield copy
 
 

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.stages.test_own_files import CERTIFICATE
-from tuchanka.accounts import directory
+from tests.manage.install.test_own_files import CERTIFICATE
 from tuchanka.errors import InputError, TopologyError
+from tuchanka.manage.install.machines import account_files, tree
+from tuchanka.postgres.accounts import directory
 from tuchanka.services import registry
 from tuchanka.services.accounts.names import DIRECTORY_PASSWORD, server_principals
 from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
-from tuchanka.stages.machines import account_files, tree
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Topology
 

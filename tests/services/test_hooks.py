@@ -11,29 +11,29 @@ from rich.console import Console
 from tests import clock
 from tests.fake_machines import FakeProvider, Step
 from tests.made import make
-from tuchanka.campaign.promises import promises
+from tuchanka.cluster.deployment import service_health
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.cluster.deployment.service_health import MachineHealth
 from tuchanka.errors import DeadlineExceeded, TopologyError
-from tuchanka.faults.catalogue import CATALOGUE
-from tuchanka.faults.targets import check_target, kind_of, machines_of, make_target, unfit
 from tuchanka.files import File
-from tuchanka.lab import service_health
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.lab import Lab
-from tuchanka.lab.progress import Silent
-from tuchanka.lab.service_health import MachineHealth
-from tuchanka.lint.topology import lint, usable
-from tuchanka.providers.base import Completed
-from tuchanka.providers.nspawn.provider import NspawnProvider
+from tuchanka.machines.base import Completed
+from tuchanka.machines.providers.nspawn.provider import NspawnProvider
+from tuchanka.manage.install import pipeline
+from tuchanka.manage.install.machines import tree
+from tuchanka.manage.lint.topology import lint, usable
 from tuchanka.services import registry
 from tuchanka.services.base import Service, Sql
 from tuchanka.services.heartbeat import Heartbeat
 from tuchanka.stacks.pacemaker.operate.setup import WORK
-from tuchanka.stages import pipeline
-from tuchanka.stages.machines import tree
 from tuchanka.topology.differ import differences
 from tuchanka.topology.load import default_text, parse
 from tuchanka.topology.types import Cluster, Instance, Topology
-from tuchanka.tui.cluster_state import service_table
+from tuchanka.trials.campaign.promises import promises
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.targets import check_target, kind_of, machines_of, make_target, unfit
+from tuchanka.ui.tui.cluster_state import service_table
 
 DEPOT = """
 [services.depot]

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from tuchanka.lab.stack import machine_files
-from tuchanka.providers.nspawn.provider import NspawnProvider
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.machines.providers.nspawn.provider import NspawnProvider
 from tuchanka.services import registry, store
 from tuchanka.services.store import own_store
 from tuchanka.services.store.service import HASH, PROGRAM, RUNNING, SERVERS
@@ -91,7 +91,7 @@ async def test_the_second_image_is_made_only_for_machines_that_need_it(
     async def ensure(recipe: Any, note: Any) -> None:
         made.append(recipe.name)
 
-    monkeypatch.setattr("tuchanka.providers.provider.images.ensure", ensure)
+    monkeypatch.setattr("tuchanka.machines.providers.provider.images.ensure", ensure)
     await NspawnProvider(tmp_path, topology, 3).make_image(print)
     assert len(set(made)) == len(made) == images
 

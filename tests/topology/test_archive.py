@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import InputError
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.lab import Lab
-from tuchanka.lab.progress import Silent
-from tuchanka.stages import pipeline
+from tuchanka.manage.install import pipeline
 from tuchanka.topology.load import load
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "archive.toml"

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tuchanka.cluster.deployment.folder import with_version, with_vips
 from tuchanka.errors import LabError
-from tuchanka.lab.folder import with_version, with_vips
 from tuchanka.topology.edit import set_key
 from tuchanka.topology.load import parse
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tuchanka.errors import TopologyError
-from tuchanka.lint.topology import usable
+from tuchanka.manage.lint.topology import usable
 from tuchanka.topology import services, types
 from tuchanka.topology.key import key_of
 from tuchanka.topology.load import default_text, load, parse

@@ -9,16 +9,16 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT
-from tuchanka.deploy.scope import obstacles
-from tuchanka.deploy.wanted import usage_of
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.disk_sizes import record_sizes, round_down, with_recorded_sizes
 from tuchanka.errors import InputError, TopologyError
-from tuchanka.lab.disk_sizes import record_sizes, round_down, with_recorded_sizes
-from tuchanka.lab.stack import machine_files
+from tuchanka.manage.apply.scope import obstacles
+from tuchanka.manage.apply.wanted import usage_of
+from tuchanka.manage.upgrade.new_version import refuse_shared_directories
 from tuchanka.stacks.pacemaker.restore.node_command import SETTINGS
 from tuchanka.stacks.pacemaker.restore.node_state import read_settings
 from tuchanka.topology.load import default_text, parse
 from tuchanka.topology.types import Instance, Topology
-from tuchanka.upgrade.new_version import refuse_shared_directories
 
 SERVERS = (ROOT / "examples/servers.toml").read_text()
 PATRONI = SERVERS.replace("witness = true\n", 'witness = true\nstack = "patroni"\n').partition("standby_vips")[0]

@@ -7,9 +7,9 @@ import sys
 
 
 def main() -> int:
-    """Run one command, or answer a shell's completion; see ``tuchanka.cli.main``."""
+    """Run one command, or answer a shell's completion; see ``tuchanka.ui.cli.main``."""
     if "TUCHANKA_COMPLETE" in os.environ:
-        from tuchanka.completion.candidates import as_lines, candidates  # noqa: PLC0415 - see above
+        from tuchanka.ui.completion.candidates import as_lines, candidates  # noqa: PLC0415 - see above
 
         sys.stdout.write(as_lines(candidates(sys.argv[1:] or [""])))
         return 0
@@ -17,7 +17,7 @@ def main() -> int:
         _in_utf8()
     gc.disable()  # until the commands are there: of what is imported nothing is garbage
     try:
-        from tuchanka.cli.main import main as run  # noqa: PLC0415 - see above
+        from tuchanka.ui.cli.main import main as run  # noqa: PLC0415 - see above
 
         return run()
     except KeyboardInterrupt:

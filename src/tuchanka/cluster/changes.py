@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from tuchanka.cluster.state import ClusterState, Copy, DeviceState, InstanceState, NodeState, VipState
-from tuchanka.events.journal import Fencing
+from tuchanka.measure.events.journal import Fencing
 
 Tone = Literal["good", "bad", "plain"]
 

@@ -8,10 +8,10 @@ from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import ClassVar
 
-from tuchanka.events.journal import Fencing
+from tuchanka.machines.base import PowerState, WatchdogState
+from tuchanka.measure.events.journal import Fencing
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.readiness import Reason
-from tuchanka.providers.base import PowerState, WatchdogState
 
 
 @dataclass(frozen=True, slots=True)

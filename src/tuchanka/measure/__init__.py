@@ -1,1 +1,1 @@
-"""Measures any PostgreSQL behind a connection string: no lab, no topology, no root."""
+"""Measurement of any PostgreSQL server: the client, the heartbeat, the recorded events and their analysis."""

@@ -1,10 +1,10 @@
 """pg_basebackup: copies a primary's data to a standby, with its tablespaces."""
 
 from tuchanka.instance_paths import PGPASS, InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres.data_files import handle
 from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.replicator import tablespaces, tls_options
-from tuchanka.providers.base import Runner
 
 
 async def base_backup(

@@ -3,8 +3,8 @@
 import shlex
 
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres.psql import psql
-from tuchanka.providers.base import Runner
 from tuchanka.waiting import UNLIMITED_S, while_progressing
 
 STILL_S = 300.0

@@ -15,9 +15,9 @@ from typing import Literal
 
 from tuchanka.directories import OWNER, as_user
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres import storage
 from tuchanka.postgres.long_work import run_long
-from tuchanka.providers.base import Runner
 
 Verb = Literal[
     "prepare", "take-place", "keep-copy", "put-aside", "drop-old", "drop-copies", "delete", "part", "join", "link-wal"

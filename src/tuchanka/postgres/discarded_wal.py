@@ -4,11 +4,11 @@ from dataclasses import dataclass
 
 from tuchanka.errors import LabError
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres.controldata import lsn, parse_controldata, parse_history
 from tuchanka.postgres.pg_ctl import runs
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.wal import Segment, segment_name
-from tuchanka.providers.base import Runner
 
 SAVED = "/var/lib/postgresql/discarded-wal"
 KEPT = 10

@@ -1,4 +1,4 @@
-"""Tells an instance's own server and data from others. ``helpers/identity.pl`` does the same for the agent."""
+"""Tells an instance's own server and data from others. ``stacks/pacemaker/helpers/identity.pl`` does the same for the agent."""
 
 import shlex
 from typing import TYPE_CHECKING
@@ -7,7 +7,7 @@ from tuchanka.errors import LabError
 from tuchanka.instance_paths import InstancePaths
 
 if TYPE_CHECKING:  # 'measure' imports this module, and nothing of the providers
-    from tuchanka.providers.base import Runner
+    from tuchanka.machines.base import Runner
 
 RECORDS = "/var/lib/tuchanka/identity"
 """Has a file for each instance, in which the resource agent has recorded the system identifier."""

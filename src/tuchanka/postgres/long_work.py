@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from tuchanka.errors import DeadlineExceeded, MachineError
-from tuchanka.providers.base import Completed, Runner
+from tuchanka.machines.base import Completed, Runner
 from tuchanka.waiting import UNLIMITED_S, while_progressing
 
 STILL_S = 600.0

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.discarded_wal import SAVED
-from tuchanka.providers.base import Runner
 from tuchanka.sizes import size
 
 READ_S = 3

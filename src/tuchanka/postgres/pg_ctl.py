@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from tuchanka.errors import CommandFailed
 from tuchanka.instance_paths import InstancePaths
-from tuchanka.providers.base import Runner
+from tuchanka.machines.base import Runner
 
 SERVER_S = 60.0
 # Where Debian's own programs have it, too, and logrotate finds it. The server writes there until it has read where it

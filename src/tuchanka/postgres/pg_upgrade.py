@@ -8,9 +8,9 @@ import re
 
 from tuchanka.errors import CommandFailed, LabError
 from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres import storage
 from tuchanka.postgres.psql import psql
-from tuchanka.providers.base import Runner
 
 CHECK_S = 600.0
 LINK_S = 3600.0

@@ -1,7 +1,7 @@
 """SQL as PostgreSQL's superuser, through the socket of a machine's own server."""
 
 from tuchanka.instance_paths import PG_SOCKETS
-from tuchanka.providers.base import Completed, Runner
+from tuchanka.machines.base import Completed, Runner
 
 # What runs a command as PostgreSQL's user, in a script that root runs.
 AS_POSTGRES = "setpriv --reuid=postgres --regid=postgres --init-groups"

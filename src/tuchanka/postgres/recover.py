@@ -8,9 +8,9 @@ import contextlib
 
 from tuchanka.errors import CommandFailed, TuchankaError
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.controldata import least_settings
-from tuchanka.providers.base import Runner
 
 RECOVER_S = 3600.0
 

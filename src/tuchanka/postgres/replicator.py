@@ -5,12 +5,12 @@ import re
 from tuchanka.directories import parent_of
 from tuchanka.errors import DeadlineExceeded
 from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres import storage
 from tuchanka.postgres.complaints import said
 from tuchanka.postgres.controldata import position_text
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.wal import Segment, segment_name
-from tuchanka.providers.base import Runner
 
 ASK_S = 15.0
 COMPARE_S = 30.0

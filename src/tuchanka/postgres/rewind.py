@@ -12,11 +12,11 @@ from typing import Protocol
 
 from tuchanka.errors import TuchankaError
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Copier, Runner
 from tuchanka.postgres.data_files import handle
 from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.replicator import tls_options
-from tuchanka.providers.base import Copier, Runner
 
 LOGIN_S = 3600.0
 """For so long the role's password is valid; pg_rewind connects at its start, and stays connected."""

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from tuchanka.errors import CommandFailed, DeadlineExceeded
+from tuchanka.machines.base import ENVIRONMENT, Runner
 from tuchanka.postgres.psql import ANSWER_S, AS_POSTGRES, command
-from tuchanka.providers.base import ENVIRONMENT, Runner
 
 # Of one line that a statement gives, in bytes; asyncio's own limit is 64 KiB.
 LONGEST_LINE = 1 << 26

@@ -6,8 +6,8 @@ from tuchanka import directories
 from tuchanka.directories import OWNER, Verb, parent_of
 from tuchanka.errors import LabError
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres.long_work import run_long
-from tuchanka.providers.base import Runner
 
 MOUNT_S = 120.0
 

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tuchanka.errors import CommandFailed, DeadlineExceeded, MachineError, in_words
+from tuchanka.machines.base import ENVIRONMENT, Completed
 from tuchanka.postgres.psql import AS_POSTGRES
-from tuchanka.providers.base import ENVIRONMENT, Completed
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from tuchanka.errors import DeadlineExceeded
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres.complaints import last_complaint
 from tuchanka.postgres.psql import AS_POSTGRES
-from tuchanka.providers.base import Runner
 from tuchanka.sizes import size
 
 TRIAL_S = 60.0

@@ -5,8 +5,8 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres.long_work import run_long
-from tuchanka.providers.base import Runner
 
 WENT_ON_S = 60.0
 """A lost primary takes writes until it is fenced. One that does for so long after the failover is a second one."""

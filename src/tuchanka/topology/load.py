@@ -13,7 +13,6 @@ from pydantic import ValidationError
 
 from tuchanka.errors import InputError, TopologyError
 from tuchanka.files import printable, read_text
-from tuchanka.stacks.traits import traits_of
 from tuchanka.topology.explain import Problem, dotted, problems, shown
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.key import key_of
@@ -21,6 +20,7 @@ from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.model import Table, TopologyInput
 from tuchanka.topology.services import Accounts, Archive, Directory, Realm
 from tuchanka.topology.storage import find_conflicts
+from tuchanka.topology.traits import traits_of
 from tuchanka.topology.types import (
     ANYWHERE,
     BMC_USER,

@@ -1,6 +1,6 @@
 """The Debian packages that a topology needs beyond those of every one. Pure."""
 
-from tuchanka.stacks.traits import DEFAULT, NAMES, traits_of
+from tuchanka.topology.traits import DEFAULT, NAMES, traits_of
 from tuchanka.topology.types import IPMI_AGENTS, Topology
 
 OTHER_STACKS = tuple(traits_of(name) for name in NAMES if name != DEFAULT)

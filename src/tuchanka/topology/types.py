@@ -10,11 +10,11 @@ from typing import Annotated, Literal, Protocol, TypeAlias, TypeVar
 
 from tuchanka.errors import UnknownName
 from tuchanka.instance_paths import InstancePaths, for_version
-from tuchanka.stacks.traits import DEFAULT, StackName, Traits, traits_of
 from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.key import Key
 from tuchanka.topology.machines import Libvirt, Limits, Ssh
 from tuchanka.topology.services import Accounts, Archive
+from tuchanka.topology.traits import DEFAULT, StackName, Traits, traits_of
 
 OWN_VERSION = 17
 """The major version of PostgreSQL that the machines' Debian has. Every machine has it: an older instance can be

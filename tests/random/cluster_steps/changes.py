@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.random.cluster import CLUSTER, Cluster
 from tests.random.mortal import Wrong
 from tests.random.steps import Killed, Which, step
-from tuchanka.lab.folder import LabFolder
+from tuchanka.cluster.deployment.folder import LabFolder
 
 HOME = r'^home = "tuchanka2a".*\n(settings = .*\n)?'
 

@@ -2,7 +2,7 @@
 
 from tests.random.cluster import AS_POSTGRES, DATABASE, INSTANCE, Cluster
 from tests.random.steps import Which, step
-from tuchanka.faults.people.surroundings import FILL, GIVE_BACK_HOSTS, HOSTS
+from tuchanka.trials.faults.people.surroundings import FILL, GIVE_BACK_HOSTS, HOSTS
 
 # A container can't remount its root, so each folder becomes a read-only mount of itself. Twice: a service with mounts
 # of its own gets a copy of what is there when a mount is made.

@@ -7,7 +7,7 @@ from tests.random.judge import compare
 from tests.random.mortal import Wrong
 from tests.random.steps import Killed, Which, step
 from tests.random.world import ARCHIVED, COPY_PORT, Mark, World, pick
-from tuchanka.moves import record
+from tuchanka.manage.moves import record
 
 HOST = "one"
 STARTED = "select pg_postmaster_start_time()"

@@ -6,8 +6,8 @@ from tests.random.model import Database
 from tests.random.mortal import KILLED, Wrong
 from tests.random.steps import Killed, Which, step
 from tests.random.world import World, pick
-from tuchanka.moves import record
-from tuchanka.moves.record import Move
+from tuchanka.manage.moves import record
+from tuchanka.manage.moves.record import Move
 
 BUDGET_S = "120"
 """However busy the host is."""

@@ -33,11 +33,11 @@ from typing import Any, cast
 
 from tuchanka.errors import TuchankaError
 from tuchanka.files import File
-from tuchanka.providers import bridge, cgroups
-from tuchanka.providers.bmc import control, daemon
-from tuchanka.providers.nspawn import disks
-from tuchanka.providers.nspawn.machine import NspawnMachine, end_processes
-from tuchanka.providers.paths import LabPaths
+from tuchanka.machines.providers import bridge, cgroups
+from tuchanka.machines.providers.bmc import control, daemon
+from tuchanka.machines.providers.nspawn import disks
+from tuchanka.machines.providers.nspawn.machine import NspawnMachine, end_processes
+from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.topology.machines import Limits
 from tuchanka.topology.types import BMC_USER
 

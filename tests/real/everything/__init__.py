@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from tuchanka.files import File
-from tuchanka.providers.base import Completed
+from tuchanka.machines.base import Completed
 from tuchanka.waiting import wait_until
 
 HERE = Path(__file__).parent

@@ -17,8 +17,8 @@ from typing import Any
 
 import psycopg
 
-from tests.heartbeat.server import binaries
-from tests.measure.replicated import wait
+from tests.measure.heartbeat.server import binaries
+from tests.measure.session.replicated import wait
 
 PASSWORD = "not-for-the-log-91c3"
 PROGRAMS = ("patroni", "etcd", "haproxy")

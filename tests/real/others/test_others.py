@@ -14,9 +14,9 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from tests.heartbeat.server import PASSWORD as SERVERS_PASSWORD
-from tests.heartbeat.server import USER, Server, binaries, created
-from tests.measure.replicated import SECONDS, Measurement, wait
+from tests.measure.heartbeat.server import PASSWORD as SERVERS_PASSWORD
+from tests.measure.heartbeat.server import USER, Server, binaries, created
+from tests.measure.session.replicated import SECONDS, Measurement, wait
 from tests.real.others import patroni as other
 from tests.real.others.patroni import Patroni, missing, patroni, ports
 

@@ -9,7 +9,7 @@ from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER
 from tests.real.many import many_lab
 from tests.real.services.lab import EXAMPLE
-from tuchanka.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.catalogue import CATALOGUE
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

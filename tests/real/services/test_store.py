@@ -7,8 +7,8 @@ import pytest
 
 from tests.real.lab import AS_POSTGRES, wait_for
 from tests.real.services.lab import EXAMPLE, NODE, RAW, LabWithServices
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.secrets import authority_files
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.secrets import authority_files
 from tuchanka.topology.load import load
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]

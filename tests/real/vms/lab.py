@@ -5,11 +5,11 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from tests.real.lab import RealLab
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.lab import Lab
-from tuchanka.providers import registry
-from tuchanka.providers.base import Machine, make_ready
-from tuchanka.stages import machines
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.machines.base import Machine, make_ready
+from tuchanka.machines.providers import registry
+from tuchanka.manage.install import machines
 from tuchanka.topology.load import load
 from tuchanka.waiting import at_pace
 

@@ -4,15 +4,15 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.secrets import client_config
 from tuchanka.files import File, write_atomically
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.lab import Lab
-from tuchanka.lab.secrets import client_config
-from tuchanka.providers import disk_images, guest, images
-from tuchanka.providers.base import make_ready
-from tuchanka.providers.libvirt.machine import LibvirtMachine
-from tuchanka.providers.libvirt.provider import LibvirtProvider
-from tuchanka.stages import machines
+from tuchanka.machines.base import make_ready
+from tuchanka.machines.providers import disk_images, guest, images
+from tuchanka.machines.providers.libvirt.machine import LibvirtMachine
+from tuchanka.machines.providers.libvirt.provider import LibvirtProvider
+from tuchanka.manage.install import machines
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 from tuchanka.waiting import together

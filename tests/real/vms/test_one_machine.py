@@ -8,10 +8,10 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import RealLab, new_lab
 from tests.real.vms.lab import on_one_machine
+from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import MachineError
 from tuchanka.files import File
-from tuchanka.lab.lab import Lab
-from tuchanka.providers.base import Machine
+from tuchanka.machines.base import Machine
 from tuchanka.waiting import truth, wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]

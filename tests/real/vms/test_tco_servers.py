@@ -20,11 +20,11 @@ from tests.real.conftest import Watched
 from tests.real.lab import new_lab
 from tests.real.vms.lab import EXAMPLE
 from tests.real.vms.servers import boot_servers
-from tuchanka.lab.lab import Lab
-from tuchanka.providers import powerlog
-from tuchanka.providers.base import Stop
-from tuchanka.providers.libvirt.provider import EMULATED_PACE
-from tuchanka.providers.paths import LabPaths
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.machines.base import Stop
+from tuchanka.machines.providers import powerlog
+from tuchanka.machines.providers.libvirt.provider import EMULATED_PACE
+from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.waiting import at_pace, wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -38,7 +38,7 @@ STOP_SBD = "pids=$(pgrep -x 'sbd|pacemaker-contr'); (sleep 4; kill -STOP $pids) 
 COMMAND_S = 1800.0
 PATIENT_PROGRAM = f"""\
 import sys
-from tuchanka.cli.main import main
+from tuchanka.ui.cli.main import main
 from tuchanka.waiting import at_pace
 with at_pace({EMULATED_PACE}):
     sys.exit(main())

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.lab import secrets
-from tuchanka.lab.folder import LabFolder
-from tuchanka.lab.system import system_files
-from tuchanka.providers.virtualbox.machine import VirtualBoxMachine, colons, free_port, mac
-from tuchanka.providers.virtualbox.provider import VirtualBoxProvider
+from tuchanka.cluster.deployment import secrets
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.system import system_files
+from tuchanka.machines.providers.virtualbox.machine import VirtualBoxMachine, colons, free_port, mac
+from tuchanka.machines.providers.virtualbox.provider import VirtualBoxProvider
 from tuchanka.topology.load import load
 from tuchanka.waiting import at_pace, truth, wait_until
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tuchanka.errors import MachineError
-from tuchanka.providers.virtualbox import manage
-from tuchanka.providers.virtualbox.provider import VirtualBoxProvider, destroy
+from tuchanka.machines.providers.virtualbox import manage
+from tuchanka.machines.providers.virtualbox.provider import VirtualBoxProvider, destroy
 from tuchanka.topology.load import load
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]

@@ -28,7 +28,7 @@ from tuchanka.topology.services import Directory
 from tuchanka.topology.types import DIRECTORY, KDC, Cluster, Instance, Topology
 
 PACKAGE = "tuchanka.services.accounts"
-ROLES_MODULE = "tuchanka.accounts.sync"
+ROLES_MODULE = "tuchanka.postgres.accounts.sync"
 SYSTEMD = "/etc/systemd/system"
 KEYTABS = "/etc/tuchanka/keytabs"
 """What a node's keytabs are made from: orders for ktutil(1), or the user's own keytab in Base64."""

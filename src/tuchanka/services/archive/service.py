@@ -160,7 +160,7 @@ SERVER, SERVER_PORT = "pgbackrest.service", 8432
 """What lets other nodes read this one's disk for their backups."""
 LEAST_VERSION = "2.54"
 """Of pgBackRest: the first that takes a backup from the primary when no standby is there."""
-KEEPER_MODULE = "tuchanka.archive.keeper"
+KEEPER_MODULE = "tuchanka.cluster.archive.keeper"
 UNITS = "/etc/systemd/system"
 
 

@@ -7,13 +7,13 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
-from tuchanka.archive.contents import archive_status
+from tuchanka.cluster.archive.contents import archive_status
+from tuchanka.cluster.contract.stack import Unsettled
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import DeadlineExceeded, MachineError, TuchankaError
-from tuchanka.events import Audited, Event, MachineStopped
-from tuchanka.events.facts import FEW_FILES, CopyFacts, NodeFacts
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.stack import Unsettled
-from tuchanka.providers.base import Node, PowerLog, Watchdog
+from tuchanka.machines.base import Node, PowerLog, Watchdog
+from tuchanka.measure.events import Audited, Event, MachineStopped
+from tuchanka.measure.events.facts import FEW_FILES, CopyFacts, NodeFacts
 from tuchanka.stacks.common.node_facts import Moment, differing
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import paced, together

@@ -5,15 +5,15 @@ import hashlib
 import hmac
 import os
 
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import LabError
 from tuchanka.files import File
 from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
-from tuchanka.lab.configuration import configuration_of
-from tuchanka.lab.lab import Deployment
+from tuchanka.machines.base import Runner
 from tuchanka.postgres import pg_ctl, storage
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.psql import psql
-from tuchanka.providers.base import Runner
 from tuchanka.services import heartbeat, registry
 from tuchanka.stacks.common.replication_tls import trust_new_instance
 from tuchanka.topology.types import Instance

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from tuchanka.events.facts import ArchiveFacts, CopyFacts, NodeFacts
+from tuchanka.measure.events.facts import ArchiveFacts, CopyFacts, NodeFacts
 from tuchanka.postgres.controldata import lsn, parse_history
 from tuchanka.postgres.psql import AS_POSTGRES, command
 from tuchanka.postgres.waiting import COUNT, read_count

@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 
 from tuchanka.cluster.alarms import figures, judged
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.service_health import around
+from tuchanka.cluster.deployment.service_health import problems as of_services
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.state import ClusterState
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.service_health import around
-from tuchanka.lab.service_health import problems as of_services
 from tuchanka.topology.types import Cluster
 
 

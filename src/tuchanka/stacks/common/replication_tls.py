@@ -10,18 +10,18 @@ import shlex
 from collections.abc import Iterable, Sequence
 from importlib.resources import files
 
+from tuchanka.cluster.contract.configuration import Migration, WriteFiles
+from tuchanka.cluster.deployment.edits import filter_file, replace_file
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.secrets import authority
 from tuchanka.errors import DeadlineExceeded, LabError
 from tuchanka.files import File
-from tuchanka.lab.configuration import Migration, WriteFiles
-from tuchanka.lab.edits import filter_file, replace_file
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Progress
-from tuchanka.lab.secrets import authority
+from tuchanka.machines.base import Node
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.replicator import trust_file, verifying
 from tuchanka.postgres.tls import listens_everywhere, offers_tls, wanted_settings
-from tuchanka.providers.base import Node
 from tuchanka.services.base import LAB_CA
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together, wait_until

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
 
-from tuchanka.lab.blueprint import Blueprint
+from tuchanka.cluster.contract.blueprint import Blueprint
 from tuchanka.prediction import Reaction, TimingSheet
 from tuchanka.stacks.pacemaker import lint
 from tuchanka.stacks.pacemaker.render.fencing import password_files

@@ -14,7 +14,7 @@ from pathlib import Path
 from zoneinfo import ZoneInfo
 
 from tuchanka.cluster.alarms import Figure, figures_of
-from tuchanka.monitoring.prometheus import UNREADABLE, serve, with_alarms
+from tuchanka.cluster.monitoring.prometheus import UNREADABLE, serve, with_alarms
 from tuchanka.postgres.jobs import read_jobs, stuck
 from tuchanka.sections import read_sections
 from tuchanka.services.zabbix.monitored import MONITORED, Monitored, read_monitored

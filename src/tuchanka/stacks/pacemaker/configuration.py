@@ -7,20 +7,20 @@ from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
 
+from tuchanka.cluster.contract.configuration import Configuration, Members, Migration, Part, Usage
+from tuchanka.cluster.deployment.late_address import LATE_ADDRESS
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import LabError
 from tuchanka.files import File, write_atomically
-from tuchanka.helpers import files as helpers
-from tuchanka.lab.configuration import Configuration, Members, Migration, Part, Usage
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.late_address import LATE_ADDRESS
+from tuchanka.machines.base import Node
+from tuchanka.machines.providers.machine import as_tar
+from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.postgres.psql import AS_POSTGRES
-from tuchanka.providers.base import Node
-from tuchanka.providers.machine import as_tar
-from tuchanka.providers.unattended import run_to_its_end
 from tuchanka.sections import limited
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.pacemaker import cib
+from tuchanka.stacks.pacemaker.helpers import files as helpers
 from tuchanka.stacks.pacemaker.observe.crm import CIB, device_resource
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC

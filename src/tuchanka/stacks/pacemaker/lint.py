@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from tuchanka.helpers.files import wrapped
+from tuchanka.stacks.pacemaker.helpers.files import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import timing_of, timing_with_exact_watchdogs, unfenced
 from tuchanka.stacks.pacemaker.timing.rules import LEVELS, least_fencing_ms, rules
 from tuchanka.topology.machines import UNMEASURED_FACTOR

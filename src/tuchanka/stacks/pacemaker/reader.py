@@ -8,7 +8,7 @@ from functools import partial
 from xml.etree import ElementTree
 
 from tuchanka.errors import LabError
-from tuchanka.events.journal import JournalRule
+from tuchanka.measure.events.journal import JournalRule
 from tuchanka.sections import limited
 from tuchanka.stacks.common import survey
 from tuchanka.stacks.common.survey import ASK_S, Account, Host, Table, plain_name

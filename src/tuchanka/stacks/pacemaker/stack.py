@@ -5,18 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 from tuchanka.cluster.alarms import figures, judged
-from tuchanka.cluster.health import problems
-from tuchanka.events import Event
-from tuchanka.events.journal import JournalRule
-from tuchanka.files import File
-from tuchanka.helpers.files import AGENT
-from tuchanka.importing import lazily
-from tuchanka.lab.lab import Deployment, Lab
-from tuchanka.lab.progress import Note, Progress
-from tuchanka.lab.servers import Bare
-from tuchanka.lab.service_health import around
-from tuchanka.lab.service_health import problems as of_services
-from tuchanka.lab.stack import (
+from tuchanka.cluster.contract.stack import (
     Absence,
     ColdStart,
     Fencer,
@@ -32,9 +21,20 @@ from tuchanka.lab.stack import (
     Unfinished,
     Unsettled,
 )
+from tuchanka.cluster.deployment.model import Deployment, Lab
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.cluster.deployment.servers import Bare
+from tuchanka.cluster.deployment.service_health import around
+from tuchanka.cluster.deployment.service_health import problems as of_services
+from tuchanka.cluster.health import problems
+from tuchanka.files import File
+from tuchanka.importing import lazily
+from tuchanka.machines.base import Node
+from tuchanka.measure.events import Event
+from tuchanka.measure.events.journal import JournalRule
 from tuchanka.prediction import Prediction, Reaction
-from tuchanka.providers.base import Node
 from tuchanka.services.archive.service import archived_here
+from tuchanka.stacks.pacemaker.helpers.files import AGENT
 from tuchanka.stacks.pacemaker.observe.journal import EVIDENCE, RULES
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState

@@ -3,7 +3,7 @@
 import json
 from dataclasses import replace
 
-from tuchanka.events.facts import NodeFacts, QuorumFacts
+from tuchanka.measure.events.facts import NodeFacts, QuorumFacts
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.stacks.common import node_facts
 from tuchanka.stacks.common.node_facts import Moment

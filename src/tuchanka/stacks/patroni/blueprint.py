@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
 
+from tuchanka.cluster.contract.blueprint import Blueprint
+from tuchanka.cluster.deployment.model import Lab
 from tuchanka.files import File
-from tuchanka.lab.blueprint import Blueprint
-from tuchanka.lab.lab import Lab
 from tuchanka.prediction import Reaction, TimingSheet
 from tuchanka.stacks.patroni import lint
 from tuchanka.stacks.patroni.settings import KEYS, WATCHDOG_S, Settings, margin_s, predict, rules, settings_of

@@ -9,9 +9,9 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
+from tuchanka.cluster.contract.configuration import Configuration, Members, Migration, Needs, Part, Port, Usage
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.files import File
-from tuchanka.lab.configuration import Configuration, Members, Migration, Needs, Part, Port, Usage
-from tuchanka.lab.lab import Deployment
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.patroni import etcd_tls, lease, operate, planned_work, render

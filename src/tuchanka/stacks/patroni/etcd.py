@@ -7,10 +7,10 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
 from tuchanka.errors import LabError
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Note
-from tuchanka.providers.base import Node
+from tuchanka.machines.base import Node
 from tuchanka.sizes import size
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, ETCD_CONFIG, ETCD_DATA, ETCDCTL, endpoints, members
 from tuchanka.stacks.patroni.reports import FILLING, QUOTA, QUOTA_OF, read_stores

@@ -16,16 +16,24 @@ from collections.abc import Sequence
 from importlib import resources
 from typing import get_args
 
+from tuchanka.cluster.contract.configuration import Migration, WriteFiles
+from tuchanka.cluster.deployment.edits import (
+    ADD_TO_RECORD,
+    NEW,
+    RENAME,
+    edit_file,
+    read_text,
+    record_line,
+    replace_file,
+)
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.record import RECORD
 from tuchanka.errors import LabError
 from tuchanka.files import File
-from tuchanka.lab.configuration import Migration, WriteFiles
-from tuchanka.lab.edits import ADD_TO_RECORD, NEW, RENAME, edit_file, read_text, record_line, replace_file
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Progress
-from tuchanka.lab.record import RECORD
+from tuchanka.machines.base import Node
+from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.postgres.replicator import trust_file
-from tuchanka.providers.base import Node
-from tuchanka.providers.unattended import run_to_its_end
 from tuchanka.stacks.patroni import render
 from tuchanka.stacks.patroni.names import (
     AS_ETCD_CLIENT,

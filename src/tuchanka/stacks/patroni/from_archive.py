@@ -2,12 +2,12 @@
 
 from collections.abc import Sequence
 
-from tuchanka.archive.refill import put_others_aside
+from tuchanka.cluster.archive.refill import put_others_aside
+from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.errors import RestoreRefused
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Note, Progress
-from tuchanka.lab.stack import Refill
-from tuchanka.providers.base import Node
+from tuchanka.machines.base import Node
 from tuchanka.stacks.common.instance import set_passwords
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE, InstanceNames, endpoints
 from tuchanka.stacks.patroni.operate import HEALTHY_S, bring_up, enable, observe, start_etcd, stop_instances

@@ -5,7 +5,7 @@ Pure. To follow another wording of theirs, change ``RULES`` and nothing else.
 
 from collections.abc import Mapping
 
-from tuchanka.events.journal import PROMOTION_DONE, PROMOTION_STARTED, TOKEN_LOST, VIP_UP, VOTED, JournalRule
+from tuchanka.measure.events.journal import PROMOTION_DONE, PROMOTION_STARTED, TOKEN_LOST, VIP_UP, VOTED, JournalRule
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE
 
 RULES: tuple[JournalRule, ...] = (

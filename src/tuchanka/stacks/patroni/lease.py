@@ -8,9 +8,9 @@ every Patroni has the longer lease, and shrinks before the lease does.
 import json
 from collections.abc import Sequence
 
+from tuchanka.cluster.contract.configuration import PARTS, Part
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import LabError
-from tuchanka.lab.configuration import PARTS, Part
-from tuchanka.lab.lab import Deployment
 from tuchanka.stacks.patroni.settings import settings_of
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together, wait_until

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import DeadlineExceeded, MachineError
-from tuchanka.lab.lab import Deployment
-from tuchanka.providers.base import Node, make_ready
+from tuchanka.machines.base import Node, make_ready
 from tuchanka.stacks.patroni import operate
 from tuchanka.stacks.patroni.names import (
     AS_ETCD_CLIENT,

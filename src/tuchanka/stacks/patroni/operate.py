@@ -10,15 +10,15 @@ from collections.abc import Hashable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from tuchanka.cluster.deployment.asking import ask, why_silent
+from tuchanka.cluster.deployment.model import Deployment, Lab
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.cluster.health import problems
 from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, MachineError
-from tuchanka.lab.asking import ask, why_silent
-from tuchanka.lab.lab import Deployment, Lab
-from tuchanka.lab.progress import Note, Progress
-from tuchanka.lab.servers import Bare
+from tuchanka.machines.base import Completed, Node, Power, make_ready
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.trial_start import NOT_THE_DATA
-from tuchanka.providers.base import Completed, Node, Power, make_ready
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.patroni import etcd_tls
 from tuchanka.stacks.patroni.etcd import go_on_alone, make_room

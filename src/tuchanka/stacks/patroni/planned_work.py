@@ -3,11 +3,11 @@
 from collections.abc import Iterable
 from typing import Literal
 
+from tuchanka.cluster.contract.stack import Switch, Unfinished, unfit_to_take_over
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
 from tuchanka.errors import LabError, SwitchoverRefused, UnknownName
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Note
-from tuchanka.lab.stack import Switch, Unfinished, unfit_to_take_over
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
 from tuchanka.sizes import size

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from urllib.parse import urlsplit
 
 from tuchanka.errors import LabError
-from tuchanka.events.journal import PROMOTION_DONE, TOKEN_LOST, VIP_UP, VOTED, JournalRule
+from tuchanka.measure.events.journal import PROMOTION_DONE, TOKEN_LOST, VIP_UP, VOTED, JournalRule
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.sections import limited
 from tuchanka.stacks.common import survey

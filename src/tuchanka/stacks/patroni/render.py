@@ -5,8 +5,8 @@ from dataclasses import replace
 from importlib import resources
 from typing import Literal
 
+from tuchanka.cluster.deployment.late_address import LATE_ADDRESS, wait_for_address
 from tuchanka.files import File
-from tuchanka.lab.late_address import LATE_ADDRESS, wait_for_address
 from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.replicator import trust_file
 from tuchanka.postgres.tls import listen_addresses, offers_tls

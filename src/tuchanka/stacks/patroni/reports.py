@@ -12,9 +12,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, QuorumState, VipState
+from tuchanka.machines.base import PowerState
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.readiness import Reason
-from tuchanka.providers.base import PowerState
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.sizes import size
 from tuchanka.stacks.common import readiness

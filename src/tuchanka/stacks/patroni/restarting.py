@@ -7,9 +7,9 @@ is lost meanwhile, a timer on the other nodes does. A pause without such a timer
 from collections.abc import Sequence
 from importlib import resources
 
-from tuchanka.lab.lab import Deployment
-from tuchanka.providers.base import Node
-from tuchanka.providers.unattended import run_to_its_end
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.machines.base import Node
+from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE, InstanceNames, endpoints
 from tuchanka.stacks.patroni.render import PACKAGE, UNITS
 from tuchanka.stacks.patroni.settings import settings_of

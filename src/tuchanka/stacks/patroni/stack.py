@@ -4,13 +4,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Literal
 
-from tuchanka.events import Event
-from tuchanka.events.journal import JournalRule
-from tuchanka.files import File
-from tuchanka.lab.lab import Deployment, Lab
-from tuchanka.lab.progress import Note, Progress
-from tuchanka.lab.servers import Bare
-from tuchanka.lab.stack import (
+from tuchanka.cluster.contract.stack import (
     Absence,
     ColdStart,
     FinishAudit,
@@ -24,8 +18,14 @@ from tuchanka.lab.stack import (
     Unfinished,
     Unsettled,
 )
+from tuchanka.cluster.deployment.model import Deployment, Lab
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.cluster.deployment.servers import Bare
+from tuchanka.files import File
+from tuchanka.machines.base import Node
+from tuchanka.measure.events import Event
+from tuchanka.measure.events.journal import JournalRule
 from tuchanka.prediction import Prediction, Reaction
-from tuchanka.providers.base import Node
 from tuchanka.stacks.common import audit, on_duty
 from tuchanka.stacks.patroni import audit_facts, from_archive, journal, operate, planned_work, render, settings
 from tuchanka.stacks.patroni.reports import PatroniState

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from tuchanka.events.journal import (
+from tuchanka.measure.events.journal import (
     ANEW,
     ENDED,
     FENCING_ASKED,

@@ -2,10 +2,10 @@
 
 import shlex
 
+from tuchanka.cluster.deployment.asking import ask, why_silent
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import DeadlineExceeded, LabError, MachineError
-from tuchanka.lab.asking import ask, why_silent
-from tuchanka.lab.lab import Deployment
-from tuchanka.providers.base import Node, Power, Watchdog, WatchdogState
+from tuchanka.machines.base import Node, Power, Watchdog, WatchdogState
 from tuchanka.sections import limited, side_by_side
 from tuchanka.stacks.common import copies
 from tuchanka.stacks.pacemaker.observe import readiness

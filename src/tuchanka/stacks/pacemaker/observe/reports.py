@@ -10,8 +10,8 @@ from tuchanka.cluster.state import (
     QuorumState,
     VipState,
 )
+from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.postgres.tls import listen_addresses
-from tuchanka.providers.base import PowerState, WatchdogState
 from tuchanka.sections import read_sections
 from tuchanka.stacks.common.copies import Answer, copies, read_answers
 from tuchanka.stacks.common.readiness import pending

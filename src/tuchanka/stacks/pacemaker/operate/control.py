@@ -5,13 +5,13 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Literal
 
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.cluster.health import problems
 from tuchanka.errors import DeadlineExceeded, LabError, MachineError, SwitchoverRefused, TuchankaError
 from tuchanka.instance_paths import START_AGREED
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Note
-from tuchanka.lab.system import ENABLE
-from tuchanka.providers.base import Node, Power, make_ready
+from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.switchover import catch_up_without, standby_refusal

@@ -6,13 +6,13 @@ Source: the FenceAgentAPI of fence-agents (status of ``status``: 0 on, 2 off, an
 import time
 from typing import Literal
 
+from tuchanka.cluster.contract.stack import DeviceAnswer, FencingPlan
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.state import ClusterState
 from tuchanka.errors import DeadlineExceeded, LabError, MachineError, SwitchoverRefused
-from tuchanka.events.journal import Fencing
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Note
-from tuchanka.lab.stack import DeviceAnswer, FencingPlan
-from tuchanka.providers.base import Node
+from tuchanka.machines.base import Node
+from tuchanka.measure.events.journal import Fencing
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate.switchover import standby_refusal
 from tuchanka.stacks.pacemaker.render.fencing import agent_input

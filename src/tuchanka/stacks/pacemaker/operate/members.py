@@ -5,10 +5,10 @@ Sources: corosync.conf(5) on what a reload takes; Pacemaker Administration, "Clu
 
 from collections.abc import Sequence
 
-from tuchanka.lab.configuration import Needs, Port
-from tuchanka.lab.lab import Deployment
+from tuchanka.cluster.contract.configuration import Needs, Port
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.machines.base import Node, make_ready
 from tuchanka.postgres.identity import forget_identifier
-from tuchanka.providers.base import Node, make_ready
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.observe.nodes import observe

@@ -1,9 +1,9 @@
 """Restarts, a node's absence for an update, and the end of planned work that was interrupted."""
 
+from tuchanka.cluster.contract.stack import Absence, Unfinished
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.errors import LabError
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Note, Progress
-from tuchanka.lab.stack import Absence, Unfinished
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control, switchover
 from tuchanka.topology.types import Cluster, Instance

@@ -3,8 +3,8 @@
 import re
 from typing import Literal
 
-from tuchanka.lab.lab import Deployment
-from tuchanka.providers.base import Node
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.machines.base import Node
 from tuchanka.stacks.pacemaker.operate.control import find_contact
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together

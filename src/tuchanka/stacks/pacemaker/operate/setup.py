@@ -12,15 +12,15 @@ slow processor in protecting the key on its way.
 from collections.abc import Sequence
 from pathlib import Path
 
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.servers import Bare
+from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.files import File
-from tuchanka.helpers.files import AGENT
-from tuchanka.lab.lab import Lab
-from tuchanka.lab.servers import Bare
-from tuchanka.lab.system import ENABLE
+from tuchanka.machines.base import Node, make_ready
 from tuchanka.postgres.identity import RECORDS
-from tuchanka.providers.base import Node, make_ready
 from tuchanka.services.archive.paths import REFUSED
 from tuchanka.stacks.common import instance as instances
+from tuchanka.stacks.pacemaker.helpers.files import AGENT
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.render import pcs_scripts
 from tuchanka.stacks.pacemaker.render.pcs import scripts

@@ -10,13 +10,13 @@ import time
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
+from tuchanka.cluster.contract.stack import Switch, unfit_to_take_over
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
 from tuchanka.errors import DeadlineExceeded, LabError, MachineError, SwitchoverRefused, UnknownName
 from tuchanka.files import write_atomically
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Note
-from tuchanka.lab.stack import Switch, unfit_to_take_over
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql

@@ -7,7 +7,7 @@ import math
 from collections.abc import Mapping
 
 from tuchanka.files import File
-from tuchanka.helpers.files import at_once
+from tuchanka.stacks.pacemaker.helpers.files import at_once
 from tuchanka.stacks.pacemaker.observe.crm import device_resource
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.templating import fill

@@ -3,14 +3,13 @@
 import math
 import shlex
 
+from tuchanka.cluster.deployment.late_address import LATE_ADDRESS, wait_for_address
 from tuchanka.files import File
-from tuchanka.helpers.files import UNITS
-from tuchanka.lab.late_address import LATE_ADDRESS, wait_for_address
+from tuchanka.machines.providers import registry as providers
 from tuchanka.node_program import program
 from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.jobs import QUERY
 from tuchanka.postgres.psql import AS_POSTGRES, command
-from tuchanka.providers import registry as providers
 from tuchanka.sections import limited, side_by_side
 from tuchanka.services import registry
 from tuchanka.services.archive import service
@@ -19,6 +18,7 @@ from tuchanka.services.extensions import CRON
 from tuchanka.services.zabbix.names import SERVICES, jobs_section
 from tuchanka.services.zabbix.service import LOOK_PROGRAM, ZabbixAgents
 from tuchanka.stacks.common.storage import storage_files
+from tuchanka.stacks.pacemaker.helpers.files import UNITS
 from tuchanka.stacks.pacemaker.observe import readiness
 from tuchanka.stacks.pacemaker.observe.nodes import report_sections
 from tuchanka.stacks.pacemaker.render import pcs

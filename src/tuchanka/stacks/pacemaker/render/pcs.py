@@ -10,8 +10,8 @@ its node.
 """
 
 from tuchanka.files import File
-from tuchanka.helpers.files import Settings, agent, helper_files
 from tuchanka.instance_paths import PG_SOCKETS
+from tuchanka.stacks.pacemaker.helpers.files import Settings, agent, helper_files
 from tuchanka.stacks.pacemaker.render import fencing
 from tuchanka.stacks.pacemaker.render.fencing import wrapped_agents
 from tuchanka.stacks.pacemaker.timing.derive import timing_of

@@ -10,6 +10,7 @@ from typing import get_args
 
 from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError
 from tuchanka.instance_paths import PGPASS, InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres import pg_ctl, replicator, trial_start
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.data_files import handle
@@ -18,7 +19,6 @@ from tuchanka.postgres.identity import forget_identifier
 from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.recover import RECOVER_S, recover
 from tuchanka.postgres.trial_start import NOT_THE_DATA
-from tuchanka.providers.base import Runner
 from tuchanka.stacks.pacemaker.restore.plan import Method, RestoreStep
 
 # Of what the server itself can't read a base backup can't be made. Its user is asked, as the server would be; what is

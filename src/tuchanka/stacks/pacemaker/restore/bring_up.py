@@ -2,11 +2,11 @@
 
 from collections.abc import Collection
 
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
 from tuchanka.errors import DeadlineExceeded, RestoreRefused
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Note, Progress
-from tuchanka.providers.base import Power, make_ready
+from tuchanka.machines.base import Power, make_ready
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.control import wait_healthy

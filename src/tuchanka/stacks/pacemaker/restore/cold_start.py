@@ -3,14 +3,14 @@
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import LabError
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Progress
+from tuchanka.machines.base import Node
 from tuchanka.postgres.controldata import ControlData, lsn, position_text
 from tuchanka.postgres.identity import refuse_other_server
 from tuchanka.postgres.recover import recover
 from tuchanka.postgres.wal import NO_LOG, SEGMENT_BYTES, Log
-from tuchanka.providers.base import Node
 from tuchanka.sizes import size
 from tuchanka.stacks.pacemaker.observe.readiness import LAST_RECORDS
 from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node

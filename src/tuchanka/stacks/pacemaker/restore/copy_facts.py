@@ -7,13 +7,13 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres import replicator, storage
 from tuchanka.postgres.controldata import ControlData, lsn, parse_controldata, parse_history, position_text
 from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.pg_ctl import runs
 from tuchanka.postgres.wal import NO_LOG, Log, Segment, end_of_run, newest_run, parse_waldump, segment_name, segments
 from tuchanka.postgres.written import NO_TAIL, STOPPED_BYTES, Tail, written_after
-from tuchanka.providers.base import Runner
 from tuchanka.sections import read_sections
 from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room
 

@@ -7,14 +7,14 @@ further than what was filled, and a node that isn't started at all would be fenc
 
 from collections.abc import Sequence
 
-from tuchanka.archive.refill import put_others_aside
+from tuchanka.cluster.archive.refill import put_others_aside
+from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import RestoreRefused
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Progress
-from tuchanka.lab.stack import Refill
+from tuchanka.machines.base import Power, make_ready
 from tuchanka.postgres import storage
 from tuchanka.postgres.identity import forget_identifier
-from tuchanka.providers.base import Power, make_ready
 from tuchanka.stacks.common.instance import set_passwords
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate import control

@@ -2,9 +2,9 @@
 
 from typing import Literal
 
+from tuchanka.cluster.contract.stack import Purpose
 from tuchanka.cluster.state import ClusterState
 from tuchanka.errors import LabError
-from tuchanka.lab.stack import Purpose
 
 Need = Literal["nothing", "time", "cold start"]
 

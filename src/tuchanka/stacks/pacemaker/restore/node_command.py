@@ -13,10 +13,10 @@ from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, TuchankaError
+from tuchanka.machines.base import Runner
 from tuchanka.postgres import replicator, trial_start
 from tuchanka.postgres.recover import recover
 from tuchanka.postgres.this_machine import ThisMachine
-from tuchanka.providers.base import Runner
 from tuchanka.stacks.pacemaker.restore import attempts as able
 from tuchanka.stacks.pacemaker.restore import on_boot
 from tuchanka.stacks.pacemaker.restore.attempts import (

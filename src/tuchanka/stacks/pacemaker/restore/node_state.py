@@ -17,11 +17,11 @@ from typing import Any
 from tuchanka.cluster.state import QuorumState
 from tuchanka.errors import DeadlineExceeded, LabError, UnknownName
 from tuchanka.instance_paths import PGPASS, InstancePaths
+from tuchanka.machines.base import Runner
 from tuchanka.postgres.controldata import parse_history
 from tuchanka.postgres.identity import refuse_other_server
 from tuchanka.postgres.psql import AS_POSTGRES, command
 from tuchanka.postgres.replicator import tablespaces
-from tuchanka.providers.base import Runner
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.stacks.pacemaker.observe.crm import CrmView, parse, read_quorum
 from tuchanka.stacks.pacemaker.restore.copy_facts import (

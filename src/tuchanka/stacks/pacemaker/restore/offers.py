@@ -4,10 +4,10 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
 
+from tuchanka.cluster.contract.stack import ColdStart, PlannedStep, Purpose, Restore
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeadlineExceeded
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Progress
-from tuchanka.lab.stack import ColdStart, PlannedStep, Purpose, Restore
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.render.files import noticed_ms

@@ -16,9 +16,9 @@ from typing import Literal
 
 from tuchanka.errors import LabError
 from tuchanka.instance_paths import START_AGREED
+from tuchanka.machines.base import Runner
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.controldata import lsn, position_text
-from tuchanka.providers.base import Runner
 from tuchanka.stacks.pacemaker.restore.copy_facts import has_other_log, look_at_copy
 from tuchanka.stacks.pacemaker.restore.node_state import (
     KeptInstance,

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
-from tuchanka.archive.contents import ArchiveSeen
+from tuchanka.cluster.archive.contents import ArchiveSeen
 from tuchanka.errors import LabError, RestoreRefused
 from tuchanka.postgres.controldata import ControlData, lsn, position_text
 from tuchanka.postgres.discarded_wal import DiscardedWal

@@ -9,14 +9,15 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from tuchanka.archive.contents import ArchiveSeen, look_at_archive
-from tuchanka.archive.lineage import Lineage
-from tuchanka.archive.restore import delta_restore
+from tuchanka.cluster.archive.contents import ArchiveSeen, look_at_archive
+from tuchanka.cluster.archive.lineage import Lineage
+from tuchanka.cluster.archive.restore import delta_restore
+from tuchanka.cluster.contract.stack import primary_node
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
 from tuchanka.errors import DeadlineExceeded, LabError, MachineError, UnknownName
-from tuchanka.lab.lab import Deployment
-from tuchanka.lab.progress import Note, Progress
-from tuchanka.lab.stack import primary_node
+from tuchanka.machines.base import Node, Runner, make_ready
 from tuchanka.postgres import replicator, trial_start
 from tuchanka.postgres.controldata import lsn, parse_history
 from tuchanka.postgres.data_files import handle
@@ -26,7 +27,6 @@ from tuchanka.postgres.psql import psql
 from tuchanka.postgres.replicator import tablespaces
 from tuchanka.postgres.rewind import rewind, tidy
 from tuchanka.postgres.wal import SEGMENT_BYTES, segments
-from tuchanka.providers.base import Node, Runner, make_ready
 from tuchanka.sizes import size
 from tuchanka.stacks.common.instance import replicator_files
 from tuchanka.stacks.pacemaker.observe.nodes import observe

@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import permutations
 
+from tuchanka.cluster.contract.configuration import PARTS, Part
 from tuchanka.errors import LabError
-from tuchanka.helpers.files import wrapped
-from tuchanka.lab.configuration import PARTS, Part
 from tuchanka.prediction import RuleResult
+from tuchanka.stacks.pacemaker.helpers.files import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import KEYS
 from tuchanka.stacks.pacemaker.timing.rules import rules
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing

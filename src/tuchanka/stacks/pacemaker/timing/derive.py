@@ -7,8 +7,8 @@ from contextlib import suppress
 from dataclasses import fields, replace
 from typing import Any
 
+from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import DeadlineExceeded, MachineError, TopologyError
-from tuchanka.lab.lab import Lab
 from tuchanka.stacks.pacemaker.adopt.cib import seconds
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms

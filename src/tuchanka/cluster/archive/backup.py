@@ -1,0 +1,161 @@
+"""Backups on request, and what is refused or checked before: pgBackRest on the primary's node."""
+
+import re
+
+from tuchanka.cluster.archive import pgbackrest
+from tuchanka.cluster.archive.contents import must_answer, push_histories
+from tuchanka.cluster.archive.pgbackrest import Backup, Kind
+from tuchanka.cluster.archive.restore import Start, Target, find_start
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import CommandFailed, LabError
+from tuchanka.machines.base import Runner
+from tuchanka.postgres.psql import psql
+from tuchanka.quoting import literal
+from tuchanka.services.archive.paths import keeper_unit
+from tuchanka.topology.types import Instance
+from tuchanka.waiting import wait_until
+
+
+def must_be_archived(lab: Deployment, instance: Instance) -> None:
+    """Refuse an instance without an archive.
+
+    Raises:
+        LabError: it has none.
+    """
+    if lab.topology.archive is None or not instance.archive:
+        raise LabError(
+            f"{instance.name} has no archive",
+            where=lab.topology.source,
+            hint="see docs/how-to/archive.md for how to get one",
+        )
+
+
+async def must_reach(
+    lab: Deployment, instance: Instance, node: str, target: Target, now: float, *, whole: bool = False
+) -> Start:
+    """Return how the archive gets to the target, as a node is told; ``now`` is in seconds since 1970.
+
+    ``whole``: it has everything that was written up to now.
+
+    Raises:
+        InputError: it can't have the target.
+        LabError: the instance isn't archived, the store doesn't answer, or WAL is missing on the way.
+    """
+    must_be_archived(lab, instance)
+    return await find_start(lab.machine(node), node, instance.name, target, now, whole=whole)
+
+
+# --- Backups on request, and the check of what the store has: pgBackRest on the primary's node
+
+BACKUP_S = 24 * 3600.0
+PUSH_S = 60.0
+IN_RECOVERY = "select pg_is_in_recovery()"
+LOCKED = "unable to acquire lock"
+# What is archived last says little: it may be the history of a timeline, or a part of a file. The commit, of nothing,
+# is later than every time that can be asked for: without one PostgreSQL can't tell that it has come to that time.
+SWITCH = """
+select from pg_current_xact_id();
+select from pg_switch_wal();
+select name from pg_ls_archive_statusdir() where name like '%.ready';
+"""
+DATA = "show data_directory"
+PUSHED = "select count(*) = 0 from pg_ls_archive_statusdir() where name in ({names})"
+
+
+async def make_backup(
+    machine: Runner, node: str, instance: str, kind: Kind, postgresql: int, port: int = 5432
+) -> Backup:
+    """Make a backup and return it; one that the keeper is making is waited for first.
+
+    Where there is no archive yet, or one of an older version of PostgreSQL, the keeper begins it, with a full backup.
+
+    Raises:
+        LabError: it failed; why.
+    """
+
+    async def made() -> bool:
+        try:
+            await machine.run(pgbackrest.backup_command(instance, kind), user="postgres", timeout=BACKUP_S)
+        except CommandFailed as error:
+            if LOCKED in error.output:
+                return False
+            if (await psql(machine, port, IN_RECOVERY, check=False)).stdout.strip() != "f":
+                raise LabError(
+                    f"the backup of {instance} ended, because the primary left the node",
+                    where=node,
+                    hint=f"'tuchanka archive backup {instance}' makes one where it is now",
+                ) from error
+            raise LabError(
+                f"the backup of {instance} failed: {pgbackrest.reason(error.output)}",
+                where=node,
+                hint="'tuchanka archive status' shows how the archive is",
+            ) from error
+        return True
+
+    # pgBackRest tries for long where the store refuses, and says less of why.
+    found = await must_answer(machine, node, instance)
+    if found.version != str(postgresql):
+        keeper = f"{keeper_unit(instance)}.service"
+        await machine.run(["systemctl", "start", keeper], timeout=BACKUP_S, check=False)
+        if first := (await must_answer(machine, node, instance)).last_full:
+            return first
+    await psql(machine, port, pgbackrest.BEFORE, timeout=BACKUP_S)
+    await wait_until(made, deadline_s=BACKUP_S, interval_s=1.0, what="the end of another backup")
+    last = (await must_answer(machine, node, instance)).last
+    assert last is not None  # noqa: S101 - it was made just now
+    return last
+
+
+async def push_all(machine: Runner, node: str, instance: str, port: int) -> None:
+    """Have everything that was written up to now archived.
+
+    Raises:
+        LabError: it isn't within a minute.
+    """
+    await push_histories(machine, instance, (await psql(machine, port, DATA)).stdout.strip())
+    waiting = (await psql(machine, port, SWITCH)).stdout.split()
+    if not waiting:
+        return
+    question = PUSHED.format(names=",".join(map(literal, waiting)))
+
+    async def pushed() -> bool:
+        return (await psql(machine, port, question)).stdout.strip() == "t"
+
+    await wait_until(
+        pushed,
+        deadline_s=PUSH_S,
+        interval_s=0.2,
+        what=f"the WAL of {instance} on its way from {node} to the archive",
+        hint="'tuchanka archive status' shows how the archive is",
+    )
+
+
+async def verify_files(machine: Runner, node: str, instance: str) -> tuple[str, ...]:
+    """Have every file in the store read and compared with its hash; return a line for each thing that is wrong.
+
+    Raises:
+        LabError: it could not be done.
+    """
+    if not (await must_answer(machine, node, instance)).exists:
+        return ()
+    command = pgbackrest.command(instance, "--output=text", "--verbose", "verify")
+    done = await machine.run(command, user="postgres", timeout=BACKUP_S, check=False)
+    if not done.stdout.strip():
+        raise LabError(
+            f"the archive of {instance} can't be verified: {pgbackrest.reason(done.stderr)}",
+            hint="'tuchanka archive status' shows how the archive is",
+        )
+    return damaged(done.stdout)
+
+
+def damaged(text: str) -> tuple[str, ...]:
+    """Return what a report of ``verify`` finds wrong, a line each: counts other than 0 belong to the line before."""
+    found, about = [], ""
+    for line in map(str.strip, text.splitlines()):
+        if re.search(r": [1-9]\d*(,|$)", line) and line.startswith("missing:"):
+            found.append(f"{about}: {line}")
+        elif line.startswith(("archiveId:", "backup:")):
+            about = line.partition(",")[0]
+    if not found and not re.search(r"^\s*status: ok$", text, re.MULTILINE):
+        found.append(f"pgbackrest verify: {' '.join(text.split())[:200]}")
+    return tuple(found)

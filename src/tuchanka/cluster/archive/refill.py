@@ -1,0 +1,134 @@
+"""Which copies are filled from an archive, and up to where: an earlier time, or the end where no copy is left.
+
+What happens around that is the stack's: ``Stack.start_from``.
+"""
+
+from tuchanka.cluster.archive.backup import must_reach
+from tuchanka.cluster.archive.restore import LATEST, RESERVE_BYTES, Target, refill
+from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.errors import LabError, RestoreRefused
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Node, Runner, make_ready
+from tuchanka.postgres import storage, trial_start
+from tuchanka.postgres.controldata import lsn, parse_controldata
+from tuchanka.postgres.data_files import handle
+from tuchanka.postgres.psql import psql
+from tuchanka.sizes import size
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import together
+
+# A copy that was half changed when a restore was killed is none.
+CONTROL = '[ -e "$1" ] || LC_ALL=C "$2/pg_controldata" -D "$3" 2>/dev/null'
+ROOM_S = 600.0
+USABLE = 'test -e "$1/PG_VERSION" || test -z "$(ls -A "$1" 2>/dev/null)"'
+# What is free there, and what the data has that is changed.
+ROOM = """
+folder=$1; while [ ! -e "$folder" ]; do folder=${folder%/*}; done
+df -B1 --output=avail "$folder" | tail -n 1
+du -sB1 "$1" 2>/dev/null || echo 0
+"""
+
+
+async def plan_total_loss(lab: Deployment, cluster: Cluster, *, force: bool, now: float) -> tuple[Refill, ...]:
+    """Switch the machines on, and return a copy to fill for each instance that has none left.
+
+    Raises:
+        RestoreRefused: a copy is left, which may have more than the archive; ``force`` gives it up.
+        LabError: an instance has nothing in the archive either, or the store doesn't answer.
+    """
+    await together(*map(make_ready, lab.machines_of((cluster,))))
+    found = []
+    for instance in cluster.instances:
+        left = await _left(lab, instance)
+        if left and not force:
+            node, position = max(left.items(), key=lambda one: lsn(one[1]))
+            raise RestoreRefused(
+                f"{instance.name}: {node} has data up to {position} at least, which may be more than the archive has",
+                where=cluster.name,
+                hint=f"'tuchanka restore {cluster.name}' starts from it; --force gives it up",
+            )
+        found.append(await _plan(lab, instance, LATEST, f"the data on {', '.join(left)}" if left else "", now))
+    return tuple(found)
+
+
+async def plan_point_in_time(lab: Deployment, instance: Instance, target: Target, now: float) -> Refill:
+    """Return the copy to fill; nothing is changed.
+
+    Raises:
+        InputError: the archive can't have the target.
+        LabError: the instance isn't archived, or the store doesn't answer.
+    """
+    return await _plan(lab, instance, target, f"everything that was written after {target}", now)
+
+
+# Temporary slots are those of initial copies.
+OUTSIDE = """
+select (select coalesce(string_agg(subname, ', ' order by subname), '') from pg_subscription)
+    || '|' || (select coalesce(string_agg(slot_name, ', ' order by slot_name), '')
+        from pg_replication_slots where slot_type = 'logical' and not temporary)
+"""
+
+
+async def stays_behind(machine: Runner, port: int) -> tuple[str, ...]:
+    """Return a line for each thing outside of the instance that doesn't go back with it, as its primary knows it."""
+    answer = (await psql(machine, port, OUTSIDE)).stdout.strip()
+    subscriptions, _, slots = answer.partition("|")
+    return (
+        *([f"the subscriptions {subscriptions} don't get again what they had since"] if subscriptions else ()),
+        *([f"the logical slots {slots} will be gone: who reads them has to begin anew"] if slots else ()),
+    )
+
+
+async def _plan(lab: Deployment, instance: Instance, target: Target, discards: str, now: float) -> Refill:
+    node, paths = instance.home, instance.paths
+    start = await must_reach(lab, instance, node, target, now)
+    machine = lab.machine(node)
+    await storage.run_as_root(machine, "mount", paths.storage)
+    done = await machine.run(["sh", "-c", USABLE, "usable", paths.data], check=False)
+    if done.status != 0:
+        # Whose files they are isn't known.
+        raise LabError(f"{paths.data} isn't empty, and isn't a data directory", where=node, hint="move it away")
+    shown = await machine.run(["sh", "-c", ROOM, "room", paths.data], timeout=ROOM_S, check=False)
+    free, used = (int(line.split()[0]) for line in shown.stdout.splitlines())
+    if free + used < start.backup.size + RESERVE_BYTES:
+        raise LabError(
+            f"the backup takes {size(start.backup.size)}, {size(free + used)} are free without the data there",
+            where=node,
+            hint="make room",
+        )
+    if said := await trial_start.refusal(machine, paths):
+        raise LabError(f"{instance.name} can't start: {said}", where=node, hint="correct that there first")
+
+    async def fill(note: Note) -> None:
+        await refill(lab.machine(node), paths, instance.port, target, note)
+
+    return Refill(instance.name, node, str(target), fill, alone=target == LATEST, discards=discards)
+
+
+async def _left(lab: Deployment, instance: Instance) -> dict[str, str]:
+    """Return node → the position that the copy there vouches for, of those that could be started."""
+    paths = instance.paths
+    command = ["sh", "-c", CONTROL, "control", paths.rewinding, paths.programs, paths.data]
+    # A copy on a disk that is not mounted is not lost.
+    await together(*(storage.run_as_root(lab.machine(node), "mount", paths.storage) for node in instance.nodes))
+    shown = await together(*(lab.machine(node).run(command, user="postgres", check=False) for node in instance.nodes))
+    return {
+        node: parse_controldata(one.stdout, where=node).position
+        for node, one in zip(instance.nodes, shown, strict=True)
+        if one.stdout.strip()
+    }
+
+
+async def put_others_aside(lab: Deployment, instance: Instance, filled: str, paths: InstancePaths) -> None:
+    """Put what other nodes have aside: on the same timeline it could be further than what the archive had."""
+
+    async def one(node: Node) -> None:
+        # A run that was killed after this has left no data, and its data as the old.
+        if (await node.run(["test", "-e", paths.data], check=False)).status == 0:
+            await handle(node, paths, "drop-old")
+        await handle(node, paths, "put-aside")
+        await storage.remove(node, paths.rewinding)
+
+    await together(*(one(lab.machine(name)) for name in instance.nodes if name != filled))

@@ -1,0 +1,600 @@
+"""Restores from an archive: up to where, into a data directory, into a cluster's, or into a server beside it."""
+
+import contextlib
+import re
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from typing import Literal, Protocol
+from zoneinfo import ZoneInfo
+
+from tuchanka.cluster.archive import apart, pgbackrest
+from tuchanka.cluster.archive.contents import (
+    MOST_FOLDERS,
+    cannot_ask,
+    expected_files,
+    info,
+    last_file,
+    log_files,
+    must_answer,
+    push_histories,
+    way_to,
+)
+from tuchanka.cluster.archive.lineage import Lineage
+from tuchanka.cluster.archive.pgbackrest import Backup, Info, Unavailable
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.errors import CommandFailed, InputError, LabError
+from tuchanka.files import File
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Copier, Runner
+from tuchanka.postgres import pg_ctl, storage
+from tuchanka.postgres.complaints import last_complaint
+from tuchanka.postgres.controldata import lsn, position_text
+from tuchanka.postgres.data_files import handle
+from tuchanka.postgres.long_work import run_long
+from tuchanka.postgres.psql import psql
+from tuchanka.postgres.recover import RECOVER_S
+from tuchanka.postgres.wal import SEGMENT_BYTES, Segment, parse_segment, segment_name
+from tuchanka.waiting import wait_until
+
+# --- Up to where log is replayed: what a user asks for, and whether the archive can have it. Pure
+
+EXAMPLE = 'write it like "2026-11-27 14:05:00", or with a time zone like "2026-11-27T14:05:00+01:00"'
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """A point in the log: a time (UTC), a position, or the end of what the archive has.
+
+    ``timeline``: one that was given up; without it the newest is followed.
+    """
+
+    kind: Literal["time", "lsn", "latest"]
+    at: datetime | None = None
+    position: str = ""
+    timeline: int | None = None
+
+    def __str__(self) -> str:
+        """Return it in words, as in "restore up to …"."""
+        on = f" on timeline {self.timeline}" if self.timeline else ""
+        if self.at is not None:
+            return f"{self.at:%Y-%m-%d %H:%M:%S.%f}".rstrip("0").rstrip(".") + f" UTC{on}"
+        return (self.position or "the end of the archive") + on
+
+    @property
+    def options(self) -> list[str]:
+        """PgBackRest's options; the server ends its recovery there and takes writes."""
+        if self.at is not None:
+            return ["--type=time", f"--target={self.at:%Y-%m-%d %H:%M:%S.%f}+00", "--target-action=promote"]
+        if self.position:
+            return ["--type=lsn", f"--target={self.position}", "--target-action=promote"]
+        return ["--type=default"]
+
+
+LATEST = Target("latest")
+
+
+def make_target(
+    *, at: str | None, position: str | None, latest: bool, timezone: str, timeline: int | None = None
+) -> Target:
+    """Return what the user asks for; a time without a zone is one of ``timezone``.
+
+    Raises:
+        InputError: it isn't exactly one of the three, or can't be read.
+    """
+    if [at is not None, position is not None, latest].count(True) != 1:
+        raise InputError("must be told up to where", hint="say one of --at TIME, --lsn POSITION and --latest")
+    if at is not None:
+        try:
+            time = datetime.fromisoformat(at)
+        except ValueError as error:
+            raise InputError(f"{at!r} isn't a time", hint=EXAMPLE) from error
+        zoned = time if time.tzinfo else time.replace(tzinfo=ZoneInfo(timezone))
+        return Target("time", at=zoned.astimezone(UTC), timeline=timeline)
+    if position is not None:
+        if not re.fullmatch(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}", position):
+            raise InputError(f"{position!r} isn't a position in the WAL", hint='write it like "0/3000060"')
+        return Target("lsn", position=position.upper(), timeline=timeline)
+    return replace(LATEST, timeline=timeline)
+
+
+def check_target(target: Target, info: Info, now: float, instance: str, way: Lineage | None = None) -> Backup:
+    """Return the backup from which a restore gets to the target soonest; ``now`` is in seconds since 1970.
+
+    ``way``: to the timeline that is followed; without it all backups count.
+
+    Raises:
+        InputError: the archive can't have the target: there is no backup on the way to it, or it is in the future.
+    """
+    if not info.backups:
+        raise InputError(
+            f"{instance} has no backup in the archive", hint="'tuchanka archive status' shows what it has"
+        )
+    there = [one for one in info.backups if way is None or way.has(one)]
+    if way is not None and not there:
+        raise InputError(
+            f"{instance} has no backup from which timeline {way.timeline} can be reached",
+            hint=f"'tuchanka archive backup {instance}' makes one",
+        )
+    first = there[0]
+    if target.at is not None:
+        if target.at.timestamp() > now:
+            raise InputError(f"{target} is in the future", hint="say --latest for everything that the archive has")
+        # The end of a backup is known to the second.
+        there = [one for one in there if one.ended + 1 <= target.at.timestamp()]
+        begins = f"the first time is {datetime.fromtimestamp(first.ended + 1, UTC):%Y-%m-%d %H:%M:%S} UTC"
+    elif target.position:
+        there = [one for one in there if lsn(one.stop or "0/0") <= lsn(target.position)]
+        begins = f"the first position is {first.stop}"
+    if not there:
+        raise InputError(f"{target} is before the end of the first backup", hint=begins)
+    return there[-1]
+
+
+@dataclass(frozen=True, slots=True)
+class Start:
+    """With which backup a restore begins, and the way from there. ``newest``: the last file of the log on it."""
+
+    backup: Backup
+    way: Lineage
+    newest: Segment
+
+    @property
+    def options(self) -> list[str]:
+        """PgBackRest's options; by itself it may choose a backup of a timeline that was given up."""
+        return [f"--set={self.backup.label}", f"--target-timeline={self.way.timeline}"]
+
+
+def way_through(start: Start, target: Target, backups: Sequence[Backup]) -> tuple[Segment, ...]:
+    """Return the files of the log that a restore reads for sure. Pure."""
+    begin = parse_segment(start.backup.first)
+    end = start.newest
+    if target.position:
+        end = min(end, Segment(start.way.timeline, lsn(target.position) // SEGMENT_BYTES), key=lambda one: one.number)
+    for one in backups:
+        later = parse_segment(one.first)
+        if target.at and later and one.begun > target.at.timestamp() and start.way.has(one):
+            end = min(end, later, key=lambda one: one.number)
+    return (
+        expected_files(begin, replace(end, timeline=start.way.timeline), start.way.left, SEGMENT_BYTES)
+        if begin
+        else ()
+    )
+
+
+async def find_start(
+    machine: Runner, node: str, instance: str, target: Target, now: float, *, whole: bool = True
+) -> Start:
+    """Ask the archive for the backup to begin with, and whether the way from there to the target is whole.
+
+    ``whole``: it has everything that was written up to now.
+
+    Raises:
+        InputError: the archive can't have the target.
+        LabError: the store doesn't answer, or the log has a gap there.
+    """
+    found = await must_answer(machine, node, instance)
+    try:
+        at = target.at.timestamp() if target.at else None
+        way = await way_to(machine, instance, found, at=at, timeline=target.timeline)
+        backup = check_target(target, found, now, instance, way)
+        written, _ = await last_file(machine, instance, found.archive_id, way.timeline)
+        # Of a new timeline the archive has no file yet.
+        left = max(map(lsn, way.left.values()), default=0) // SEGMENT_BYTES
+        start = Start(backup, way, written or Segment(way.timeline, left))
+        if whole and lsn(target.position or "0/0") // SEGMENT_BYTES > start.newest.number:
+            raise InputError(f"{target} is behind the end of the archive", hint="say --latest for all that it has")
+        wanted = way_through(start, target, found.backups)
+        folders = pgbackrest.folders(segment_name(one) for one in wanted)[:MOST_FOLDERS]
+        there = await log_files(machine, instance, found.archive_id, folders, SEGMENT_BYTES)
+    except Unavailable as error:
+        raise cannot_ask(node, instance, error) from error
+    for one in wanted:
+        if one not in there and segment_name(one)[:16] in folders:
+            raise LabError(
+                f"the archive of {instance} lacks {segment_name(one)}, and {target} lies behind it",
+                where=node,
+                hint=f"'--lsn {position_text(one.number * SEGMENT_BYTES)}' goes as far as it can",
+            )
+    return start
+
+
+# --- Restores a data directory from an archive: pgBackRest's restore, and what it leaves is made as ours are
+#
+# pgBackRest writes what it is told about the recovery into ``postgresql.auto.conf``, which wins over the
+# configuration: it is taken out again once it is no longer needed.
+
+STRIP = r"""
+set -e
+file=$1/postgresql.auto.conf
+[ -e "$file" ] || exit 0
+sed -i -e '/^# Recovery settings generated by pgBackRest/d' \
+    -e '/^restore_command *=/d' -e '/^recovery_target/d' "$file"
+"""
+# The mark of half changed data names the locations of the tablespaces that it had, and pgBackRest makes the links of
+# those that a backup has. What is in the others is deleted: a replay would go on with files of later days.
+MARK = r"""
+set -e
+if ! grep -qs '^/' "$2"; then
+    find "$1/pg_tblspc" -type l -exec readlink {} + 2>/dev/null > "$2.new" || :
+    mv "$2.new" "$2"
+fi
+sync -f "$2"
+find "$1/pg_tblspc" -type l -delete 2>/dev/null || :
+"""
+FORGET = r"""
+set -e
+there=$(find "$1/pg_tblspc" -type l -exec readlink {} +)
+grep '^/' "$2" | while IFS= read -r location; do
+    printf '%s\n' "$there" | grep -qxF -e "$location" || rm -rf "$location/PG_$3_"*
+done
+"""
+
+
+async def delta_restore(machine: Runner, paths: InstancePaths) -> None:
+    """Make the data that of the newest backup, by changing what differs; it is a standby's then.
+
+    Until it has come to its end the data is marked as half changed, like that of a pg_rewind.
+
+    Raises:
+        CommandFailed, DeadlineExceeded: it came to nothing.
+    """
+    begins = await _newest(machine, paths.instance)
+    await mark_half_changed(machine, paths)
+    await restore(machine, paths, [*begins, "--type=standby"])
+    await strip_settings(machine, paths)
+    await unmark(machine, paths)
+
+
+async def _newest(machine: Runner, instance: str) -> list[str]:
+    """Return the options for the newest backup that leads to the present; pgBackRest says why there is none."""
+    try:
+        found = await info(machine, instance)
+        way = await way_to(machine, instance, found, at=None, timeline=None)
+    except Unavailable:
+        return []
+    backup = way.last(found)
+    return Start(backup, way, Segment(way.timeline, 0)).options if backup else []
+
+
+async def mark_half_changed(machine: Runner, paths: InstancePaths) -> None:
+    """Mark the data as half changed, before anything of it is."""
+    await storage.make_parents(machine, paths)
+    await machine.run(["sh", "-c", MARK, "mark", paths.data, paths.rewinding], user="postgres")
+
+
+async def unmark(machine: Runner, paths: InstancePaths) -> None:
+    """Take the mark away, once all of the data is on the disk."""
+    await machine.run(["sh", "-c", f"sync -f {paths.data} && rm -f {paths.rewinding}"], user="postgres")
+
+
+async def restore(machine: Runner, paths: InstancePaths, options: Sequence[str], *, to: str = "") -> None:
+    """Run pgBackRest's restore into the data directory, or the folder ``to``; what is there already is used.
+
+    Raises:
+        CommandFailed, DeadlineExceeded: it came to nothing.
+    """
+    folder = to or paths.data
+    # Beside a server that runs, its tablespaces are its own.
+    map_to = [f"--tablespace-map-all={folder}.tablespaces"] if to else []
+    has_wal_directory = paths.wal and not to
+    if has_wal_directory:
+        await handle(machine, paths, "prepare")
+    await storage.run_as_root(machine, "give", (folder,))
+    await machine.run(["chmod", "700", folder], user="postgres")
+    # Without --delta an empty folder is demanded, and with it one that was a data directory.
+    there = await machine.run(["test", "-e", f"{folder}/PG_VERSION"], check=False)
+    how = ["--delta"] if there.status == 0 else []
+    command = pgbackrest.command(paths.instance, *how, f"--pg1-path={folder}", *map_to, *options, "restore")
+    await run_long(machine, command, user="postgres", what="the restore from the archive")
+    if has_wal_directory:
+        await handle(machine, paths, "link-wal")
+    if not to:
+        forget = ["sh", "-c", FORGET, "forget", paths.data, paths.rewinding, str(paths.version)]
+        await machine.run(forget, user="postgres", timeout=RECOVER_S)
+
+
+async def strip_settings(machine: Runner, paths: InstancePaths) -> None:
+    """Take pgBackRest's settings of the recovery out of the data directory's own configuration."""
+    await machine.run(["sh", "-s", "--", paths.data], stdin=STRIP.encode(), user="postgres")
+
+
+# --- Fills a data directory from an archive, outside the cluster, and makes it one that a cluster can be started with
+#
+# The server is started by hand for as long as it replays; it takes no connections meanwhile, and gives nothing to the
+# archive. It ends as a stopped standby, never as a second primary. All of it can be repeated.
+
+ENDED_S = 2.0
+"""When a server has replayed all whole files and then nothing for so long, it has the rest of the last one, too."""
+STUCK_S = 120.0
+AWAY = "-c archive_mode=off -c primary_conninfo= -c synchronous_standby_names="
+TOO_SHORT = "recovery ended before configured recovery target was reached"
+"""What a server says that has replayed everything, and has seen nothing that is later than the target."""
+NO_TARGET = r"sed -i '/^recovery_target_\(time\|lsn\|action\)/d' "
+
+
+async def refill(machine: Runner, paths: InstancePaths, port: int, target: Target, note: Note) -> None:
+    """Make the stopped instance's data that of the archive up to the target; what is there already is used.
+
+    Raises:
+        LabError: the log ends before the target.
+        CommandFailed, DeadlineExceeded: it came to nothing; it can be repeated.
+    """
+    start = await find_start(machine, machine.name, paths.instance, target, time.time())
+    await pg_ctl.stop(machine, paths, timeout=RECOVER_S, check=False)  # one that an interrupted run left
+    await mark_half_changed(machine, paths)
+    note(f"copying the backup {start.backup.label}")
+    to_the_end = target.kind == "latest" and target.timeline is None
+    await restore(machine, paths, [*start.options, *(["--type=standby"] if to_the_end else target.options)])
+    note("replaying the WAL")
+    if to_the_end:
+        await _replay_all(machine, paths, port, start, note)
+    else:
+        await _replay_to(machine, paths, port, target, start)
+    await pg_ctl.stop(machine, paths, timeout=RECOVER_S)
+    await strip_settings(machine, paths)
+    await push_histories(machine, paths.instance, paths.data)
+    await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")
+    await unmark(machine, paths)
+
+
+async def _replay_to(machine: Runner, paths: InstancePaths, port: int, target: Target, start: Start) -> None:
+    """Start the server and wait until it has replayed up to the target and takes writes."""
+    if not await _replay_alone(machine, paths, port):
+        said = await last_words(machine, paths)
+        if TOO_SHORT not in said:
+            raise _not_reached(machine, paths, target, said)
+        await machine.run(["sh", "-c", f"{NO_TARGET} {paths.data}/postgresql.auto.conf"], user="postgres")
+        if not await _replay_alone(machine, paths, port):
+            raise _not_reached(machine, paths, target, await last_words(machine, paths))
+    await must_have_all(machine, paths, port, target, start)
+
+
+async def _replay_alone(machine: Runner, paths: InstancePaths, port: int) -> bool:
+    """Start the server, and say whether it comes to the end of its recovery."""
+    alone = " ".join(f"-c {name}={value}" for name, value in apart.ALONE.items())
+    # A recovery may end before pg_ctl has seen the server: its last words say why.
+    with contextlib.suppress(CommandFailed):
+        await pg_ctl.start(machine, paths, settings=f"{alone} -c hot_standby=off", timeout=RECOVER_S)
+    return await takes_writes(machine, paths, port)
+
+
+def _not_reached(machine: Runner, paths: InstancePaths, target: Target, why: str) -> LabError:
+    return LabError(
+        f"{paths.instance}: the recovery did not come to {target}: {why}",
+        where=machine.name,
+        hint="'tuchanka archive status' shows up to where the archive has WAL",
+    )
+
+
+async def takes_writes(machine: Runner, paths: InstancePaths, port: int) -> bool:
+    """Wait until a server without ``hot_standby`` takes connections, at the end of its recovery, or has ended."""
+    status = [f"{paths.programs}/pg_ctl", "status", "-D", paths.data]
+
+    async def known() -> str:
+        answer = await psql(machine, port, "select pg_is_in_recovery()", check=False)
+        if answer.stdout.strip() == "f":
+            return "takes writes"
+        return "" if (await machine.run(status, user="postgres", check=False)).status == 0 else "has ended"
+
+    what = f"the end of {paths.instance}'s recovery"
+    return await wait_until(known, deadline_s=RECOVER_S, interval_s=0.2, what=what) == "takes writes"
+
+
+async def must_have_all(machine: Runner, paths: InstancePaths, port: int, target: Target, start: Start) -> None:
+    """Find a recovery that ended early: PostgreSQL takes a file that the store didn't give for the end of the log.
+
+    Raises:
+        LabError: it did.
+    """
+    if target.kind != "latest":
+        return
+    end = (await psql(machine, port, "select pg_current_wal_lsn()")).stdout.strip()
+    if lsn(end) < start.newest.number * SEGMENT_BYTES:
+        raise _not_reached(machine, paths, target, f"it ended at {end}, and the archive has more")
+
+
+async def _replay_all(machine: Runner, paths: InstancePaths, port: int, start: Start, note: Note) -> None:
+    """Start the server as a standby, and wait until it has replayed everything that the archive has.
+
+    Raises:
+        LabError: it gets no further although the archive has more.
+    """
+    least = start.newest.number * SEGMENT_BYTES
+    await pg_ctl.start(machine, paths, settings=AWAY, timeout=RECOVER_S)
+    last, since = "0/0", time.monotonic()
+
+    async def ended() -> bool:
+        nonlocal last, since
+        at = (await psql(machine, port, "select pg_last_wal_replay_lsn()")).stdout.strip()
+        if at != last:
+            last, since = at, time.monotonic()
+            note(f"replayed up to {last}")
+        quiet = time.monotonic() - since
+        if quiet > STUCK_S:
+            raise LabError(
+                f"{paths.instance}: the recovery gets no further than {last}, and the archive has more",
+                where=machine.name,
+                hint=f"'journalctl -t postgres-{paths.instance}' there says why",
+            )
+        return quiet >= ENDED_S and lsn(last) >= least
+
+    await wait_until(ended, deadline_s=RECOVER_S, interval_s=0.3, what=f"the end of {paths.instance}'s WAL")
+
+
+async def last_words(machine: Runner, paths: InstancePaths) -> str:
+    """Return what the server said last that was fatal."""
+    lines = f"journalctl -t postgres-{paths.instance} -n 200 -o cat"
+    command = f"{lines} | grep -o 'FATAL: .*' | grep -v 'the database system is' | tail -n 1"
+    done = await machine.run(["sh", "-c", command], check=False)
+    return done.stdout.strip().removeprefix("FATAL:").strip() or "it doesn't say why"
+
+
+# --- A second server beside an instance, as it was at an earlier time: to look at, and to copy rows back from
+#
+# It has a folder, a configuration and a port of its own, gives nothing to the archive, is no part of the cluster, and
+# ends with its machine; its files stay until they are discarded. ``apart`` keeps it from everything else.
+
+RESERVE_BYTES = 256 << 20
+ASIDE_HBA = """\
+local   all   all                 peer
+host    all   all   {subnet}   scram-sha-256
+"""
+# The pattern doesn't match itself.
+END_COPY = 'while pkill -f "[-]-pg1-path=$1 "; do sleep 0.1; done'
+
+
+class AsideHost(Runner, Copier, Protocol):
+    """The machine where it runs."""
+
+
+@dataclass(frozen=True, slots=True)
+class Aside:
+    """Which server, and where."""
+
+    instance: str
+    postgresql: int
+    node: str
+    port: int
+    directories: Mapping[str, str] = field(default_factory=dict, hash=False)
+
+    @property
+    def original(self) -> InstancePaths:
+        """The instance's folders, of which ``directories`` has those that the topology names."""
+        return InstancePaths(self.postgresql, self.instance, found=self.directories)
+
+    @property
+    def paths(self) -> InstancePaths:
+        """Its own folders."""
+        return self.original.beside(".aside")
+
+    @property
+    def unit(self) -> str:
+        """Its unit of systemd."""
+        return f"postgres-{self.instance}-aside"
+
+    @property
+    def making(self) -> str:
+        """The file that is there until it serves."""
+        return f"{self.paths.data}.making"
+
+
+async def check_aside(machine: Runner, aside: Aside, size: int) -> None:
+    """Refuse what can't be: there is one already, the port is taken, or there is no room for ``size`` bytes.
+
+    Raises:
+        LabError: which of them.
+    """
+    data = aside.paths.data
+    disk = data.rpartition("/")[0]
+    # What a killed run has left is no server.
+    there = f"[ -e {aside.making} ] || ls -d {data}"
+    # Nor is its port anybody's, if it came as far as that.
+    ours = f'[ -e {aside.making} ] && [ "$(sed -n 4p {data}/postmaster.pid 2>/dev/null)" = {aside.port} ]'
+    taken = f"{ours} || ss -Hltn 'sport = :{aside.port}'"
+    script = f"{there}; echo @@; {taken}; echo @@; df -B1 --output=avail {disk}"
+    done = await machine.run(["sh", "-c", script], check=False)
+    found, port, free = (part.strip() for part in done.stdout.split("@@"))
+    if found:
+        raise LabError(
+            f"{aside.instance} stands aside there already",
+            where=aside.node,
+            hint=f"'tuchanka archive discard {aside.instance} {aside.node}' takes it away",
+        )
+    if port:
+        raise LabError(f"the port {aside.port} is taken", where=aside.node, hint="choose another one")
+    available = int(free.split()[-1])
+    if available < size + RESERVE_BYTES:
+        raise LabError(
+            f"the backup takes {size >> 20} MiB, {available >> 20} MiB are free", where=aside.node, hint="make room"
+        )
+
+
+async def make_aside(machine: AsideHost, aside: Aside, target: Target, subnet: str, note: Note) -> tuple[str, str]:
+    """Restore the server and start it; return how far it is: a position, and the time of its last commit.
+
+    What a run has left that was killed goes first.
+
+    Raises:
+        LabError: the log ends before the target.
+        CommandFailed, DeadlineExceeded: it came to nothing.
+    """
+    paths, original = aside.paths, aside.original
+    start = await find_start(machine, aside.node, aside.instance, target, time.time())
+    await discard_aside(machine, aside)
+    await storage.make_parents(machine, paths)
+    await machine.run(["touch", aside.making], user="postgres")
+    note(f"copying the backup {start.backup.label}")
+    await restore(machine, original, [*start.options, *target.options], to=paths.data)
+    await storage.run_as_root(machine, "give", (paths.config,))
+    await machine.run(["mv", "-T", f"{paths.data}/postgresql.auto.conf", apart.altered(paths)], user="postgres")
+    await machine.put(
+        {
+            f"{paths.config}/postgresql.conf": _file(apart.conf(original, paths, aside.port)),
+            f"{paths.config}/pg_hba.conf": _file(ASIDE_HBA.format(subnet=subnet)),
+        }
+    )
+    note("replaying the WAL")
+    later = await _replay_apart(machine, aside, target)
+    await must_have_all(machine, paths, aside.port, target, start)
+    sql = "select pg_current_wal_lsn(), coalesce(pg_last_xact_replay_timestamp()::text, '')"
+    answer = (await psql(machine, aside.port, sql)).stdout.strip()
+    await psql(machine, aside.port, apart.CUT_OFF)
+    await pg_ctl.stop(machine, paths, timeout=RECOVER_S)
+    await machine.run(apart.lead_home(paths, later), user="postgres")
+    await _serve(machine, aside)
+    await storage.remove(machine, aside.making)
+    position, _, last = answer.partition("|")
+    return position, last
+
+
+async def _replay_apart(machine: Runner, aside: Aside, target: Target) -> list[str]:
+    """Replay up to the target; return where tablespaces are that were made later than the backup.
+
+    Raises:
+        LabError: the replay doesn't come to the target; in the server's own words.
+    """
+    paths, later, shorter = aside.paths, list[str](), False
+    while True:
+        done = await machine.run(apart.replay(paths, later), timeout=RECOVER_S, check=False)
+        if await takes_writes(machine, paths, aside.port):
+            return later
+        log = (await machine.run(["cat", f"{paths.data}/server.log"], user="postgres", check=False)).stdout
+        location = apart.unknown_tablespace(log)
+        if location and location not in later:
+            await storage.run_as_root(machine, "tablespace", (location,))
+            later.append(location)
+        elif TOO_SHORT in log and not shorter:
+            shorter = True
+            await machine.run(["sh", "-c", f"{NO_TARGET} {apart.altered(paths)}"], user="postgres")
+        else:
+            raise _not_reached(machine, paths, target, last_complaint(log) or done.stderr.strip() or "no reason")
+
+
+def _file(text: str) -> File:
+    return File(text, mode=0o640, owner="postgres", group="postgres")
+
+
+async def _serve(machine: Runner, aside: Aside) -> None:
+    """Start it as a unit of its own: it outlives the command, and ends with its machine."""
+    paths = aside.paths
+    pg_ctl = [f"{paths.programs}/pg_ctl", "start", "-D", paths.config, "-w", "-s", "-l", f"{paths.data}/server.log"]
+    properties = {"Type": "forking", "TimeoutStartSec": f"{RECOVER_S:.0f}", **apart.unit_properties(paths)}
+    command = ["systemd-run", "--quiet", f"--unit={aside.unit}", "--uid=postgres", "--gid=postgres", "--collect"]
+    command += [f"--property={name}={value}" for name, value in properties.items()]
+    await machine.run([*command, "--", *pg_ctl, "-t", f"{RECOVER_S:.0f}"], timeout=RECOVER_S)
+
+
+async def discard_aside(machine: Runner, aside: Aside) -> bool:
+    """Stop the server and delete its files; say whether there was one. Safe to repeat."""
+    paths = aside.paths
+    there = (await machine.run(["test", "-e", paths.data], check=False)).status == 0
+    await machine.run(["systemctl", "stop", f"{aside.unit}.service"], check=False, timeout=RECOVER_S)
+    if there:
+        # Of a run that was killed: its copy, or the server that replayed.
+        await machine.run(["sh", "-c", END_COPY, "end", paths.data], check=False)
+        await pg_ctl.stop(machine, paths, timeout=RECOVER_S, check=False)
+    await storage.remove_config(machine, paths)
+    await storage.remove(machine, paths.data, f"{paths.data}.tablespaces", aside.making)
+    return there

@@ -1,0 +1,46 @@
+"""The topology that was applied last, read from the servers by an administrator who knows only one host."""
+
+from pathlib import Path
+
+from tuchanka.cluster.deployment import state_copy
+from tuchanka.cluster.deployment.servers import folder_of
+from tuchanka.cluster.deployment.shared_state import STATE, fetch_state, node_names, server_of, show_version
+from tuchanka.errors import LabError
+from tuchanka.machines.servers import server
+from tuchanka.topology.edit import set_key
+from tuchanka.topology.load import KEPT, parse
+from tuchanka.topology.types import Topology
+
+
+def adapt_ssh(text: str, topology: Topology, config: str | None, host: str, addresses: list[str]) -> str:
+    """Return the text with this administrator's ``config``, and ``host`` for the node with one of the addresses."""
+    if topology.ssh.config or config:
+        text = set_key(text, ("ssh", "config"), config)
+    for node in (node for cluster in topology.clusters for node in cluster.nodes):
+        if str(node.address) in addresses and topology.ssh.hosts.get(node.name, node.name) != host:
+            text = set_key(text, ("ssh", "hosts", node.name), host)
+    return text
+
+
+async def download_topology(host: str, config: str | None) -> str:
+    """Return the text of the newest topology on ``host`` and the other nodes that answer.
+
+    Raises:
+        MachineError: the host can't be reached.
+        LabError: it is no node of a deployment.
+    """
+    first = server(host, host, config)
+    files = state_copy.unpack(await first.get(STATE), host) if (await show_version(first)).stdout.strip() else {}
+    if KEPT not in files:
+        hint = "name a node, not the witness; for a cluster that tuchanka has not deployed, use 'tuchanka adopt'"
+        raise LabError("has no state of a deployment", where=host, hint=hint)
+    addresses = (await first.run(["hostname", "--all-ip-addresses"], check=False)).stdout.split()
+
+    def adapt(text: str) -> str:
+        return adapt_ssh(text, parse(text, host, Path(), existing=True), config, host, addresses)
+
+    # The host may have missed the last change.
+    topology = parse(adapt(files[KEPT][0].decode()), host, Path(), existing=True)
+    nodes = [server_of(topology, name) for name in node_names(topology)]
+    folder = await fetch_state(folder_of(topology), [first, *nodes])
+    return adapt(folder.topology_file.read_text(encoding="utf-8"))

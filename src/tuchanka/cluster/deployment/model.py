@@ -1,0 +1,176 @@
+"""A deployment at run time: the frozen topology, its folder, and its machines.
+
+A lab is one on machines of our own, made by a provider, with a stack on them.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Protocol, Self, TypeAlias
+
+from tuchanka.cluster.contract.stack import Stack, stack_of, stacks_of
+from tuchanka.cluster.deployment.folder import STAGES, LabFolder, Stages, read_stages, write_stages
+from tuchanka.cluster.deployment.secrets import Secrets, ensure_keys, ensure_secrets
+from tuchanka.machines.base import Machine, Node, Provider
+from tuchanka.services import registry
+from tuchanka.topology.types import Cluster, Topology
+
+Way: TypeAlias = tuple[dict[str, str], int]
+"""Address of a cluster's → the one by which this host reaches it, and the port of all of these."""
+
+
+class Deployment(Protocol):
+    """Clusters on machines that can run commands and take files, and need not be able to do more.
+
+    Whatever is typed with it works on servers, too: mypy proves that it asks no machine for a lab's capabilities.
+    """
+
+    @property
+    def topology(self) -> Topology:
+        """What was asked for."""
+
+    @property
+    def folder(self) -> LabFolder:
+        """What is kept about it."""
+
+    @property
+    def path(self) -> Path:
+        """The state folder."""
+
+    @property
+    def stack_of(self) -> Callable[[Cluster], Stack]:
+        """What returns the stack that keeps a cluster available."""
+
+    def at(self, topology: Topology) -> Self:
+        """Return the same machines with another topology."""
+
+    def machine(self, name: str) -> Node:
+        """Return the machine called ``name``, if the topology has it."""
+
+    def nodes(self, cluster: Cluster) -> tuple[Node, ...]:
+        """Return the machines of a cluster."""
+
+    def machines_of(self, clusters: tuple[Cluster, ...]) -> tuple[Node, ...]:
+        """Return the machines of the clusters, after the witness if any of them needs it, and the services'."""
+
+    def inside(self, argv: Sequence[str]) -> list[str]:
+        """Return the command of this host that runs ``argv`` where the clusters' addresses can be reached."""
+
+    def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
+        """Keep a way open from ``inside`` to a port of these addresses; the first one has to serve.
+
+        Raises:
+            NoWay: there is none.
+        """
+
+    def secrets(self) -> Secrets:
+        """Return the passwords and keys, made on the first call."""
+
+    def stages(self, name: str) -> tuple[str, ...]:
+        """Return the stages that the machine has behind it, in order."""
+
+    def keep_stages(self, name: str, stages: Sequence[str]) -> None:
+        """Write them down; the caller holds the lock."""
+
+    def made(self, name: str) -> bool:
+        """Say whether the machine has any stage behind it."""
+
+    def snapshots(self) -> set[str]:
+        """Return the names of all snapshots that any machine has."""
+
+
+@dataclass(frozen=True, slots=True)
+class Lab:
+    """Everything that a stage, an operation or a trial needs; nothing in it changes.
+
+    ``stack_of`` returns what keeps a cluster available.
+    """
+
+    folder: LabFolder
+    topology: Topology
+    provider: Provider
+    stack_of: Callable[[Cluster], Stack] = stack_of
+
+    @property
+    def path(self) -> Path:
+        """The state folder."""
+        return self.folder.path
+
+    def at(self, topology: Topology) -> Self:
+        """Return the same machines with another topology."""
+        return replace(self, topology=topology)
+
+    def machine(self, name: str) -> Machine:
+        """Return the machine called ``name``, if the topology has it."""
+        return self.provider.machine(self.topology.machine(name).name)
+
+    def nodes(self, cluster: Cluster) -> tuple[Machine, ...]:
+        """Return the machines of a cluster."""
+        return tuple(self.machine(node.name) for node in cluster.nodes)
+
+    def machines_of(self, clusters: tuple[Cluster, ...]) -> tuple[Machine, ...]:
+        """Return the machines of the clusters, after the witness if any of them needs it, and the services'."""
+        return tuple(map(self.machine, needed_by(self.topology, clusters)))
+
+    def stages(self, name: str) -> tuple[str, ...]:
+        """Return the stages that the machine has behind it, in order."""
+        return self._record().get(name, ())
+
+    def reached(self, name: str) -> str | None:
+        """Return the last stage that the machine has behind it."""
+        return next(reversed(self.stages(name)), None)
+
+    def made(self, name: str) -> bool:
+        """Say whether the machine has any stage behind it."""
+        return bool(self.stages(name))
+
+    def snapshots(self) -> set[str]:
+        """Return the names of all snapshots that any machine has."""
+        made = [machine.name for machine in self.topology.machines if self.made(machine.name)]
+        return {name for machine in made for name in self.machine(machine).snapshots()}
+
+    def keep_stages(self, name: str, stages: Sequence[str]) -> None:
+        """Write down which stages the machine has behind it; the caller holds the lab's lock."""
+        write_stages(self.folder.record_file, {**self._record(), name: stages})
+
+    def _record(self) -> Stages:
+        kept = read_stages(self.folder.record_file)
+        if kept is not None:
+            return kept
+        # The lab was made when its snapshots were the record: each stage ends with one of its name.
+        snapshots = {machine.name: self.machine(machine.name).snapshots() for machine in self.topology.machines}
+        return {name: tuple(one for one in STAGES if one in names) for name, names in snapshots.items()}
+
+    def inside(self, argv: Sequence[str]) -> list[str]:
+        """Return the command of this host that runs ``argv`` in the lab's network."""
+        return self.provider.inside(argv)
+
+    def secrets(self) -> Secrets:
+        """Return the lab's secrets, made on the first call."""
+        return secrets_of(self)
+
+    def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
+        """Return the addresses themselves."""
+        del cluster
+        return nullcontext(({address: address for address in addresses}, port))
+
+    def ensure_keys(self) -> None:
+        """Make the SSH keys that are missing."""
+        ensure_keys(self.folder, self.topology)
+
+
+def needed_by(topology: Topology, clusters: Sequence[Cluster]) -> tuple[str, ...]:
+    """Return the names of the witness if any of the clusters needs it, the services' machines, and the nodes."""
+    witness = [topology.witness.name] if topology.witness and any(cluster.witness for cluster in clusters) else []
+    nodes = (node.name for cluster in clusters for node in cluster.nodes)
+    return (*witness, *(machine.name for machine in topology.services), *nodes)
+
+
+def secrets_of(lab: Deployment) -> Secrets:
+    """Return the secrets in the state folder, with all that the topology needs."""
+    of_stacks = (name for stack in stacks_of(lab.topology) for name in stack.secrets)
+    return ensure_secrets(lab.folder, (*registry.secrets(lab.topology), *of_stacks))
+
+
+_: type[Deployment] = Lab  # mypy checks here that nothing of a deployment is missing

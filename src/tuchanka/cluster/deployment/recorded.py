@@ -1,0 +1,22 @@
+"""Adds to a topology what the state folder has recorded about the deployment, and no topology file says."""
+
+from dataclasses import replace
+
+from tuchanka.cluster.deployment.disk_sizes import with_recorded_sizes
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.servers import folder_of
+from tuchanka.cluster.deployment.watchdogs import factors_of, read_record, with_factors
+from tuchanka.topology.types import Topology
+
+
+def as_applied(folder: LabFolder, topology: Topology) -> Topology:
+    """Return the topology that was applied last, with its profile's timeouts and its reset factors of then."""
+    profile_was = folder.profiles(topology.profile).get(topology.profile, {})
+    topology = with_recorded_sizes(folder.path, topology)
+    return with_factors(replace(topology, profile_was=profile_was), read_record(folder.path).applied)
+
+
+def with_recorded_factors(topology: Topology) -> Topology:
+    """Return a topology of servers with the factors in this user's copy of their state; no server is asked."""
+    applied = read_record(folder_of(topology).path).applied if topology.on_servers else {}
+    return with_factors(topology, {**factors_of(topology), **applied})

@@ -1,0 +1,271 @@
+"""The lab's passwords, SSH keys and certificates: kept in files that only root can read."""
+
+import json
+import secrets
+import sys
+import tempfile
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.files import File, write_atomically
+from tuchanka.logbook import hide
+from tuchanka.machines import programs
+from tuchanka.services.base import (
+    ETCD_KEY,
+    LAB_CA,
+    PATRONI_CA,
+    PATRONI_CERTIFICATE,
+    PATRONI_KEY,
+    TLS_CERTIFICATE,
+    TLS_KEY,
+)
+from tuchanka.services.tls import patroni_cluster_of
+from tuchanka.topology.types import AnyMachine, Topology, Vip
+
+OF_ALL = ("replication", "corosync_key")
+"""The names of the secrets that every lab has."""
+
+
+@dataclass(frozen=True, slots=True)
+class Secrets:
+    """What machines of one lab share. Never shown: ``repr`` leaves the values out.
+
+    ``services`` maps the name of a service's password to it.
+    """
+
+    replication: str = field(repr=False)
+    corosync_key: str = field(repr=False)
+    services: Mapping[str, str] = field(repr=False)
+
+
+def hide_secrets(folder: LabFolder) -> None:
+    """Keep the lab's secrets out of the log of this command."""
+    with suppress(FileNotFoundError):
+        hide(json.loads((folder.secrets / "secrets.json").read_text()).values())
+
+
+def ensure_secrets(folder: LabFolder, services: Collection[str], anew: Collection[str] = ()) -> Secrets:
+    """Return the lab's secrets; what is missing, of its own and of these passwords of services, is made.
+
+    So are those that are wanted ``anew``.
+    """
+    file = folder.secrets / "secrets.json"
+    kept: dict[str, str] = json.loads(file.read_text()) if file.exists() else {}
+    missing = ({*OF_ALL, *services} - kept.keys()) | {*anew}
+    if missing:
+        folder.secrets.mkdir(exist_ok=True, mode=0o700)
+        # corosync-keygen(8): at least 128 bytes; text serves as well as any other bytes.
+        made = {
+            name: secrets.token_hex(128) if name == "corosync_key" else secrets.token_urlsafe(24)
+            for name in sorted(missing)
+        }
+        kept |= made
+        write_atomically(file, json.dumps(kept), mode=0o600)
+    hide(kept.values())
+    return Secrets(kept["replication"], kept["corosync_key"], {name: kept[name] for name in services})
+
+
+# --- SSH: the lab's key pair, every machine's host key, and the client configuration that uses them
+
+
+def _key_pair(file: Path, comment: str) -> str:
+    """Make an Ed25519 key pair if there is none; return the public key."""
+    public = file.with_name(f"{file.name}.pub")
+    if not public.exists():
+        file.unlink(missing_ok=True)
+        command = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", comment, "-f", str(file)]
+        programs.run_now(command, seconds=30, where=str(file))
+    return public.read_text().strip()
+
+
+def ensure_keys(folder: LabFolder, topology: Topology) -> None:
+    """Make the keys that are missing, known_hosts and the client configuration; safe to repeat."""
+    folder.ssh.mkdir(exist_ok=True, mode=0o700)
+    _key_pair(folder.ssh / "id_ed25519", f"lab {topology.name}")
+    known = []
+    for machine in topology.machines:
+        public = _key_pair(folder.ssh / f"host_{machine.name}", machine.name)
+        names = f"{machine.name},{machine.name}.{topology.domain},{machine.address}"
+        known.append(f"{names} {' '.join(public.split()[:2])}\n")
+    write_atomically(folder.ssh / "known_hosts", "".join(known), mode=0o600)
+
+
+def ssh_files(folder: LabFolder, topology: Topology, machine: str) -> dict[str, File]:
+    """Return path → file of a machine's host key and of the keys that may log in as root."""
+    host_key = folder.ssh / f"host_{machine}"
+    allowed = (folder.ssh / "id_ed25519.pub").read_text()
+    if topology.ssh.public_key:
+        allowed += topology.ssh.public_key + "\n"
+    return {
+        "/etc/ssh/ssh_host_ed25519_key": File(host_key.read_text(), mode=0o600),
+        "/etc/ssh/ssh_host_ed25519_key.pub": File(host_key.with_name(f"{host_key.name}.pub").read_text()),
+        "/root/.ssh/authorized_keys": File(allowed, mode=0o600),
+    }
+
+
+def client_config(folder: LabFolder, topology: Topology, inside: Sequence[str]) -> str:
+    """Return an ssh_config(5) for the lab's machines; ``inside`` is put before a command that must reach them."""
+    pipe = " ".join((*inside, sys.executable, "-m", "tuchanka.lab.pipe", "%h", "%p"))
+    blocks = [
+        f"Host {machine.name} {machine.name}.{topology.domain}\n"
+        f"    HostName {machine.address}\n"
+        f"    HostKeyAlias {machine.name}\n"
+        for machine in topology.machines
+    ]
+    names = " ".join(f"{machine.name} {machine.name}.{topology.domain}" for machine in topology.machines)
+    common = (
+        f"Host {names}\n"
+        "    User root\n"
+        f"    IdentityFile {folder.ssh}/id_ed25519\n"
+        "    IdentitiesOnly yes\n"
+        f"    UserKnownHostsFile {folder.ssh}/known_hosts\n"
+        "    StrictHostKeyChecking yes\n"
+        f"    ProxyCommand {pipe}\n"
+    )
+    return "\n".join((*blocks, common))
+
+
+# --- TLS: the lab's own certificate authority, and a certificate for each machine that needs one
+
+DAYS, AUTHORITY_DAYS = 3650, 10950
+VALID_FROM = "20200101000000Z"
+"""A node whose clock is behind must not refuse the certificates of the others."""
+SIGNING = """\
+[ca]
+default_ca = signer
+[signer]
+database = {folder}/index
+new_certs_dir = {folder}
+rand_serial = yes
+default_md = sha256
+policy = subject
+x509_extensions = extensions
+[subject]
+commonName = supplied
+[extensions]
+subjectKeyIdentifier = hash
+authorityKeyIdentifier = keyid
+{extensions}
+"""
+OF_AUTHORITY = ("basicConstraints=critical,CA:TRUE,pathlen:0", "keyUsage=critical,keyCertSign,cRLSign")
+"""Python 3.13 and later refuse an authority without ``keyUsage`` (RFC 5280, 4.2.1.3)."""
+OF_MACHINE = (
+    "basicConstraints=critical,CA:FALSE",
+    "keyUsage=critical,digitalSignature",
+    "extendedKeyUsage=serverAuth,clientAuth",
+)
+NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
+OPENSSL_S = 30
+LONGEST_NAME = 64
+"""Of a common name (RFC 5280, appendix A.1)."""
+
+
+def authority(folder: LabFolder, topology: Topology) -> Path:
+    """Return the file of the authority's certificate, made on the first call; the key beside it is ``ca.key``."""
+    return _ensure_authority(folder.secrets / "ca.pem", f"lab {topology.name}")
+
+
+def _ensure_authority(certificate: Path, name: str) -> Path:
+    if not certificate.exists():
+        certificate.parent.mkdir(exist_ok=True, mode=0o700)
+        _make_certificate(certificate, certificate.with_suffix(".key"), name[:LONGEST_NAME], OF_AUTHORITY)
+    return certificate
+
+
+def role_certificate(folder: LabFolder, topology: Topology, role: str) -> tuple[str, str]:
+    """Return the certificate with which a service logs in as a role, and its key; both are made on the first call."""
+    certificate = folder.secrets / f"role-{role}.pem"
+    if not certificate.exists():
+        ca = authority(folder, topology)
+        extensions = ("basicConstraints=critical,CA:FALSE", "extendedKeyUsage=clientAuth")
+        _make_certificate(certificate, certificate.with_suffix(".key"), role, extensions, by=ca)
+    return certificate.read_text(), certificate.with_suffix(".key").read_text()
+
+
+def certificate_files(folder: LabFolder, topology: Topology, machine: AnyMachine) -> dict[str, File]:
+    """Return path → file of a machine's certificate and key; they are made once, and kept with the lab's secrets.
+
+    A node's is for the VIPs as well, whichever it has; PostgreSQL's group may read its key.
+    """
+    ca = authority(folder, topology)
+    certificate, key = folder.secrets / f"{machine.name}.pem", folder.secrets / f"{machine.name}.key"
+    if not certificate.exists():
+        vips = [vip for one in topology.clusters for instance in one.instances for vip in instance.vips]
+        named = (machine, *(vips if topology.is_node(machine.name) else ()))
+        extensions = (*OF_MACHINE, f"subjectAltName={_alternative_names(topology, named)}")
+        _make_certificate(certificate, key, machine.name, extensions, by=ca)
+    ours = File(key.read_text(), mode=0o600)
+    if topology.is_node(machine.name):
+        ours = replace(ours, mode=0o640, group="postgres")
+    files = {TLS_CERTIFICATE: File(certificate.read_text() + ca.read_text()), TLS_KEY: ours}
+    return files | _patroni_files(folder, topology, machine)
+
+
+def _alternative_names(topology: Topology, named: Sequence[AnyMachine | Vip]) -> str:
+    return ",".join(f"DNS:{host.name}.{topology.domain},DNS:{host.name},IP:{host.address}" for host in named)
+
+
+def _patroni_files(folder: LabFolder, topology: Topology, machine: AnyMachine) -> dict[str, File]:
+    """Return path → file of the certificate for etcd and Patroni, if the machine is in a Patroni cluster."""
+    cluster = patroni_cluster_of(topology, machine.name)
+    if cluster is None:
+        return {}
+    ca = _ensure_authority(folder.secrets / f"patroni_{cluster.name}.pem", f"Patroni {cluster.name}")
+    certificate = folder.secrets / f"patroni_{cluster.name}_for_{machine.name}.pem"
+    if not certificate.exists():
+        names = f"subjectAltName={_alternative_names(topology, [machine])},DNS:localhost,IP:127.0.0.1"
+        _make_certificate(certificate, certificate.with_suffix(".key"), machine.name, (*OF_MACHINE, names), by=ca)
+    key = certificate.with_suffix(".key").read_text()
+    files = {
+        PATRONI_CA: File(ca.read_text()),
+        PATRONI_CERTIFICATE: File(certificate.read_text()),
+        ETCD_KEY: File(key, mode=0o640, group="etcd"),
+    }
+    if topology.is_node(machine.name):
+        files[PATRONI_KEY] = File(key, mode=0o640, group="postgres")
+    return files
+
+
+def forget_certificates(folder: LabFolder, machines: Collection[str]) -> None:
+    """Have the next call make new ones for these machines; the authority stays."""
+    for name in machines:
+        for file in (folder.secrets / f"{name}.pem", *folder.secrets.glob(f"patroni_*_for_{name}.pem")):
+            file.unlink(missing_ok=True)
+
+
+def authority_files(folder: LabFolder, topology: Topology) -> dict[str, File]:
+    """Return path → file by which a machine believes in the lab's certificates."""
+    return {LAB_CA: File(authority(folder, topology).read_text())}
+
+
+def _make_certificate(
+    certificate: Path, key: Path, name: str, extensions: tuple[str, ...], *, by: Path | None = None
+) -> None:
+    """Make a key and its certificate; the certificate's file comes last, so that both are there or none counts.
+
+    Of the commands of OpenSSL 3.0 only ``openssl ca`` can backdate a certificate.
+    """
+
+    def openssl(*words: str) -> str:
+        # Nothing of the host's configuration: its extensions would come on top.
+        environment = {"OPENSSL_CONF": "/dev/null"}
+        return programs.run_now(("openssl", *words), seconds=OPENSSL_S, env=environment, where=str(key)).stdout
+
+    with tempfile.TemporaryDirectory(prefix="tuchanka-") as folder:
+        work = Path(folder)
+        (work / "index").touch()
+        (work / "config").write_text(SIGNING.format(folder=folder, extensions="\n".join(extensions)))
+        # The name is data, not options: it comes from the topology, which allows letters, digits and hyphens.
+        openssl("req", "-new", *NEW_KEY, "-keyout", f"{work}/key", "-out", f"{work}/request", "-subj", f"/CN={name}")
+        signer: tuple[str, ...]
+        if by:
+            signer = ("-cert", str(by), "-keyfile", str(by.with_suffix(".key")), "-days", str(DAYS))
+        else:
+            signer = ("-selfsign", "-keyfile", f"{work}/key", "-days", str(AUTHORITY_DAYS))
+        request = ("-config", f"{work}/config", "-in", f"{work}/request", "-startdate", VALID_FROM)
+        signed = openssl("ca", "-batch", "-notext", *request, *signer)
+        write_atomically(key, (work / "key").read_text(), mode=0o600)
+    write_atomically(certificate, signed)

@@ -1,6 +1,0 @@
-"""What a host needs before a lab can be built on it, and the command that installs what it lacks."""
-
-from tuchanka.doctor.examination import examine, require_host
-from tuchanka.providers.host import HostCheck
-
-__all__ = ["HostCheck", "examine", "require_host"]

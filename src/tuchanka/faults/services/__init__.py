@@ -1,5 +1,0 @@
-"""Faults of the services around the clusters, and those that only an archive repairs."""
-
-from tuchanka.faults.services import accident, archive, servers
-
-FAULTS = (*accident.FAULTS, *servers.FAULTS, *archive.FAULTS)

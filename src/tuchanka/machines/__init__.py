@@ -1,0 +1,1 @@
+"""Machines that run commands: servers by SSH, and the providers of labs."""

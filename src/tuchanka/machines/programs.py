@@ -1,0 +1,145 @@
+"""The one way to run a program on this host to its end: with a deadline, killed with its caller, and logged."""
+
+import asyncio
+import logging
+import os
+import subprocess
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import cast
+
+from tuchanka.errors import DeadlineExceeded, HostError
+from tuchanka.logbook import log
+from tuchanka.machines.base import Completed
+
+HERE = "this host"
+DOCTOR = "see 'tuchanka doctor'"
+# A program that ends just as it is killed is reaped twice by asyncio, which warns of a status that nobody asks for.
+logging.getLogger("asyncio").addFilter(lambda record: "will report returncode 255" not in str(record.msg))
+
+
+def _environment(changes: Mapping[str, str] | None) -> dict[str, str]:
+    return {**os.environ, "LC_ALL": "C", **(changes or {})}
+
+
+class _Output(asyncio.SubprocessProtocol):
+    """What a program has written so far: the last words of one that hangs say why it does."""
+
+    def __init__(self) -> None:
+        self.written = {1: bytearray(), 2: bytearray()}
+        self.end = asyncio.Event()
+
+    def pipe_data_received(self, fd: int, data: bytes) -> None:
+        self.written[fd] += data
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.end.set()
+
+    @property
+    def streams(self) -> tuple[bytes, bytes]:
+        return bytes(self.written[1]), bytes(self.written[2])
+
+
+async def run(
+    argv: Sequence[str],
+    *,
+    seconds: float,
+    stdin: bytes = b"",
+    env: Mapping[str, str] | None = None,
+    check: bool = True,
+    where: str = "",
+    hint: str = DOCTOR,
+) -> Completed:
+    """Run a program; ``env`` is what differs from this process's environment, ``where`` what the error is about.
+
+    Raises:
+        HostError: there is no such program, or it failed and ``check`` is true.
+        DeadlineExceeded: it had not ended after so many seconds; it has been killed.
+    """
+    began = time.monotonic()
+    try:
+        process, said = await asyncio.get_running_loop().subprocess_exec(_Output, *argv, env=_environment(env))
+    except OSError as error:
+        raise _start_error(argv, began, error, where, hint) from error
+    pipe = cast("asyncio.WriteTransport", process.get_pipe_transport(0))
+    try:
+        pipe.write(stdin)
+        pipe.write_eof()
+        async with asyncio.timeout(seconds):
+            await said.end.wait()
+    except TimeoutError as error:
+        raise _deadline_error(argv, began, seconds, said.streams, where, hint) from error
+    except asyncio.CancelledError:
+        log(HERE, argv, began, "interrupted", *said.streams)
+        raise
+    finally:
+        if pipe.get_write_buffer_size():
+            pipe.abort()
+        process.close()  # kills it, and waits for no child of its own that has the pipes
+        await said.end.wait()
+    return _outcome(argv, began, process.get_returncode() or 0, said.streams, check=check, where=where, hint=hint)
+
+
+def run_now(
+    argv: Sequence[str],
+    *,
+    seconds: float,
+    stdin: bytes = b"",
+    env: Mapping[str, str] | None = None,
+    check: bool = True,
+    where: str = "",
+    hint: str = DOCTOR,
+) -> Completed:
+    """Do the same where nothing else has to go on meanwhile."""
+    began = time.monotonic()
+    try:
+        done = subprocess.run(
+            argv, input=stdin, capture_output=True, env=_environment(env), timeout=seconds, check=False
+        )
+    except OSError as error:
+        raise _start_error(argv, began, error, where, hint) from error
+    except subprocess.TimeoutExpired as error:
+        raise _deadline_error(
+            argv, began, seconds, (error.stdout or b"", error.stderr or b""), where, hint
+        ) from error
+    output = done.stdout, done.stderr
+    return _outcome(argv, began, done.returncode, output, check=check, where=where, hint=hint)
+
+
+def _name(argv: Sequence[str]) -> str:
+    """Return the program's name, not that of one which only starts it."""
+    words = argv[argv.index("--") + 1 :] if argv[0] in ("setpriv", "nsenter") else argv
+    return Path(words[0]).name
+
+
+def _start_error(argv: Sequence[str], began: float, error: OSError, where: str, hint: str) -> HostError:
+    why = f"can't be run: {error.strerror or error}"
+    what = f"there is no {_name(argv)}" if isinstance(error, FileNotFoundError) else f"{_name(argv)} {why}"
+    log(HERE, argv, began, what)
+    return HostError(what, where=where, hint=hint)
+
+
+def _deadline_error(
+    argv: Sequence[str], began: float, seconds: float, output: tuple[bytes, bytes], where: str, hint: str
+) -> DeadlineExceeded:
+    log(HERE, argv, began, f"killed after {seconds:g} s", *output)
+    return DeadlineExceeded(f"{_name(argv)} had not ended after {seconds:g} s", where=where, hint=hint)
+
+
+def _outcome(
+    argv: Sequence[str],
+    began: float,
+    status: int,
+    output: tuple[bytes, bytes],
+    *,
+    check: bool,
+    where: str,
+    hint: str,
+) -> Completed:
+    log(HERE, argv, began, status, *output)
+    done = Completed(status, *(stream.decode(errors="replace") for stream in output))
+    if check and status:
+        said = (done.stderr or done.stdout).strip() or f"status {status}, and no word"
+        raise HostError(f"{_name(argv)} failed: {said}", where=where, hint=hint)
+    return done

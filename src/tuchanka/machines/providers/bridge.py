@@ -1,0 +1,156 @@
+"""The network of a lab: a bridge in a network namespace of its own, and what it loses on purpose."""
+
+import hashlib
+import json
+import re
+import time
+from collections.abc import Sequence
+from ipaddress import IPv4Address, IPv4Network
+from pathlib import Path
+
+from tuchanka.machines import programs
+from tuchanka.machines.base import BMC, CLIENT, Cut
+
+BRIDGE = "br0"
+NAMESPACES = Path("/run/netns")
+PORT, BMC_PORT = "vb-", "bm-"
+PORT_LONGEST = 15
+"""Letters in a port's name: IFNAMSIZ in netdevice(7), less the closing NUL."""
+NAME_LONGEST = 30
+"""Letters in the name of a machine, which is in the paths of its sockets: unix(7) has room for 107."""
+
+
+def interface(machine: str) -> str:
+    """Return the bridge's port that a machine hangs on, or the machine's BMC (``bmc_of``)."""
+    name = machine.removesuffix(BMC)
+    return port_name(PORT if name == machine else BMC_PORT, name)
+
+
+def port_name(begin: str, machine: str) -> str:
+    """Return ``begin`` and the machine's name; where Linux has no room for that, its first letters and a hash."""
+    room = PORT_LONGEST - len(begin)
+    if len(machine) <= room:
+        return f"{begin}{machine}"
+    return f"{begin}{machine[: room - 5]}{hashlib.sha256(machine.encode()).hexdigest()[:5]}"
+
+
+async def _ip(*arguments: str, check: bool = True) -> int:
+    return (await programs.run(["ip", *arguments], seconds=ANSWER_S, check=check)).status
+
+
+def namespace_file(namespace: str) -> Path:
+    """Return the file that holds a network namespace, as ip-netns(8) keeps them."""
+    return NAMESPACES / namespace
+
+
+async def make_network(name: str, subnet: IPv4Network, host: IPv4Address) -> None:
+    """Make the namespace called ``name`` and its bridge, which has the host side's address; safe to repeat."""
+    # A namespace without its bridge is left by an interrupted call; so is a file that isn't a mount.
+    if await _ip("-n", name, "link", "show", BRIDGE, check=False) != 0:
+        await remove_network(name)
+        await _ip("netns", "add", name)
+        await _ip("-n", name, "link", "set", "lo", "up")
+        await _ip("-n", name, "link", "add", BRIDGE, "type", "bridge", "forward_delay", "0")
+    await _ip("-n", name, "addr", "replace", f"{host}/{subnet.prefixlen}", "dev", BRIDGE)
+    await _ip("-n", name, "link", "set", BRIDGE, "up")
+
+
+async def make_bridge(name: str, bridge: str) -> None:
+    """Make another bridge in the namespace, without an IPv4 address; safe to repeat."""
+    if await _ip("-n", name, "link", "show", bridge, check=False) != 0:
+        await _ip("-n", name, "link", "add", bridge, "type", "bridge", "forward_delay", "0")
+    await _ip("-n", name, "link", "set", bridge, "up")
+
+
+async def remove_network(name: str) -> None:
+    """Remove the namespace, and with it every device in it; safe to repeat."""
+    file = namespace_file(name)
+    if file.exists() and await _ip("netns", "del", name, check=False) != 0:
+        file.unlink(missing_ok=True)
+
+
+# --- Who can't hear whom: cuts become nftables rules at the lab's bridge, one table a cut's name
+#
+# The rules are in the lab's own network namespace. They match the bridge's ports by name, so that they go for
+# whatever address a machine has at the moment, and hold when a machine is switched off and on. A table of its own for
+# each name lets faults of several clusters be there at the same time, and a later command find what a killed one has
+# left.
+#
+# Source: nft(8), "bridge address family"; `ip netns exec` would mount a /sys of its own for nothing: it is nsenter.
+
+TABLE_PREFIX = "tuchanka."
+TABLE_NAME = re.compile(r"[a-z0-9][a-z0-9.-]*")
+ANSWER_S = 10.0
+
+
+def render_cuts(name: str, cuts: Sequence[Cut]) -> str:
+    """Return the input for nft that puts the cuts in force under a name, in place of what was there. Pure."""
+    chains: dict[str, list[str]] = {"forward": [], "input": [], "output": []}
+    for cut in cuts:
+        hook, where = _where(cut)
+        share = "" if cut.loss_percent == 100 else f"numgen random mod 100 < {cut.loss_percent} "
+        ports = [""] if cut.tcp_port is None else [f"tcp dport {cut.tcp_port} ", f"tcp sport {cut.tcp_port} "]
+        chains[hook] += [f"{where} {port}{share}drop" for port in ports]
+    table = f"table bridge {TABLE_PREFIX}{name}"
+    lines = [table, f"delete {table}", f"{table} {{"]
+    for hook, rules in chains.items():
+        if rules:
+            lines += [f"  chain {hook} {{", f"    type filter hook {hook} priority 0;"]
+            lines += [*(f"    {rule}" for rule in rules), "  }"]
+    return "\n".join([*lines, "}", ""])
+
+
+def _where(cut: Cut) -> tuple[str, str]:
+    """Return the bridge's hook that such a frame comes by, and the match: clients are on the bridge itself."""
+    if cut.destination == CLIENT:
+        return "input", f'iifname "{interface(cut.source)}"'
+    if cut.source == CLIENT:
+        return "output", f'oifname "{interface(cut.destination)}"'
+    return "forward", f'iifname "{interface(cut.source)}" oifname "{interface(cut.destination)}"'
+
+
+class BridgeTraffic:
+    """The capabilities ``Traffic`` and ``Latency`` of a lab."""
+
+    def __init__(self, namespace: Path) -> None:
+        """``namespace`` is the file of the lab's network namespace."""
+        self.namespace = namespace
+
+    async def block(self, name: str, cuts: Sequence[Cut]) -> float:
+        """Put the cuts in force, all at the same moment."""
+        if not TABLE_NAME.fullmatch(name):
+            raise ValueError(f"{name!r} can't be the name of a table")
+        await self._do("nft", "--file", "-", stdin=render_cuts(name, cuts))
+        return time.monotonic()
+
+    async def unblock(self, name: str | None = None) -> None:
+        """Remove the tables."""
+        for one in await self.blocked():
+            if name in {None, one}:
+                await self._do("nft", "delete", "table", "bridge", f"{TABLE_PREFIX}{one}")
+
+    async def blocked(self) -> tuple[str, ...]:
+        """Return the names of the tables."""
+        if not self.namespace.exists():
+            return ()
+        seen = json.loads(await self._do("nft", "--json", "list", "tables", "bridge"))["nftables"]
+        names = [entry["table"]["name"] for entry in seen if "table" in entry]
+        return tuple(name.removeprefix(TABLE_PREFIX) for name in names if name.startswith(TABLE_PREFIX))
+
+    async def delay(self, machine: str, milliseconds: int) -> float:
+        """Delay what the machine hears; its link has to be there."""
+        words = ("tc", "qdisc", "replace", "dev", interface(machine), "root", "netem", "delay", f"{milliseconds}ms")
+        await self._do(*words)
+        return time.monotonic()
+
+    async def undelay(self, machine: str) -> None:
+        """Remove the delay."""
+        if not self.namespace.exists():
+            return
+        queues = json.loads(await self._do("tc", "-json", "qdisc", "show"))
+        if any((queue.get("dev"), queue["kind"]) == (interface(machine), "netem") for queue in queues):
+            await self._do("tc", "qdisc", "delete", "dev", interface(machine), "root")
+
+    async def _do(self, *words: str, stdin: str = "") -> str:
+        command = ["nsenter", f"--net={self.namespace}", "--", *words]
+        return (await programs.run(command, stdin=stdin.encode(), seconds=ANSWER_S)).stdout

@@ -1,0 +1,314 @@
+"""What a machine with a kernel of its own can be made to do from inside, whichever hypervisor runs it."""
+
+import asyncio
+import time
+from abc import abstractmethod
+from collections.abc import Callable
+from importlib.resources import files
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import ClassVar, Protocol
+
+from tuchanka.errors import DeadlineExceeded, MachineError
+from tuchanka.files import File
+from tuchanka.machines.base import Power, Ready, Runner, WatchdogState
+from tuchanka.machines.providers.bridge import BridgeTraffic
+from tuchanka.machines.providers.machine import SHUTDOWN_S, LabMachine
+from tuchanka.machines.providers.paths import LabPaths
+from tuchanka.machines.ssh import Destination, SshNode
+from tuchanka.topology.machines import Limits
+from tuchanka.waiting import wait_until
+
+# --- The device below a machine's data disk through which it can fail: made anew at each boot, sound
+
+DATA_DEVICE = "data"
+"""Its name; the file system is on ``/dev/mapper/DEVICE``, and dmsetup(8) is in the image."""
+DATA_UNIT = "tuchanka-data-disk.service"
+
+
+def data_disk_files(disk: str, folder: str) -> dict[str, File]:
+    """Return path → file by which a machine mounts the disk (``/dev/vdb``) at the folder, with the device between."""
+    device = disk.strip("/").replace("/", "-") + ".device"
+    unit = f"""\
+[Unit]
+Description=Device through which the data disk can fail
+DefaultDependencies=no
+BindsTo={device}
+After={device} systemd-udevd.service
+Before=local-fs-pre.target shutdown.target
+Conflicts=shutdown.target
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/sh -ec 'dmsetup create {DATA_DEVICE} --table "0 $$(blockdev --getsz {disk}) linear {disk} 0"'
+"""
+    options = f"defaults,noatime,x-systemd.requires={DATA_UNIT}"
+    return {
+        f"/etc/systemd/system/{DATA_UNIT}": File(unit),
+        "/etc/fstab": File(f"/dev/mapper/{DATA_DEVICE} {folder} ext4 {options} 0 0\n"),
+    }
+
+
+# --- What a virtual machine has to know of its hardware: its drivers, its second network card, its limits. Pure
+
+# sbd starts with corosync, and doesn't wait until udev has found the watchdog.
+MODULES = ("virtio_net", "virtio_rng", "i6300esb", "dm_mod")
+# They look for what these machines don't have, at each boot and whenever a unit is enabled; an empty file masks one
+# (systemd.generator(7)).
+GENERATORS = (
+    *("cryptsetup", "gpt-auto", "hibernate-resume", "integritysetup", "rc-local", "run", "ssh", "system-update"),
+    *("tpm2", "veritysetup"),
+)
+FOUND_BY_UDEV = ("block", "net", "misc", "watchdog")
+
+
+def hardware_files(management_mac: str, limits: Limits) -> dict[str, File]:
+    """Return path → file; ``management_mac`` is the hardware address of the card that is no part of the lab."""
+    subsystems = " ".join(f"--subsystem-match={name}" for name in FOUND_BY_UDEV)
+    trigger = f"[Service]\nExecStart=\nExecStart=udevadm trigger --type=all --action=add {subsystems}\n"
+    network = f"""\
+[Match]
+MACAddress={management_mac}
+
+[Link]
+RequiredForOnline=no
+
+[Network]
+DHCP=no
+LinkLocalAddressing=ipv6
+IPv6AcceptRA=no
+"""
+    return {
+        "/etc/modules-load.d/tuchanka.conf": File("".join(f"{name}\n" for name in MODULES)),
+        # The rest is there from the start, or isn't used; looking at all of it takes an emulated machine ten seconds.
+        "/etc/systemd/system/systemd-udev-trigger.service.d/tuchanka.conf": File(trigger),
+        "/etc/systemd/network/10-management.network": File(network),
+        "/etc/sysctl.d/tuchanka-limits.conf": File(f"kernel.threads-max = {limits.processes}\n"),
+    } | {f"/etc/systemd/system-generators/systemd-{name}-generator": File("") for name in GENERATORS}
+
+
+# --- Faults of a machine's own kernel, clock and disk, over nothing but commands on it
+#
+# The data disk is below a device-mapper device, see above, whose table is replaced: the file system, and those who
+# have files open, notice nothing but what the new table does. Sources: dmsetup(8), and the kernel's documentation of
+# dm-flakey, dm-delay and sysrq.
+
+# The command must have ended before there is nobody left to say so.
+PANIC_IN_S = 0.2
+PANIC = f"(sleep {PANIC_IN_S}; echo c > /proc/sysrq-trigger) < /dev/null > /dev/null 2>&1 &"
+# What is under way goes on with the new table; a flush, or a lock of the file system, could wait for a hung disk.
+REPLACE = f"""\
+dmsetup load {DATA_DEVICE} --table "$1"
+dmsetup resume --noflush --nolockfs {DATA_DEVICE}
+"""
+HANG = f"dmsetup suspend --noflush --nolockfs {DATA_DEVICE}"
+TIME_SERVICE = "chrony.service"
+NO_SLOWING = "only the data disk of a virtual machine can be slow: see the fault disk-slow"
+
+
+class Guest(Runner, Ready, Power, Protocol):
+    """What a machine can do already."""
+
+
+class OwnKernel:
+    """Makes a ``Guest`` one with ``Panic``, ``OwnClock``, ``DiskFaults`` and ``DiskHang``.
+
+    What it boots with is sound, so one that is off has nothing to heal.
+    """
+
+    async def panic(self: Guest) -> float:
+        """Have the kernel crash itself, as sysrq's ``c`` does."""
+        await self.run(["sh", "-c", PANIC])
+        await asyncio.sleep(PANIC_IN_S)
+        return time.monotonic()
+
+    async def step_clock(self: Guest, seconds: float) -> float:
+        """Stop the time service, and set the clock."""
+        return await _clock(self, "step", seconds)
+
+    async def skew_clock(self: Guest, ppm: int) -> float:
+        """Stop the time service, and let the kernel add more, or less, to the clock at each tick."""
+        return await _clock(self, "skew", ppm)
+
+    async def correct_clock(self: Guest) -> None:
+        """Set the clock to ours, and start the time service, unless that runs: then nothing was done to the clock."""
+        if not await takes_commands(self):
+            return
+        running = await self.run(["systemctl", "is-active", "--quiet", TIME_SERVICE], check=False)
+        if running.status != 0:
+            await _clock(self, "set", time.time())
+            await self.run(["systemctl", "start", TIME_SERVICE])
+
+    async def fail_disk(self: Guest) -> float:
+        """Lay the disk below one that is down all the time."""
+        return await _lay_below(self, "flakey", "0 1")
+
+    async def slow_disk(self: Guest, milliseconds: int) -> float:
+        """Lay the disk below one that delays reads, writes and flushes."""
+        return await _lay_below(self, "delay", str(milliseconds))
+
+    async def heal_disk(self: Guest) -> None:
+        """Lay it below one that does nothing, and let that go on where it hangs."""
+        if await takes_commands(self):
+            await _lay_below(self, "linear")
+
+    async def hang_disk(self: Guest) -> float:
+        """Let whatever the disk is asked for wait."""
+        await self.run(["sh", "-c", HANG])
+        return time.monotonic()
+
+    async def release_disk(self: Guest) -> None:
+        """Let it go on."""
+        if await takes_commands(self):
+            await self.run(["dmsetup", "resume", DATA_DEVICE])
+
+
+async def takes_commands(machine: Guest) -> bool:
+    """Wait until a machine takes commands; false where it is off."""
+    if await machine.power_state() == "off":
+        return False
+    await machine.wait_ready()
+    return True
+
+
+async def _clock(machine: Guest, verb: str, value: float) -> float:
+    await machine.run(["systemctl", "stop", TIME_SERVICE])
+    program = files("tuchanka.machines.providers").joinpath("set_clock.py").read_bytes()
+    await machine.run(["python3", "-", verb, str(value)], stdin=program)
+    return time.monotonic()
+
+
+async def _lay_below(machine: Guest, target: str, *arguments: str) -> float:
+    # Every target that is used here has the same beginning.
+    begin, size, _, device, offset, *_ = (await machine.run(["dmsetup", "table", DATA_DEVICE])).stdout.split()
+    table = " ".join((begin, size, target, device, offset, *arguments))
+    await machine.run(["sh", "-ec", REPLACE, "disk", table])
+    return time.monotonic()
+
+
+# --- Delays by the machine's own kernel, where the host's may have no netem
+#
+# What arrives is led through a device of its own, because only what leaves a device can wait. Sources: tc-netem(8),
+# tc-mirred(8).
+
+# Nothing where there is no delay. Only the lab's link has an IPv4 address.
+UNDELAY = """\
+link=$(ip -oneline -4 address show scope global | awk '{ print $2; exit }')
+if ip link show delayed > /dev/null 2>&1; then
+    tc qdisc delete dev "$link" ingress 2> /dev/null || true
+    ip link delete delayed
+fi
+"""
+DELAY = f"""\
+{UNDELAY}
+ip link add delayed type ifb
+ip link set delayed up
+tc qdisc add dev delayed root netem delay "$1"
+tc qdisc add dev "$link" ingress
+tc filter add dev "$link" ingress matchall action mirred egress redirect dev delayed
+"""
+
+
+class GuestTraffic(BridgeTraffic):
+    """``Traffic`` at the lab's bridge, ``Latency`` in the machines."""
+
+    def __init__(self, namespace: Path, machine: Callable[[str], Guest]) -> None:
+        """``machine`` returns the one of a name."""
+        super().__init__(namespace)
+        self.machine = machine
+
+    async def delay(self, machine: str, milliseconds: int) -> float:
+        """Delay what the machine hears."""
+        await self.machine(machine).run(["sh", "-ec", DELAY, "delay", f"{milliseconds}ms"])
+        return time.monotonic()
+
+    async def undelay(self, machine: str) -> None:
+        """Remove the delay; one that is off boots without."""
+        guest = self.machine(machine)
+        if await takes_commands(guest):
+            await guest.run(["sh", "-ec", UNDELAY, "undelay"])
+
+
+# --- What the virtual machines of every hypervisor have in common: a system of their own that takes commands by SSH
+
+WATCHDOG = "/sys/class/watchdog/watchdog0/state"
+
+
+class GuestMachine(LabMachine, SshNode, OwnKernel):
+    """A virtual machine of a lab, but for what its hypervisor does."""
+
+    boot_s: ClassVar[float]
+    """How long a boot may take, in seconds."""
+
+    no_stall: ClassVar[str]
+    """Why its kernel can't be stopped while its watchdog goes on."""
+
+    def __init__(
+        self, lab: LabPaths, name: str, address: IPv4Address, *, limits: Limits, to: Destination, has_bmc: bool
+    ) -> None:
+        LabMachine.__init__(self, lab, name, has_bmc=has_bmc)
+        SshNode.__init__(self, to)
+        self.address = address
+        self.limits = limits
+
+    @property
+    def seed_file(self) -> Path:
+        """What the machine unpacks at its first boot."""
+        return self.paths.disk / "seed.tar"
+
+    @abstractmethod
+    async def paused(self) -> bool:
+        """Say whether its processor is stopped."""
+
+    async def must_be_on(self) -> None:
+        """Refuse what a machine that is off can't do.
+
+        Raises:
+            MachineError: it is off.
+        """
+        if await self.power_state() == "off":
+            raise self.off()
+
+    async def wait_ready(self) -> None:
+        """Wait until its systemd has reached multi-user.target, which comes after the network."""
+        await self.must_be_on()
+
+        async def booted() -> bool:
+            # Without a link systemd waits for one, for two minutes.
+            return await self.reached("basic.target" if self.paths.unlinked.exists() else "multi-user.target")
+
+        def written() -> int:
+            return self.paths.console.stat().st_size if self.paths.console.exists() else 0
+
+        # A slow one is given time as long as its console shows that it gets on.
+        hint, what = f"see {self.paths.console}", f"the boot of {self.name}"
+        await wait_until(booted, deadline_s=self.boot_s, what=what, reached=written, hint=hint)
+
+    async def shut_down(self) -> None:
+        """Have its systemd stop everything."""
+        if await self.power_state() == "off":
+            return
+        if await self.paused():
+            hint = f"'tuchanka power-off {self.name}' cuts its power"
+            raise MachineError("is paused, so it can't shut down", where=self.name, hint=hint)
+        await self.run(["systemctl", "--no-block", "poweroff"])
+        await self.wait_off(SHUTDOWN_S)
+        await self.disconnect()
+
+    async def watchdog(self) -> WatchdogState:
+        """Ask its kernel."""
+        if await self.power_state() == "off":
+            return "absent"
+        try:
+            state = (await self.run(["cat", WATCHDOG], check=False, timeout=5)).stdout.strip()
+        except (MachineError, DeadlineExceeded):
+            return "unknown"
+        return "armed" if state == "active" else "disarmed"
+
+    async def stall(self) -> float:
+        """Refuse it."""
+        raise MachineError(f"can't be stalled: {self.no_stall}", where=self.name)
+
+    async def end_stall(self) -> None:
+        """Do nothing: no machine here was ever stalled."""

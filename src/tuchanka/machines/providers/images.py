@@ -1,0 +1,407 @@
+"""The images that machines are made from: built once, checked each time they are used, and handed on as one file."""
+
+import asyncio
+import fcntl
+import hashlib
+import json
+import os
+import platform
+import shutil
+import stat
+import tempfile
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import IO, Any
+
+from tuchanka.errors import HostError, ImageError, InputError
+from tuchanka.files import write_atomically
+from tuchanka.machines import programs
+from tuchanka.machines.providers.recipe import Recipe, mmdebstrap_command
+from tuchanka.waiting import wait_until
+
+CACHE = Path(os.environ.get("TUCHANKA_IMAGES", "/var/cache/tuchanka/images"))
+BUILD_S = 1800.0
+ROOM_BYTES = 3 << 30
+
+
+def root_of(recipe: Recipe, cache: Path = CACHE) -> Path:
+    """Return where the image's root file system is, or will be."""
+    return cache / recipe.name / "root"
+
+
+def is_there(recipe: Recipe, cache: Path = CACHE) -> bool:
+    """Say whether the image has been built."""
+    return (cache / recipe.name / "manifest.json").exists()
+
+
+def fingerprint(root: Path) -> str:
+    """Return a hash over the path, type, mode and size of everything in the image (not of the contents)."""
+    digest = hashlib.sha256()
+    for folder, folders, files in os.walk(root):
+        folders.sort()
+        for name in sorted((*folders, *files)):
+            path = Path(folder) / name
+            found = path.lstat()
+            size = found.st_size if stat.S_ISREG(found.st_mode) else 0
+            digest.update(f"{path.relative_to(root)}\0{found.st_mode}\0{size}\n".encode())
+    return digest.hexdigest()
+
+
+async def ensure(recipe: Recipe, note: Callable[[str], None], cache: Path = CACHE) -> Path:
+    """Return the root of the image, building it if it isn't there.
+
+    ``note`` is told what is going on. Another process that builds the same image is waited for.
+
+    Raises:
+        HostError: no room for the image.
+        ImageError: the build failed, or the cached image isn't as it was built.
+    """
+    cache.mkdir(parents=True, exist_ok=True)
+    log = cache / f"{recipe.name}.log"
+    lock = cache / f"{recipe.name}.lock"
+    with await locked(lock, "the end of another process's build of the image", lambda: note(_heading(log))):
+        folder = cache / recipe.name
+        if is_there(recipe, cache):
+            note("checking the cached image")
+            await asyncio.to_thread(check, folder)
+        else:
+            await _build(recipe, folder, note)
+    return folder / "root"
+
+
+def check(folder: Path) -> None:
+    """Compare the image with what was written down when it was built.
+
+    Raises:
+        ImageError: something is missing, added or of another size.
+    """
+    hint = f"remove it with 'rm -r {folder}' and run the command again"
+    try:
+        written = json.loads((folder / "manifest.json").read_text())["fingerprint"]
+    except (OSError, ValueError, KeyError, TypeError) as error:
+        raise ImageError("the cached image has no readable manifest", where=str(folder), hint=hint) from error
+    if written != fingerprint(folder / "root"):
+        raise ImageError("the cached image is broken: its files have changed", where=str(folder), hint=hint)
+
+
+def must_have_room(cache: Path) -> None:
+    """Go on only where one more image fits.
+
+    Raises:
+        HostError: it doesn't.
+    """
+    free = shutil.disk_usage(cache).free
+    if free < ROOM_BYTES:
+        raise HostError(
+            f"the image needs {ROOM_BYTES >> 30} GiB, there is {free / (1 << 30):.1f} GiB",
+            where=str(cache),
+            hint="make room, or mount a larger file system there",
+        )
+
+
+async def _build(recipe: Recipe, folder: Path, note: Callable[[str], None]) -> None:
+    """Build beside the final place and move the whole there as the last step."""
+    half = folder.with_name(f"{folder.name}.building")
+    for leftover in (half, folder):
+        shutil.rmtree(leftover, ignore_errors=True)
+    must_have_room(folder.parent)
+    half.mkdir()
+    log = folder.with_name(f"{folder.name}.log")
+    # Mounts and processes of their own: if this process is killed, nothing of the build stays behind.
+    isolate = ["unshare", "--mount", "--pid", "--fork", "--kill-child=KILL", "--propagation=slave", "--"]
+    process = await asyncio.create_subprocess_exec(
+        *("setpriv", "--pdeathsig", "KILL", "--", *isolate, *mmdebstrap_command(recipe, str(half / "root"))),
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+        # A kernel's package would make an initrd, which nobody needs: see ``disk_images``.
+        env={**os.environ, "LC_ALL": "C.UTF-8", "INITRD": "No"},
+    )
+    try:
+        async with asyncio.timeout(BUILD_S):
+            last = await _follow(process, log, note)
+            status = await process.wait()
+    except TimeoutError as error:
+        raise ImageError(f"the build had not ended after {BUILD_S:g} s", where=str(log)) from error
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
+    if status != 0:
+        raise ImageError(
+            f"mmdebstrap ended with status {status}: {last}",
+            where=str(log),
+            hint="can the host reach a Debian mirror?",
+        )
+    manifest = {"recipe": recipe.name, "packages": recipe.packages, "fingerprint": fingerprint(half / "root")}
+    (half / "manifest.json").write_text(json.dumps(manifest, indent=1))
+    half.rename(folder)
+
+
+async def _follow(process: asyncio.subprocess.Process, log: Path, note: Callable[[str], None]) -> str:
+    """Copy the build's output to the log, pass on its headings, and return the last error (or line)."""
+    last = ""
+    with log.open("w", buffering=1) as file:  # a process that waits for this one reads it
+        assert process.stdout is not None  # noqa: S101 - it was asked for as a pipe
+        async for raw in process.stdout:
+            line = raw.decode(errors="replace").strip()
+            file.write(line + "\n")
+            if line.startswith("I: "):
+                note(line[3:])
+            if line.startswith("E:") or not last.startswith("E:"):
+                last = line
+    return last
+
+
+def _heading(log: Path) -> str:
+    """Return what another process's build is doing."""
+    lines = log.read_text(errors="replace").splitlines() if log.exists() else []
+    return next((line[3:] for line in reversed(lines) if line.startswith("I: ")), "another process builds it")
+
+
+async def locked(file: Path, what: str, waiting: Callable[[], None] = lambda: None) -> IO[str]:
+    """Open the lock file and wait for its lock, and so for ``what``; closing it, or dying, gives the lock back.
+
+    ``waiting`` is called again and again meanwhile.
+    """
+    handle = file.open("w")
+
+    async def held() -> bool:
+        try:
+            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            waiting()
+            return False
+        return True
+
+    await wait_until(held, deadline_s=BUILD_S, what=what)
+    return handle
+
+
+# --- What machines are made from: whether it is there, and all of it as one file, to be handed on to others
+#
+# The file is a compressed tar archive. It begins with a member that says what it is; then come the images' folders as
+# they are in the cache.
+
+ABOUT = "tuchanka-image.json"
+FORMAT = 1
+TAR_S = 1800.0
+BLOCK = 512
+RECORD = 20 * BLOCK
+RECORDS = 1000  # between two reports of how far it is
+# File capabilities are such attributes: without them nobody but root could ping.
+AS_IT_IS = ("--force-local", "--numeric-owner", "--xattrs", "--xattrs-include=*")
+COMPRESSORS = {b"\x28\xb5\x2f\xfd": "zstd", b"\x1f\x8b": "gzip"}
+"""How a compressed file begins → the program that reads it."""
+
+Note = Callable[[str], None]
+
+
+@dataclass(frozen=True, slots=True)
+class About:
+    """What a file holds: the names of its images, for which processors, and their size in tar's records."""
+
+    images: tuple[str, ...]
+    architecture: str
+    records: int
+    format: int = FORMAT
+
+
+def all_there(recipes: Sequence[Recipe]) -> bool:
+    """Say whether all of them have been built."""
+    return all(is_there(one) for one in recipes)
+
+
+async def save(recipes: Sequence[Recipe], file: Path, note: Note, cache: Path = CACHE) -> tuple[str, ...]:
+    """Write the images of the recipes into one file, which appears when it is whole, and return their names.
+
+    What isn't there yet is built.
+
+    Raises:
+        HostError: it can't be written.
+        ImageError: an image can't be built, or is broken.
+    """
+    for recipe in recipes:
+        await ensure(recipe, note, cache)
+    names = tuple(recipe.name for recipe in recipes)
+    records = sum([await asyncio.to_thread(_records, cache / name) for name in names])
+    program = "zstd -T0" if shutil.which("zstd") else "gzip"
+    half = file.with_name(f".{file.name}.half")
+    with tempfile.TemporaryDirectory() as folder:
+        write_atomically(Path(folder) / ABOUT, json.dumps(asdict(About(names, platform.machine(), records))))
+        members = [f"{name}/{part}" for name in names for part in ("manifest.json", "root")]
+        try:
+            said = await _tar(
+                lambda done: note(f"writing {file.name}: {_share(done, records)}"),
+                *("--create", f"--use-compress-program={program}", f"--file={half}", *AS_IT_IS),
+                *(f"--directory={folder}", ABOUT, f"--directory={cache}", *members),
+            )
+            if said:
+                raise HostError(
+                    f"can't be written: {said}", where=str(file), hint="is there room, and may you write there?"
+                )
+            half.replace(file)
+        finally:
+            half.unlink(missing_ok=True)
+    return names
+
+
+def _records(folder: Path) -> int:
+    """Return how much tar makes of the folder."""
+    sizes = 0
+    for place, folders, files in os.walk(folder):
+        for name in (*folders, *files):
+            found = (Path(place) / name).lstat()
+            sizes += BLOCK + (found.st_size if Path(place, name).is_file() else 0)
+    return sizes // RECORD
+
+
+async def look_into(recipes: Sequence[Recipe], file: Path) -> tuple[str, About]:
+    """Return the program that unpacks the file, and what it says that it holds: something for these recipes.
+
+    Raises:
+        InputError: the file is something else, or has no image for them.
+        HostError: the host lacks the program.
+    """
+    program = _reader(file)
+    about = await _about(file, program)
+    if not {recipe.name for recipe in recipes} & {*about.images}:
+        raise InputError(
+            f"has {', '.join(about.images)}, and what is needed here is {', '.join(one.name for one in recipes)}",
+            where=str(file),
+            hint="save it with this version of tuchanka, for the same --topology",
+        )
+    return program, about
+
+
+async def load(recipes: Sequence[Recipe], file: Path, note: Note, cache: Path = CACHE) -> tuple[str, ...]:
+    """Put the images of the recipes that the file has into the cache, and return their names.
+
+    What is there already stays. An image is checked before it counts as there.
+
+    Raises:
+        InputError: the file is broken, something else, or has no image for these recipes; nothing has changed.
+        HostError: no room, or the host can't unpack it.
+    """
+    program, about = await look_into(recipes, file)
+    fitting = [recipe.name for recipe in recipes if recipe.name in about.images]
+    cache.mkdir(parents=True, exist_ok=True)
+    with await locked(cache / "load.lock", "the end of another 'tuchanka image load'"):
+        half = cache / "loading"
+        shutil.rmtree(half, ignore_errors=True)  # of one that was killed
+        lacking = [name for name in fitting if not (cache / name / "manifest.json").exists()]
+        if lacking:
+            must_have_room(cache)
+            half.mkdir()
+            try:
+                said = await _tar(
+                    lambda done: note(f"unpacking {file.name}: {_share(done, about.records)}"),
+                    *("--extract", f"--use-compress-program={program} -d", f"--file={file}", f"--directory={half}"),
+                    *(*AS_IT_IS, "--same-owner", "--preserve-permissions", *lacking),
+                )
+                note("checking what was unpacked")
+                for name in lacking:
+                    if said or not await asyncio.to_thread(_whole, half / name):
+                        raise _broken(file, said or f"{name} isn't as it was saved")
+                for name in lacking:
+                    with await locked(cache / f"{name}.lock", "the end of another process's build of the image"):
+                        if not (cache / name / "manifest.json").exists():
+                            shutil.rmtree(cache / name, ignore_errors=True)
+                            (half / name).rename(cache / name)
+            finally:
+                shutil.rmtree(half, ignore_errors=True)
+    return tuple(fitting)
+
+
+def _whole(folder: Path) -> bool:
+    try:
+        check(folder)
+    except ImageError:
+        return False
+    return True
+
+
+def _broken(file: Path, why: str) -> InputError:
+    return InputError(f"is broken: {why}", where=str(file), hint="get it once more; nothing has been loaded")
+
+
+def _foreign(file: Path) -> InputError:
+    return InputError("isn't an image of tuchanka's", where=str(file), hint="'tuchanka image save' writes them")
+
+
+def _reader(file: Path) -> str:
+    """Return the program that unpacks the file.
+
+    Raises:
+        InputError: it can't be read, or is something else.
+        HostError: the program is missing.
+    """
+    try:
+        with file.open("rb") as opened:
+            begins = opened.read(4)
+    except OSError as error:
+        raise InputError(f"can't be read ({error.strerror})", where=str(file), hint="name another file") from error
+    program = next((name for mark, name in COMPRESSORS.items() if begins.startswith(mark)), None)
+    if program is None:
+        raise _foreign(file)
+    if shutil.which(program) is None:
+        raise HostError(f"{program} is missing, which unpacks it", where=str(file), hint=f"apt-get install {program}")
+    return program
+
+
+async def _about(file: Path, program: str) -> About:
+    """Read the first member.
+
+    Raises:
+        InputError: it isn't one that ``save`` has written, or for other processors.
+    """
+    command = ["tar", "--extract", "--to-stdout", "--occurrence=1", "--force-local"]
+    command += [f"--use-compress-program={program} -d", f"--file={file}", ABOUT]
+    done = await programs.run(command, seconds=TAR_S, check=False)
+    try:
+        said: dict[str, Any] = json.loads(done.stdout)
+        about = About(tuple(said["images"]), said["architecture"], said["records"], said["format"])
+    except (ValueError, KeyError, TypeError) as error:
+        raise _foreign(file) from error
+    if about.format != FORMAT:
+        raise InputError(
+            f"is of format {about.format}, not {FORMAT}", where=str(file), hint="save it with this version"
+        )
+    if about.architecture != platform.machine():
+        what = f"is for {about.architecture}, and this host is {platform.machine()}"
+        raise InputError(what, where=str(file), hint="'tuchanka image' builds one for this host")
+    return about
+
+
+def _share(done: int, all_of_it: int) -> str:
+    return f"{min(99, 100 * done // max(all_of_it, 1))} %"
+
+
+async def _tar(progress: Callable[[int], None], *arguments: str) -> str:
+    """Run tar; return what it complained about, empty where it worked. ``progress`` is told the records so far."""
+    process = await asyncio.create_subprocess_exec(
+        *("setpriv", "--pdeathsig", "KILL", "--", "tar"),
+        *(f"--checkpoint={RECORDS}", "--checkpoint-action=echo=%u", *arguments),
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.DEVNULL,
+        stderr=asyncio.subprocess.PIPE,
+        env={**os.environ, "LC_ALL": "C"},
+    )
+    said = ""
+    try:
+        async with asyncio.timeout(TAR_S):
+            assert process.stderr is not None  # noqa: S101 - it was asked for as a pipe
+            async for raw in process.stderr:
+                line = raw.decode(errors="replace").strip().removeprefix("tar: ")
+                if line.isdigit():
+                    progress(int(line))
+                else:
+                    said = said or line
+            return (said or f"tar ended with status {process.returncode}") if await process.wait() else ""
+    except TimeoutError as error:
+        raise HostError(f"tar had not ended after {TAR_S:g} s", hint="is the disk very slow?") from error
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()

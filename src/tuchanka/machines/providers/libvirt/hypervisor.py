@@ -1,0 +1,325 @@
+"""The lab's own libvirt: one process per lab that keeps it, and writes down what becomes of its machines.
+
+libvirt has its places in the file system built in. Here it has a mount namespace in which these are the lab's
+folders, so that the host's own libvirt, its networks and its machines are never touched.
+
+Started as ``python -m tuchanka.machines.providers.libvirt.hypervisor SPEC`` with a JSON file made by ``LibvirtSpec``. It
+outlives the command that started it. When it is killed its daemons end, and the machines run on: the next one finds
+them.
+"""
+
+import asyncio
+import contextlib
+import json
+import os
+import re
+import sys
+import time
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from tuchanka.errors import HostError
+from tuchanka.machines import programs
+from tuchanka.machines.providers import cgroups, linux, powerlog
+from tuchanka.machines.providers.paths import LabPaths
+from tuchanka.waiting import truth, wait_until
+
+CACHE = Path("/var/cache/tuchanka/libvirt")
+"""What libvirt found out about the host's QEMU, for all labs: it takes seconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class LibvirtPaths:
+    """The folders of one lab's libvirt, all gone when the host restarts; ``folder`` is below the lab's ``run``."""
+
+    folder: Path
+
+    @property
+    def places(self) -> dict[str, Path]:
+        """Folder or file of the host → what the lab's libvirt sees there."""
+        return {
+            "/run/libvirt": self.folder / "run",
+            "/etc/libvirt": self.folder / "etc",
+            "/var/lib/libvirt": self.folder / "lib",
+            "/var/log/libvirt": self.folder / "log",
+            "/var/cache/libvirt": CACHE,
+            "/etc/passwd": self.folder / "passwd",
+            "/etc/group": self.folder / "group",
+        }
+
+    @property
+    def socket(self) -> Path:
+        """Where virsh reaches it."""
+        return self.folder / "run" / "libvirt-sock"
+
+    @property
+    def log(self) -> Path:
+        """What the daemons say."""
+        return self.folder / "daemons.log"
+
+    @property
+    def spec(self) -> Path:
+        """What the daemons are told."""
+        return self.folder / "spec.json"
+
+    def process(self, machine: str) -> Path:
+        """Return the file with the PID of a machine's QEMU."""
+        return self.folder / "run" / "qemu" / f"{machine}.pid"
+
+
+# --- What the lab's own libvirt is told. Pure
+
+USER = "libvirt-qemu"
+"""Whom Debian's libvirt looks for when it starts, even where its machines run as root."""
+USER_ID = 64055
+"""As in Debian (base-passwd, users-and-groups)."""
+FILES = {
+    "libvirtd.conf": """\
+auth_unix_ro = "none"
+auth_unix_rw = "none"
+unix_sock_rw_perms = "0700"
+""",
+    # The lab's control group and namespaces hold all of it together already.
+    "qemu.conf": """\
+user = "root"
+group = "root"
+security_driver = "none"
+namespaces = []
+cgroup_controllers = []
+dynamic_ownership = 0
+remember_owner = 0
+""",
+    "virtlogd.conf": """\
+max_size = 2097152
+max_backups = 1
+""",
+}
+
+
+def with_user(passwd: str) -> str:
+    """Return the text of /etc/passwd with the user that libvirt looks for."""
+    return _with(passwd, f"{USER}:x:{USER_ID}:{USER_ID}::/:/usr/sbin/nologin")
+
+
+def with_group(group: str) -> str:
+    """Return the text of /etc/group with that user's group."""
+    return _with(group, f"{USER}:x:{USER_ID}:")
+
+
+def _with(text: str, entry: str) -> str:
+    there = any(line.startswith(f"{USER}:") for line in text.splitlines())
+    return text if there else f"{text}{entry}\n"
+
+
+# --- The lab's own libvirt, asked by virsh(1)
+
+ANSWER_S = 30.0
+
+
+def virsh_command(socket: Path, *words: str) -> list[str]:
+    """Return the command that asks the libvirt behind the socket."""
+    return ["virsh", "--quiet", "--connect", f"qemu+unix:///system?socket={socket}", *words]
+
+
+async def virsh(socket: Path, *words: str, seconds: float = ANSWER_S) -> str:
+    """Return what virsh says.
+
+    Raises:
+        HostError: it can't do it, or has no answer after so many seconds.
+    """
+    command = ["setpriv", "--pdeathsig", "KILL", "--", *virsh_command(socket, *words)]
+    done = await programs.run(command, seconds=seconds, check=False)
+    if done.status:
+        said = " ".join(line.removeprefix("error: ") for line in done.stderr.splitlines() if line)
+        raise HostError(f"'virsh {words[0]}' failed: {said}")
+    return done.stdout.strip()
+
+
+# --- What libvirt says of its machines, as lines of their power logs. Pure
+#
+# Source: virsh(1), ``event``; libvirt's ``virDomainEventType`` has the words of the event ``lifecycle``.
+
+EVENT = re.compile(r"event '(?P<event>[\w-]+)' for domain '(?P<machine>[^']+)'(?:: (?P<details>.*))?")
+LogEntry = tuple[str, dict[str, str]]
+BIOS_S = 2.0
+"""A machine's BIOS resets it once or twice more after a reset, to be sure of its hardware: all that is one."""
+
+
+class Listener:
+    """Understands one line after the other."""
+
+    def __init__(self) -> None:
+        self._resets: dict[str, float] = {}
+
+    def understood(self, line: str, moment: float) -> tuple[str, tuple[LogEntry, ...]] | None:
+        """Return the machine, and what goes to its log: ``powerlog.record``'s words; ``None``: nothing of interest.
+
+        ``moment`` is when the line came, in monotonic seconds.
+        """
+        found = EVENT.search(line)
+        if not found:
+            return None
+        machine, event = found["machine"], found["event"]
+        if event == "reboot":
+            before, self._resets[machine] = self._resets.get(machine), moment
+            if before is not None and moment - before < BIOS_S:
+                return None
+        return machine, tuple(_meaning(event, found["details"] or ""))
+
+
+def _meaning(event: str, details: str) -> list[LogEntry]:
+    match event, details.split():
+        case "watchdog", _:
+            return [("power cut", {"reason": "watchdog"})] if details == "reset" else []
+        case "reboot", _:
+            return [("ended", {"how": "reset"}), ("booted", {})]
+        case "lifecycle", ["Started", *how]:
+            return [("booted", {"how": " ".join(how)})]
+        case "lifecycle", ["Stopped", "Saved"]:
+            return []  # it goes on at once, or is rolled back to later
+        case "lifecycle", ["Stopped", *how]:
+            return [("ended", {"how": " ".join(how)})]
+        case _:
+            return []
+
+
+# The first one on a host looks at every QEMU there is.
+START_S = 30.0
+WITH_PARENT = ("setpriv", "--pdeathsig", "KILL", "--")
+
+
+@dataclass(frozen=True, slots=True)
+class LibvirtSpec:
+    """What the daemon needs to know, in JSON's types: the lab's state folder, and that of its libvirt."""
+
+    lab: str
+    folder: str
+
+    def to_json(self) -> str:
+        """Return the JSON form."""
+        return json.dumps(asdict(self))
+
+
+def furnish(paths: LibvirtPaths) -> None:
+    """Make what libvirt finds in its places."""
+    for name, text in (
+        ("passwd", with_user(Path("/etc/passwd").read_text())),
+        ("group", with_group(Path("/etc/group").read_text())),
+    ):
+        (paths.folder / name).write_text(text)
+    for place, ours in paths.places.items():
+        if not ours.is_file():
+            ours.mkdir(parents=True, exist_ok=True)
+            # libvirtd would make them, too.
+            Path(place).mkdir(parents=True, exist_ok=True)
+    for name, text in FILES.items():
+        (paths.places["/etc/libvirt"] / name).write_text(text)
+
+
+def isolate(paths: LibvirtPaths, network: Path) -> None:
+    """Enter the lab's network, and lay the lab's folders over libvirt's places."""
+    linux.own_mount_namespace()
+    linux.enter_network_namespace(network)
+    # It shows the devices of the network namespace in which it was mounted.
+    linux.mount_sysfs(Path("/sys"))
+    for place, ours in paths.places.items():
+        linux.mount_bind(ours, Path(place))
+
+
+async def keep_daemons(spec: LibvirtSpec) -> None:
+    """Keep the daemons until one of them ends."""
+    lab, paths = LabPaths(Path(spec.lab)), LibvirtPaths(Path(spec.folder))
+    paths.socket.unlink(missing_ok=True)
+    daemons = [
+        await asyncio.create_subprocess_exec(
+            *(*WITH_PARENT, name, "--pid-file", str(paths.folder / f"{name}.pid")),
+            stdin=asyncio.subprocess.DEVNULL,
+            # The host's systemd would take the machines out of the lab's control group.
+            env={**os.environ, "DBUS_SYSTEM_BUS_ADDRESS": "disabled:"},
+        )
+        for name in ("virtlogd", "libvirtd")
+    ]
+    listening = asyncio.create_task(listen(lab, paths))
+    ends = [asyncio.create_task(daemon.wait()) for daemon in daemons]
+    await asyncio.wait([listening, *ends], return_when=asyncio.FIRST_COMPLETED)
+
+
+async def listen(lab: LabPaths, paths: LibvirtPaths) -> None:
+    """Write what happens to the machines' logs."""
+    await wait_until(truth(paths.socket.exists), deadline_s=START_S, interval_s=0.02, what="the start of libvirtd")
+    listener = Listener()
+    # It would keep back what it says until there is more of it.
+    unbuffered = ("stdbuf", "--output=L")
+    process = await asyncio.create_subprocess_exec(
+        *WITH_PARENT,
+        *unbuffered,
+        *virsh_command(paths.socket, "event", "--all", "--loop"),
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+    )
+    while process.stdout and (line := await process.stdout.readline()):
+        if found := listener.understood(line.decode(errors="replace"), time.monotonic()):
+            machine, said = found
+            for what, details in said:
+                powerlog.record(lab.machine(machine).log, what, **details)
+
+
+async def runs(paths: LibvirtPaths) -> bool:
+    """Say whether somebody answers at the socket."""
+    try:
+        _, writer = await asyncio.open_unix_connection(paths.socket)
+    except (FileNotFoundError, ConnectionRefusedError):
+        return False
+    writer.close()
+    return True
+
+
+async def ensure(lab: LabPaths, paths: LibvirtPaths) -> None:
+    """Start it, unless it runs; machines that it finds running it goes on to keep.
+
+    Raises:
+        DeadlineExceeded: it doesn't answer in time.
+    """
+    if await runs(paths):
+        return
+    paths.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+    paths.spec.write_text(LibvirtSpec(str(lab.folder), str(paths.folder)).to_json())
+    group = f"{lab.group}/libvirt"
+    cgroups.make(group)
+    daemon = [sys.executable, "-m", "tuchanka.machines.providers.libvirt.hypervisor", str(paths.spec)]
+    with paths.log.open("ab") as log:
+        # It outlives this process: in a session of its own, and no child of anyone here.
+        starter = await asyncio.create_subprocess_exec(
+            *cgroups.entering(group, ["setsid", "--fork", *daemon]),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            cwd="/",
+        )
+        await starter.wait()
+
+    async def answers() -> bool:
+        if await runs(paths):
+            # The part for QEMU comes a moment later; its log says why it doesn't.
+            with contextlib.suppress(HostError):
+                await virsh(paths.socket, "list")
+                return True
+        return False
+
+    await wait_until(
+        answers, deadline_s=START_S, interval_s=0.1, what="the start of the lab's libvirt", hint=f"see {paths.log}"
+    )
+
+
+def main() -> None:
+    """Become the daemon that the file in ``argv`` describes."""
+    spec = LibvirtSpec(**json.loads(Path(sys.argv[1]).read_text()))
+    paths = LibvirtPaths(Path(spec.folder))
+    furnish(paths)
+    isolate(paths, LabPaths(Path(spec.lab)).namespace_file)
+    os.chdir("/")
+    asyncio.run(keep_daemons(spec))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,266 @@
+"""A virtual machine with every capability but one: QEMU can't stop it without its watchdog."""
+
+import json
+import os
+import signal
+import time
+from collections.abc import Mapping, Sequence
+from functools import partial
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import Any
+
+from tuchanka.errors import MachineError
+from tuchanka.files import File, write_atomically
+from tuchanka.machines.base import PowerState
+from tuchanka.machines.providers import layers, powerlog
+from tuchanka.machines.providers.bridge import interface
+from tuchanka.machines.providers.disk_images import DATA_DISK, Boot
+from tuchanka.machines.providers.guest import GuestMachine, data_disk_files, hardware_files
+from tuchanka.machines.providers.libvirt import domain, hypervisor
+from tuchanka.machines.providers.libvirt.domain import Domain, render
+from tuchanka.machines.providers.libvirt.hypervisor import LibvirtPaths, virsh
+from tuchanka.machines.providers.machine import as_tar, plain
+from tuchanka.machines.providers.paths import DATA, LabPaths
+from tuchanka.machines.ssh import Destination
+from tuchanka.topology.machines import Limits
+from tuchanka.waiting import wait_until
+
+CUT_S = 10.0
+MEMORY_S = 120.0
+NO_STALL = "QEMU stops a machine's watchdog with it; the fault kernel-panic shows what it does"
+
+
+class LibvirtMachine(GuestMachine):
+    """One machine, defined anew each time it is switched on: libvirt knows only those that are on."""
+
+    boot_s = 60.0
+    no_stall = NO_STALL
+
+    def __init__(
+        self, lab: LabPaths, name: str, address: IPv4Address, *, boot: Boot, limits: Limits, kvm: bool, has_bmc: bool
+    ) -> None:
+        run = lab.machine(name).run
+        enter = ("nsenter", f"--net={lab.namespace_file}", "--")
+        to = Destination(name, run / "ssh_config", run / "ssh", enter)
+        super().__init__(lab, name, address, limits=limits, to=to, has_bmc=has_bmc)
+        self.boot = boot
+        self.kvm = kvm
+        self.libvirt = LibvirtPaths(lab.libvirt)
+
+    async def seed(self, files: Mapping[str, File]) -> None:
+        """Write the files, and those about its hardware, where its first boot finds them."""
+        own = hardware_files(domain.management_mac(self.address), self.limits) | data_disk_files(DATA_DISK, DATA)
+        self.paths.disk.mkdir(parents=True, exist_ok=True)
+        write_atomically(self.seed_file, as_tar(own | dict(files)), mode=0o600)
+
+    async def execute(
+        self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
+    ) -> tuple[int, bytes, bytes]:
+        """Run a command to its end; see ``Executor``. One that is off isn't waited for."""
+        await self.must_be_on()
+        return await super().execute(argv, stdin, user, timeout)
+
+    async def command(self, argv: Sequence[str]) -> list[str]:
+        """Return the command of this host that runs ``argv`` on the machine."""
+        await self.must_be_on()
+        return await super().command(argv)
+
+    # --- Power
+
+    def _process(self) -> int | None:
+        """Return the PID of its QEMU, if that runs."""
+        try:
+            pid = int(self.libvirt.process(self.name).read_text())
+            ours = f"guest={self.name}," in Path(f"/proc/{pid}/cmdline").read_text(errors="replace")
+        except (OSError, ValueError):
+            return None
+        return pid if ours else None
+
+    async def power_state(self) -> PowerState:
+        """Say whether it has a QEMU."""
+        return "off" if self._process() is None else "on"
+
+    async def _ask(self, verb: str, *words: str, seconds: float = CUT_S) -> str:
+        return await virsh(self.libvirt.socket, verb, self.name, *words, seconds=seconds)
+
+    async def _monitor(self, command: str, **arguments: object) -> Any:
+        """Have QEMU itself do what libvirt has no word for (QMP)."""
+        question = json.dumps({"execute": command, "arguments": arguments})
+        answer = json.loads(await self._ask("qemu-monitor-command", question))
+        if "error" in answer:
+            raise MachineError(f"QEMU refuses {command!r}: {answer['error']['desc']}", where=self.name)
+        return answer["return"]
+
+    async def power_on(self) -> None:
+        """Boot it, unless it is on, and end a pause."""
+        async with self.starting():
+            if self._process() is None:
+                await self._forgotten()
+                await virsh(self.libvirt.socket, "create", str(self._prepare()))
+            await self.resume()
+
+    def _prepare(self) -> Path:
+        """Make what it runs on, and what SSH needs to find it; return the file that describes it to libvirt."""
+        layers.prepare(self.paths.disk, partial(domain.make_layer, self.paths.disk, self.boot))
+        (layers.upper(self.paths.disk) / domain.MEMORY).unlink(missing_ok=True)
+        keys = self.lab.ssh
+        # A % begins one of ssh's tokens.
+        where = f"{domain.management_address(self.address)}%%{domain.MANAGEMENT_BRIDGE}"
+        self.destination.config.write_text(
+            f"Host {self.name}\n    HostName {where}\n    HostKeyAlias {self.name}\n    User root\n"
+            f"    IdentityFile {keys}/id_ed25519\n    IdentitiesOnly yes\n    UserKnownHostsFile {keys}/known_hosts\n"
+        )
+        described = self.paths.run / "domain.xml"
+        domain.forget_links(self.paths.disk)
+        described.write_text(render(self._domain(domain.links(self.paths.disk))))
+        return described
+
+    def _domain(self, folder: Path) -> Domain:
+        return Domain(
+            lab=self.lab.label,
+            name=self.name,
+            address=self.address,
+            memory=self.limits.memory_bytes,
+            kvm=self.kvm,
+            boot=self.boot,
+            root=folder / domain.ROOT,
+            data=folder / domain.DATA,
+            seed=self.seed_file,
+            console=self.paths.console,
+            link_up=not self.paths.unlinked.exists(),
+            watchdog_works=not self.paths.watchdog_fails.exists(),
+        )
+
+    async def power_off(self, reason: str = "power-off") -> float:
+        """Kill its QEMU: what that has written is the host's by then, what the machine hadn't is lost."""
+        moment = time.monotonic()
+        if self._process() is not None:
+            powerlog.record(self.paths.log, "power cut", reason=reason)
+            moment = self._kill()
+        await self.disconnect()
+        await self._forgotten()
+        return moment
+
+    def _kill(self) -> float:
+        if pid := self._process():
+            os.kill(pid, signal.SIGKILL)
+        return time.monotonic()
+
+    async def _forgotten(self) -> None:
+        """Wait until libvirt has forgotten it; kill it where a start was under way whose command has died."""
+        if not await hypervisor.runs(self.libvirt):
+            return
+
+        async def unknown() -> bool:
+            self._kill()
+            return self.name not in (await virsh(self.libvirt.socket, "list", "--all", "--name")).split()
+
+        await wait_until(unknown, deadline_s=CUT_S, interval_s=0.02, what=f"the end of {self.name}")
+
+    async def reset(self, reason: str = "reset") -> float:
+        """Press the reset button, which ends a pause, too."""
+        await self.must_be_on()
+        powerlog.record(self.paths.log, "power cut", reason=reason)
+        await self._ask("reset")
+        moment = time.monotonic()
+        await self.disconnect()
+        await self.resume()
+        return moment
+
+    # --- Link, watchdog
+
+    async def link(self, *, up: bool) -> float:
+        """Pull the cable, or put it back, now and at every boot to come."""
+        self.keep(self.paths.unlinked, there=not up)
+        if self._process() is not None:
+            await self._ask("domif-setlink", interface(self.name), "up" if up else "down")
+        return time.monotonic()
+
+    async def disable_watchdog(self) -> float:
+        """Have QEMU do nothing when it fires, now and at every boot to come."""
+        return await self._set_watchdog(works=False)
+
+    async def enable_watchdog(self) -> None:
+        """Have it reset the machine again."""
+        await self._set_watchdog(works=True)
+
+    async def _set_watchdog(self, *, works: bool) -> float:
+        self.keep(self.paths.watchdog_fails, there=not works)
+        if self._process() is not None:
+            await self._monitor("watchdog-set-action", action="reset" if works else "none")
+        return time.monotonic()
+
+    # --- Disks and memory
+
+    async def settle(self) -> None:
+        """Have its kernel write what it has for the disks."""
+        await self.run(["sync"])
+
+    async def snapshot(self, name: str) -> None:
+        """Freeze the upper layer; a machine that is on goes on with a new one.
+
+        A command that is killed between the two leaves it with the frozen one, which is then a little newer.
+        """
+        make = partial(domain.make_layer, self.paths.disk, self.boot)
+        layers.freeze(self.paths.disk, name, make)
+        if self._process() is not None:
+            layers.prepare(self.paths.disk, make)
+            seen = await self._monitor("query-block")
+            await self._monitor("transaction", actions=domain.onto(domain.links(self.paths.disk), seen))
+
+    async def rollback(self, name: str | None) -> None:
+        """Drop the layers after the snapshot."""
+        await self.must_be_off()
+        domain.forget_links(self.paths.disk)  # they would keep what is deleted here
+        layers.roll_back(self.paths.disk, name)
+
+    async def save(self, name: str) -> None:
+        """Write its memory into the upper layer, which is frozen with it, and go on from there."""
+        await self.must_be_on()
+        memory = layers.upper(self.paths.disk) / domain.MEMORY
+        await self._ask("save", str(memory), "--paused", seconds=MEMORY_S)
+        await self.disconnect()
+        layers.freeze(self.paths.disk, name, partial(domain.make_layer, self.paths.disk, self.boot))
+        await self.restore()
+
+    def saved(self) -> tuple[str, ...]:
+        """The names of the layers with a memory."""
+        both = zip(layers.names(self.paths.disk), layers.frozen(self.paths.disk), strict=True)
+        return tuple(name for name, layer in both if (layer / domain.MEMORY).exists())
+
+    async def restore(self) -> None:
+        """Lay a new layer upon the last frozen one, and load the memory that is there."""
+        async with self.starting():
+            await self.must_be_off()
+            memory = layers.frozen(self.paths.disk)[-1] / domain.MEMORY
+            if not memory.exists():
+                raise MachineError("has no memory in its latest snapshot", where=self.name)
+            # The description that was kept with the memory has the layers of that time.
+            described = ("--xml", str(self._prepare()))
+            await virsh(self.libvirt.socket, "restore", str(memory), *described, "--paused", seconds=MEMORY_S)
+
+    # --- Console, pause, stall
+
+    def console_log(self) -> str:
+        """The newest of what came from the console, without what only a terminal understands."""
+        older = self.paths.console.with_name(f"{self.paths.console.name}.0")
+        return plain(b"".join(file.read_bytes() for file in (older, self.paths.console) if file.exists()))
+
+    async def pause(self) -> float:
+        """Have QEMU stop its processor, and with it the clock of its watchdog."""
+        await self.must_be_on()
+        await self._ask("suspend")
+        powerlog.record(self.paths.log, "frozen")
+        return time.monotonic()
+
+    async def resume(self) -> float:
+        """Have QEMU let it go on."""
+        if await self.paused():
+            await self._ask("resume")
+            powerlog.record(self.paths.log, "thawed")
+        return time.monotonic()
+
+    async def paused(self) -> bool:
+        """Ask libvirt."""
+        return self._process() is not None and await self._ask("domstate") == "paused"

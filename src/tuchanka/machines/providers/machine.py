@@ -1,0 +1,205 @@
+"""What the machines of every lab provider have in common: run, put and get, their place on this host."""
+
+import contextlib
+import fcntl
+import io
+import re
+import tarfile
+import time
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from tuchanka import directories
+from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, MachineError, TuchankaError, in_words
+from tuchanka.files import File
+from tuchanka.logbook import log
+from tuchanka.machines.base import BmcBehaviour, Completed, PowerState, Stop
+from tuchanka.machines.providers import layers, powerlog
+from tuchanka.machines.providers.bmc import control as bmcs
+from tuchanka.machines.providers.paths import LabPaths
+from tuchanka.waiting import wait_until
+
+GET_S = 60.0
+
+
+class Executor(ABC):
+    """A ``Runner`` and ``Copier`` on top of ``execute``."""
+
+    name: str
+
+    @abstractmethod
+    async def execute(
+        self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
+    ) -> tuple[int, bytes, bytes]:
+        """Run a command to its end; return its status, output and errors. Else as ``base.Runner.run``."""
+
+    async def run(
+        self,
+        argv: Sequence[str],
+        *,
+        stdin: bytes = b"",
+        user: str | None = None,
+        timeout: float = 60,
+        check: bool = True,
+    ) -> Completed:
+        """Run a command to its end; see ``base.Runner``."""
+        began = time.monotonic()
+        try:
+            status, stdout, stderr = await self.execute(argv, stdin, user, timeout)
+        except TuchankaError as error:
+            log(self.name, argv, began, str(error))
+            raise
+        log(self.name, argv, began, status, stdout, stderr)
+        completed = Completed(status, stdout.decode(errors="replace"), stderr.decode(errors="replace"))
+        if check and status != 0:
+            raise CommandFailed(self.name, in_words(argv), status, completed.stderr or completed.stdout)
+        return completed
+
+    async def put(self, files: Mapping[str, File]) -> None:
+        """Write the files as archives that tar unpacks on the machine: as postgres in the directories of postgres."""
+        of_postgres = {path: file for path, file in files.items() if directories.belongs_to_postgres(path)}
+        files = {path: file for path, file in files.items() if path not in of_postgres}
+        if of_postgres:
+            give = directories.command("give", map(directories.parent_of, of_postgres))
+            await self.run(give, stdin=directories.SCRIPT.encode())
+            unpack = ["tar", "--extract", "--preserve-permissions", "--directory=/"]
+            await self.run(unpack, stdin=as_tar(of_postgres), user=directories.OWNER)
+        await self.run(["tar", "--extract", "--no-overwrite-dir", "--directory=/"], stdin=as_tar(files))
+
+    async def get(self, path: str) -> bytes:
+        """Read a file of the machine."""
+        status, stdout, stderr = await self.execute(["cat", "--", path], b"", None, GET_S)
+        if status != 0:
+            raise CommandFailed(self.name, f"cat {path}", status, stderr.decode(errors="replace"))
+        return stdout
+
+    async def reached(self, target: str) -> bool:
+        """Say whether the machine answers, and its systemd has reached this target."""
+        try:
+            state = await self.run(["systemctl", "is-active", target], check=False, timeout=10)
+        except (MachineError, DeadlineExceeded):
+            return False
+        return state.stdout.strip() == "active"
+
+
+def not_ended(machine: str, argv: Sequence[str], seconds: float) -> DeadlineExceeded:
+    """Return the error for a command that was killed at its deadline."""
+    return DeadlineExceeded(f"{in_words(argv)!r} had not ended after {seconds:g} s", where=machine)
+
+
+def as_tar(files: Mapping[str, File]) -> bytes:
+    """Return the files (path → content) as a tar archive, with their modes and the names of their owners."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as tar:
+        for path, file in files.items():
+            data = file.content.encode()
+            entry = tarfile.TarInfo(path.lstrip("/"))
+            entry.size, entry.mode, entry.uname, entry.gname = len(data), file.mode, file.owner, file.group
+            entry.mtime = int(time.time())
+            tar.addfile(entry, io.BytesIO(data))
+    return packed.getvalue()
+
+
+START_S = 60.0
+SHUTDOWN_S = 120.0
+"""Longer than the 90 s after which systemd kills a service that doesn't stop (systemd-system.conf(5))."""
+# Colours and the like, the terminal's settings, and the carriage returns in front of line feeds.
+CONTROL = re.compile(r"\x1b\[[0-9;?!]*[A-Za-z]|\x1b\][^\a]*\a|\r")
+
+
+def plain(console: bytes) -> str:
+    """Return what a console has written, without what only a terminal understands."""
+    return CONTROL.sub("", console.decode(errors="replace"))
+
+
+class LabMachine(ABC):
+    """One machine of a lab. All its state is on disk and in what runs it, so that it can be made at any time."""
+
+    name: str
+
+    def __init__(self, lab: LabPaths, name: str, *, has_bmc: bool) -> None:
+        self.lab = lab
+        self.name = name
+        self.paths = lab.machine(name)
+        self.has_bmc = has_bmc
+
+    @abstractmethod
+    async def power_state(self) -> PowerState:
+        """Say whether it is switched on."""
+
+    def off(self) -> MachineError:
+        """Return the error for what needs it on."""
+        return MachineError("is off", where=self.name, hint=f"switch it on with 'tuchanka power-on {self.name}'")
+
+    @asynccontextmanager
+    async def starting(self) -> AsyncIterator[None]:
+        """Let one process alone start it.
+
+        Clusters that come up at the same time all switch the witness on: the first starts it, the others wait.
+        """
+        self.paths.run.mkdir(parents=True, exist_ok=True, mode=0o700)
+        with (self.paths.run / "power.lock").open("w") as lock:
+
+            async def alone() -> bool:
+                with contextlib.suppress(BlockingIOError):
+                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    return True
+                return False
+
+            await wait_until(alone, deadline_s=START_S, interval_s=0.05, what=f"the other start of {self.name}")
+            yield
+
+    async def wait_off(self, seconds: float) -> None:
+        """Wait until it is off.
+
+        Raises:
+            DeadlineExceeded: it isn't after so many seconds.
+        """
+
+        async def off() -> bool:
+            return await self.power_state() == "off"
+
+        hint = f"see {self.paths.console}; 'tuchanka power-off {self.name}' cuts its power"
+        await wait_until(off, deadline_s=seconds, interval_s=0.01, what=f"the end of {self.name}", hint=hint)
+
+    async def must_be_off(self) -> None:
+        """Refuse to change the disks of a machine that is on.
+
+        Raises:
+            LabError: it is.
+        """
+        if await self.power_state() == "on":
+            raise LabError("is on, so its disk can't be changed", where=self.name, hint="switch it off first")
+
+    def snapshots(self) -> tuple[str, ...]:
+        """The snapshots' names, oldest first."""
+        return layers.names(self.paths.disk)
+
+    def stops(self) -> tuple[Stop, ...]:
+        """When and why it stopped, as it was written down."""
+        return powerlog.read(self.paths.log)
+
+    def keep(self, mark: Path, *, there: bool) -> None:
+        """Keep in a file what holds whatever becomes of the machine, until the host restarts."""
+        self.paths.run.mkdir(parents=True, exist_ok=True, mode=0o700)
+        if there:
+            mark.touch()
+        else:
+            mark.unlink(missing_ok=True)
+
+    async def set_bmc(self, behaviour: BmcBehaviour, other: str = "") -> float:
+        """Have the lab's BMC daemon let it behave so."""
+        if not self.has_bmc:
+            raise MachineError("has no BMC", where=self.name, hint="give the node a 'bmc' in the topology")
+        await bmcs.behave(self.lab.bmcs, self.name, behaviour, other)
+        return time.monotonic()
+
+    async def bmc(self) -> BmcBehaviour | None:
+        """Ask the lab's BMC daemon."""
+        return await bmcs.behaviour(self.lab.bmcs, self.name) if self.has_bmc else None
+
+    def bmc_password(self) -> str:
+        """Read it, or make it."""
+        return bmcs.password(self.paths.bmc_password)

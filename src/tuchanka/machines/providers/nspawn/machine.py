@@ -1,0 +1,369 @@
+"""A machine that is a systemd-nspawn container, with every capability of the protocols; and its supervisor, asked."""
+
+import asyncio
+import itertools
+import json
+import os
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from tuchanka import logbook
+from tuchanka.errors import DeadlineExceeded, ImageError, MachineError
+from tuchanka.files import File
+from tuchanka.machines.base import ENVIRONMENT, PowerState, WatchdogState
+from tuchanka.machines.providers import cgroups, layers
+from tuchanka.machines.providers.bridge import BRIDGE
+from tuchanka.machines.providers.machine import SHUTDOWN_S, Executor, LabMachine, not_ended, plain
+from tuchanka.machines.providers.nspawn import disks, supervisor
+from tuchanka.machines.providers.nspawn.supervisor import SupervisorSpec
+from tuchanka.machines.providers.paths import LabPaths, MachinePaths
+from tuchanka.topology.machines import Limits
+from tuchanka.waiting import wait_until
+
+ANSWER_S = 10.0
+START_S = 20.0
+
+
+async def ask_supervisor(paths: MachinePaths, verb: str, **arguments: object) -> dict[str, Any] | None:
+    """Send one request to the supervisor; ``None`` if there is none, which means that the machine is off."""
+    try:
+        reader, writer = await asyncio.wait_for(asyncio.open_unix_connection(paths.control), timeout=ANSWER_S)
+    except (FileNotFoundError, ConnectionRefusedError):
+        return None
+    try:
+        writer.write(json.dumps({"verb": verb, **arguments}).encode() + b"\n")
+        answer = await asyncio.wait_for(reader.readline(), timeout=ANSWER_S)
+    except ConnectionError:  # it ended while it was asked
+        return None
+    except TimeoutError as error:
+        raise MachineError(
+            f"the supervisor did not answer {verb!r} within {ANSWER_S:g} s",
+            where=paths.disk.name,
+            hint=f"see {paths.log}",
+        ) from error
+    finally:
+        writer.close()
+    result: dict[str, Any] | None = json.loads(answer) if answer else None
+    return result
+
+
+async def end_processes(group: str, disk: Path) -> None:
+    """Kill everything in the group, also what waits for a disk (below that folder) that a supervisor left hanging.
+
+    Raises:
+        DeadlineExceeded: something doesn't end.
+    """
+    try:
+        await cgroups.kill(group)
+    except DeadlineExceeded:
+        disks.thaw_abandoned(disk)
+        await cgroups.kill(group)
+
+
+async def start_supervisor(lab: LabPaths, name: str, base: Path, limits: Limits, watchdog_s: float | None) -> None:
+    """Start the supervisor of a machine that is off, and wait until the machine has its first process.
+
+    ``watchdog_s`` is the timeout of its watchdog, unless the machine itself sets one.
+
+    Raises:
+        ImageError: what it is made from isn't there.
+    """
+    if not base.is_dir():
+        hint = "build it with 'tuchanka image', or load it with 'tuchanka image load FILE'"
+        raise ImageError("the image that the machines are made from isn't there", where=str(base.parent), hint=hint)
+    paths, machine_disks = lab.machine(name), disks.disks(base, limits)
+    paths.run.mkdir(parents=True, exist_ok=True, mode=0o700)
+    whole, supervisors = f"{lab.group}/{name}", f"{lab.group}/supervisors/{name}"
+    machine, commands = f"{whole}/machine", f"{whole}/exec"
+    for group in (machine, commands, supervisors):
+        cgroups.make(group)
+    for group in (whole, supervisors):
+        await end_processes(group, paths.disk)  # what a supervisor that was killed has left behind
+    await disks.released(paths.disk)
+    layers.prepare(paths.disk, partial(disks.make_layer, machine_disks))
+    cgroups.limit(whole, limits)
+    # nspawn itself stays awake: it is no part of the machine. It puts the machine into the group "payload".
+    freezable = (cgroups.freezable(group) for group in (f"{machine}/payload", commands))
+    spec = SupervisorSpec(
+        name=name,
+        disks=disks.chains(machine_disks, layers.layers(paths.disk)),
+        mounts=str(paths.mounts),
+        namespace=str(lab.namespace_file),
+        bridge=BRIDGE,
+        watchdog=str(paths.watchdog),
+        watchdog_s=watchdog_s,
+        watchdog_factor=limits.watchdog_factor,
+        control=str(paths.control),
+        console=str(paths.console),
+        log=str(paths.log),
+        enter=cgroups.entering(machine, []),
+        unlinked=str(paths.unlinked),
+        watchdog_fails=str(paths.watchdog_fails),
+        freezable=[str(group) for group in freezable if group],
+    )
+    spec_file = paths.run / "spec.json"
+    spec_file.write_text(spec.to_json())
+    supervisor = [sys.executable, "-m", "tuchanka.machines.providers.nspawn.supervisor", str(spec_file)]
+    with paths.log.open("ab") as log:
+        # It outlives this process: in a session of its own, and no child of anyone here.
+        starter = await asyncio.create_subprocess_exec(
+            *cgroups.entering(supervisors, ["setsid", "--fork", *supervisor]),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            cwd="/",
+        )
+        await asyncio.wait_for(starter.wait(), timeout=ANSWER_S)
+
+    async def has_leader() -> bool:
+        status = await ask_supervisor(paths, "status")
+        return bool(status and status["leader"])
+
+    await wait_until(
+        has_leader,
+        deadline_s=START_S,
+        interval_s=0.05,
+        what=f"the start of {name}",
+        hint=f"see {paths.log} and {paths.console}",
+    )
+
+
+NUMBERS = itertools.count()  # of the commands of this process: each has a control group of its own
+BOOT_S = 60.0
+
+
+class NspawnMachine(LabMachine, Executor):
+    """A machine with a supervisor, see there; without one it is off."""
+
+    def __init__(
+        self,
+        lab: LabPaths,
+        name: str,
+        *,
+        base: Path,
+        limits: Limits,
+        watchdog_s: float | None,
+        has_bmc: bool = False,
+    ) -> None:
+        super().__init__(lab, name, has_bmc=has_bmc)
+        self.base = base
+        self.limits = limits
+        self.watchdog_s = watchdog_s
+        self._leader: int | None = None
+
+    # --- Runner, Copier
+
+    async def command(self, argv: Sequence[str]) -> list[str]:
+        """Return the command of this host that runs ``argv`` in the machine; both die with their parent."""
+        await self._find()
+        return self._command(argv, None, self.exec_group("user"))
+
+    def exec_group(self, name: str) -> str:
+        """Return the control group for a command that comes from outside: below the machine's limits."""
+        return f"{self.lab.group}/{self.name}/exec/{name}"
+
+    def _command(self, argv: Sequence[str], user: str | None, group: str) -> list[str]:
+        if self._leader is None:
+            raise self.off()
+        cgroups.make(group)
+        become = [f"--reuid={user}", f"--regid={user}", "--init-groups"] if user else []
+        return [
+            *("setpriv", "--pdeathsig", "KILL", "--"),
+            *cgroups.entering(group, []),
+            *("nsenter", "--target", str(self._leader), "--all", "--"),
+            *("setpriv", "--pdeathsig", "KILL", *become, "--", *argv),
+        ]
+
+    async def _find(self) -> None:
+        """Look up the machine's first process, which ``command`` needs.
+
+        Raises:
+            MachineError: the machine is off.
+        """
+        status = await ask_supervisor(self.paths, "status")
+        self._leader = status["leader"] if status else None
+        if self._leader is None:
+            raise self.off()
+
+    async def execute(
+        self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
+    ) -> tuple[int, bytes, bytes]:
+        """Run a command to its end; see ``Executor``."""
+        await self._find()
+        group = self.exec_group(f"{os.getpid()}.{next(NUMBERS)}")
+        process = await asyncio.create_subprocess_exec(
+            *self._command(argv, user, group),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+            env=ENVIRONMENT,
+        )
+        began, ended, talk = time.monotonic(), False, asyncio.create_task(process.communicate(stdin))
+        try:
+            async with asyncio.timeout(timeout):
+                stdout, stderr = await asyncio.shield(talk)
+            ended = True
+        except TimeoutError as error:
+            raise not_ended(self.name, argv, timeout) from error
+        finally:
+            if not ended:
+                # Its children hold the pipes, too, and would keep working on something nobody waits for.
+                await asyncio.shield(cgroups.kill(group))
+                await asyncio.wait([talk])  # a loop that ends has cancelled that, too
+                if any(said := await process.communicate() if talk.cancelled() else talk.result()):
+                    logbook.log(self.name, argv, began, "killed", *said)
+            cgroups.remove_if_empty(group)
+        return process.returncode or 0, stdout, stderr
+
+    async def seed(self, files: Mapping[str, File]) -> None:
+        """Make its disks with the files on them."""
+        await self.must_be_off()
+        make = partial(disks.make_layer, disks.disks(self.base, self.limits), seed=files)
+        layers.prepare(self.paths.disk, make)
+
+    # --- Power
+
+    async def power_state(self) -> PowerState:
+        """Say whether it has a supervisor."""
+        return "on" if await ask_supervisor(self.paths, "status") else "off"
+
+    async def power_on(self) -> None:
+        """Boot the machine, unless it is on, and end a pause."""
+        async with self.starting():
+            if await self.power_state() == "off":
+                await start_supervisor(self.lab, self.name, self.base, self.limits, self.watchdog_s)
+            await self.resume()
+
+    async def wait_ready(self) -> None:
+        """Wait until systemd in the machine has reached multi-user.target, which comes after the network."""
+        if await self.power_state() == "off":
+            raise self.off()
+
+        async def booted() -> bool:
+            # Without a link systemd waits for one, for two minutes.
+            return await self.reached("basic.target" if self.paths.unlinked.exists() else "multi-user.target")
+
+        hint = f"see {self.paths.console}"
+        await wait_until(booted, deadline_s=BOOT_S, interval_s=0.1, what=f"the boot of {self.name}", hint=hint)
+
+    async def power_off(self, reason: str = "power-off") -> float:
+        """Take the link down, then kill the machine's first process."""
+        answer = await ask_supervisor(self.paths, "power-off", reason=reason)
+        await self.wait_off(10)
+        return float(answer["t"]) if answer else time.monotonic()
+
+    async def reset(self, reason: str = "reset") -> float:
+        """Cut the power; the supervisor boots the machine again."""
+        return self._moment(await ask_supervisor(self.paths, "reset", reason=reason), "reset")
+
+    def _moment(self, answer: dict[str, Any] | None, done: str) -> float:
+        if answer is None:
+            raise MachineError(f"is off, so it can't be {done}", where=self.name, hint="switch it on first")
+        if "error" in answer:
+            raise MachineError(answer["error"], where=self.name)
+        return float(answer["t"])
+
+    async def shut_down(self) -> None:
+        """Have the machine's systemd stop everything."""
+        answer = await ask_supervisor(self.paths, "shut-down")
+        if answer and "error" in answer:
+            hint = f"'tuchanka power-off {self.name}' cuts its power"
+            raise MachineError(answer["error"], where=self.name, hint=hint)
+        await self.wait_off(SHUTDOWN_S)
+
+    async def wait_off(self, seconds: float) -> None:
+        """Wait until it is off, and forget its first process."""
+        await super().wait_off(seconds)
+        self._leader = None
+
+    # --- Link, snapshots, console, watchdog, pause, stall, disk
+
+    async def link(self, *, up: bool) -> float:
+        """Set the host's end of the machine's veth, and every one that the machine will have."""
+        self.keep(self.paths.unlinked, there=not up)
+        answer = await ask_supervisor(self.paths, "link")
+        return float(answer["t"]) if answer else time.monotonic()
+
+    async def snapshot(self, name: str) -> None:
+        """Freeze the upper layer."""
+        await self.must_be_off()
+        layers.freeze(self.paths.disk, name, partial(disks.make_layer, disks.disks(self.base, self.limits)))
+
+    async def rollback(self, name: str | None) -> None:
+        """Drop the layers after the snapshot."""
+        await self.must_be_off()
+        layers.roll_back(self.paths.disk, name)
+
+    async def must_be_off(self) -> None:
+        """Refuse a machine that is on; wait until the kernel has let go of the disks of one that is off."""
+        await super().must_be_off()
+        await disks.released(self.paths.disk)
+
+    def console_log(self) -> str:
+        """The newest of what came from the console, without what only a terminal understands."""
+        return plain(supervisor.read_console(self.paths.console))
+
+    async def watchdog(self) -> WatchdogState:
+        """Ask the supervisor."""
+        status = await ask_supervisor(self.paths, "status")
+        if status is None or status["armed"] is None:
+            return "absent"
+        return "armed" if status["armed"] else "disarmed"
+
+    async def disable_watchdog(self) -> float:
+        """Have the supervisor, and every one that the machine will have, let the watchdog never fire."""
+        return await self._set_watchdog(works=False)
+
+    async def enable_watchdog(self) -> None:
+        """Have it fire again."""
+        await self._set_watchdog(works=True)
+
+    async def _set_watchdog(self, *, works: bool) -> float:
+        self.keep(self.paths.watchdog_fails, there=not works)
+        answer = await ask_supervisor(self.paths, "watchdog", works=works)
+        return float(answer["t"]) if answer else time.monotonic()
+
+    async def pause(self) -> float:
+        """Have the supervisor freeze the machine's control groups, and its watchdog with them."""
+        return self._moment(await ask_supervisor(self.paths, "freeze", watchdog_runs=False), "frozen")
+
+    async def resume(self) -> float:
+        """Have the supervisor thaw all of it."""
+        answer = await ask_supervisor(self.paths, "thaw")
+        return float(answer["t"]) if answer else time.monotonic()
+
+    async def paused(self) -> bool:
+        """Ask the supervisor."""
+        status = await ask_supervisor(self.paths, "status")
+        return bool(status and status["frozen"])
+
+    async def stall(self) -> float:
+        """Have the supervisor freeze the machine's control groups; the watchdog is its own, and goes on."""
+        return self._moment(await ask_supervisor(self.paths, "freeze", watchdog_runs=True), "frozen")
+
+    async def end_stall(self) -> None:
+        """Have the supervisor thaw all of it."""
+        await self.resume()
+
+    async def hang_disk(self) -> float:
+        """Have the supervisor freeze the file system of the machine's data disk."""
+        return self._moment(await ask_supervisor(self.paths, "hang-disk"), "given a disk that hangs")
+
+    async def release_disk(self) -> None:
+        """Have the supervisor thaw that file system."""
+        await ask_supervisor(self.paths, "release-disk")
+
+    async def slow_system_disk(self, writes: int) -> float:
+        """Limit what the machine's processes write to the highest layer of its root."""
+        root, _ = disks.disks(self.base, self.limits)
+        device = disks.device_of(layers.layers(self.paths.disk)[-1] / root.file)
+        cgroups.slow_down(f"{self.lab.group}/{self.name}/machine", device, writes)
+        return time.monotonic()
+
+    async def free_system_disk(self) -> None:
+        """Take the limit away."""
+        cgroups.free(f"{self.lab.group}/{self.name}/machine")

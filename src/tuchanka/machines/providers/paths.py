@@ -1,0 +1,159 @@
+"""Where everything of a lab is: one place for names, so that ``destroy`` finds what ``up`` made.
+
+All names follow from the lab's state folder alone: two labs never share one, and a lab can be taken away even when
+its topology file is gone.
+"""
+
+import contextlib
+import hashlib
+import json
+import os
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from tuchanka.machines.providers.bridge import namespace_file
+
+# An ordinary user has a folder of his own that is gone when the host restarts.
+RUN = (
+    Path("/run" if os.geteuid() == 0 else os.environ.get("XDG_RUNTIME_DIR", f"/run/user/{os.geteuid()}")) / "tuchanka"
+)
+DATA = "/var/lib/postgresql"
+"""Where a machine has its second disk."""
+
+
+@dataclass(frozen=True, slots=True)
+class MachinePaths:
+    """The folders and files of one machine.
+
+    ``disk`` has its layers (see ``providers.layers``) and is kept, ``run`` is gone when the host restarts.
+    """
+
+    disk: Path
+    run: Path
+
+    @property
+    def mounts(self) -> Path:
+        """Where the supervisor mounts the disks, in a mount namespace of its own."""
+        return self.run / "mounts"
+
+    @property
+    def console(self) -> Path:
+        """What the machine wrote to its console."""
+        return self.disk / "console.log"
+
+    @property
+    def log(self) -> Path:
+        """What became of it, a JSON object a line: see ``providers.powerlog``."""
+        return self.disk / "supervisor.log"
+
+    @property
+    def control(self) -> Path:
+        """The supervisor's socket."""
+        return self.run / "control"
+
+    @property
+    def unlinked(self) -> Path:
+        """The file that is there while the machine's link is set down."""
+        return self.run / "unlinked"
+
+    @property
+    def watchdog_fails(self) -> Path:
+        """The file that is there while the machine's watchdog never fires."""
+        return self.run / "watchdog-fails"
+
+    @property
+    def bmc_password(self) -> Path:
+        """The password of the machine's BMC."""
+        return self.disk / "bmc.password"
+
+    @property
+    def watchdog(self) -> Path:
+        """The FIFO that is the machine's watchdog device."""
+        return self.run / "watchdog"
+
+
+@dataclass(frozen=True, slots=True)
+class LabPaths:
+    """The names of one lab. ``folder`` is its state folder, absolute."""
+
+    folder: Path
+
+    @property
+    def label(self) -> str:
+        """The lab's name on this host: the folder's name, and a hash of its whole path."""
+        readable = re.sub(r"[^a-z0-9]+", "-", self.folder.name.lower()).strip("-")[:20]
+        return f"{readable or 'lab'}-{hashlib.sha256(str(self.folder).encode()).hexdigest()[:8]}"
+
+    @property
+    def namespace(self) -> str:
+        """The network namespace, as ``ip netns`` shows it."""
+        return f"tuchanka-{self.label}"
+
+    @property
+    def namespace_file(self) -> Path:
+        """The file that holds the network namespace."""
+        return namespace_file(self.namespace)
+
+    @property
+    def run(self) -> Path:
+        """Sockets and FIFOs."""
+        return RUN / self.label
+
+    @property
+    def group(self) -> str:
+        """The lab's control group below the root of each hierarchy."""
+        return f"tuchanka/{self.label}"
+
+    @property
+    def ssh(self) -> Path:
+        """The lab's SSH key pair, host keys and client configuration."""
+        return self.folder / "ssh"
+
+    @property
+    def libvirt(self) -> Path:
+        """What the lab's own libvirt has, where virtual machines need one."""
+        return self.run / "libvirt"
+
+    @property
+    def bmcs(self) -> Path:
+        """What the machines' BMCs need and leave."""
+        return self.run / "bmcs"
+
+    @property
+    def image_versions(self) -> Path:
+        """The major versions of PostgreSQL in the machines' image, where the topology asks for others by now."""
+        return self.folder / "image-versions"
+
+    def machine(self, name: str) -> MachinePaths:
+        """Return the paths of the machine called ``name``."""
+        return MachinePaths(self.folder / "machines" / name, self.run / name)
+
+
+def folders_of(asked: Path) -> tuple[Path, ...]:
+    """Return the folders that a lab may have its names from, the one that it has them from first.
+
+    A lab is known by the real path of its folder, whatever path is typed. Earlier versions took the path as it was
+    typed: what they have started keeps its names until it is destroyed, or the host restarts.
+    """
+    real = asked.resolve()
+    others = {other for other in _started_for() if other != real and other.resolve() == real}
+    return tuple(sorted((real, *others), key=lambda folder: (*_idle(folder), folder != real, folder)))
+
+
+def _started_for() -> Iterator[Path]:
+    """Yield the folders of labs with machines on this host, as the program that started them wrote them."""
+    for file in RUN.glob("*/*/spec.json"):
+        with contextlib.suppress(OSError, ValueError):  # it is just being written, or taken away
+            spec = json.loads(file.read_text())
+            if "lab" in spec:  # of the lab's libvirt
+                yield Path(spec["lab"])
+            elif "log" in spec:
+                yield Path(spec["log"]).parents[2]
+
+
+def _idle(folder: Path) -> tuple[bool, bool]:
+    """Say whether no machine runs under the folder's names, and whether nothing is there under them."""
+    run = LabPaths(folder).run
+    return not any(run.glob("*/control")), not run.exists()

@@ -1,0 +1,153 @@
+"""Every provider by its name: the only way to a provider from outside.
+
+A new provider is a room below ``providers/`` with its packages in a ``packages.txt``, its ``KIND`` in a
+``provider.py``, and its name here.
+"""
+
+from collections.abc import Callable, Coroutine, Iterator
+from dataclasses import dataclass
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+from tuchanka.errors import Finding, TopologyError
+from tuchanka.machines.base import Missing, Provider
+from tuchanka.machines.providers.bridge import NAME_LONGEST
+from tuchanka.machines.providers.host import HostCheck
+from tuchanka.machines.providers.recipe import POSTGRESQL
+from tuchanka.topology.found import SERVERS
+from tuchanka.topology.types import AnyMachine, Topology
+
+
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """One provider.
+
+    ``make`` takes a lab's state folder, its topology and the watchdog's timeout in seconds. ``missing`` is as
+    ``Provider.missing``, for all labs of this host. ``checks`` looks at the host for a lab whose machines are below
+    a folder. ``findings`` says what of a topology it can't do; pure. ``traces`` and ``destroy`` take a lab's state
+    folder alone: what the lab has on this host outside that folder, in words, and taking it away. ``card`` is how a
+    machine's systemd knows its network card: a line for ``[Match]`` in systemd.network(5). ``needs_root``: only root
+    can touch its machines. ``sets_clock``: a machine has a clock of its own, which it may set. ``sets_watchdog``:
+    its watchdog takes its timeout from the machine. ``pace`` says how many times as long as on this host a program
+    takes in its machines: more than 1 where the processor is emulated. It may look at the host.
+    """
+
+    make: Callable[[Path, Topology, float], Provider]
+    missing: Callable[[], Missing]
+    checks: Callable[[Path], tuple[HostCheck, ...]]
+    findings: Callable[[Topology], tuple[Finding, ...]]
+    traces: Callable[[Path], tuple[str, ...]]
+    destroy: Callable[[Path], Coroutine[Any, Any, None]]
+    card: Callable[[AnyMachine], str]
+    needs_root: bool
+    sets_clock: bool
+    sets_watchdog: bool
+    pace: Callable[[Topology], float]
+
+
+# --- What the machines' image hasn't got, or their network can't name. Pure
+
+
+def image_findings(topology: Topology) -> tuple[Finding, ...]:
+    """Return everything that the image hasn't got, or the network can't name."""
+    return tuple(
+        Finding("error", topology.source, key, what, instead)
+        for key, what, instead in (*_versions(topology), *_names(topology))
+    )
+
+
+def _versions(topology: Topology) -> Iterator[tuple[str, str, str]]:
+    for version in topology.versions:
+        if version not in POSTGRESQL:
+            what = f"the machines' image can't have PostgreSQL {version}"
+            for key in _keys(topology, version):
+                yield key, what, f"write {' or '.join(map(str, POSTGRESQL))}"
+
+
+def _keys(topology: Topology, version: int) -> Iterator[str]:
+    """Yield the keys that ask for a version: the highest ones that stand for nothing else."""
+    if topology.versions == (version,):
+        yield "postgresql"
+        return
+    for cluster in topology.clusters:
+        users = [instance for instance in cluster.instances if instance.postgresql == version]
+        if len(users) == len(cluster.instances):
+            yield f"clusters.{cluster.name}.postgresql"
+        else:
+            yield from (f"clusters.{cluster.name}.instances.{instance.name}.postgresql" for instance in users)
+
+
+def _names(topology: Topology) -> Iterator[tuple[str, str, str]]:
+    keys = {node.name: f"clusters.{c.name}.nodes.{node.name}" for c in topology.clusters for node in c.nodes}
+    keys |= {machine.name: f"services.{machine.name}" for machine in topology.services}
+    for machine in topology.machines:
+        if len(machine.name) > NAME_LONGEST:
+            what = "the machine's sockets would have paths that are too long for Linux"
+            yield keys.get(machine.name, "witness.name"), what, f"take a name of at most {NAME_LONGEST} letters"
+
+
+NAMES = ("nspawn", "libvirt", "virtualbox")
+"""Those that make machines. Servers exist, so they have no ``Kind``."""
+FASTEST = "fast"
+"""The timing profile without room for slow machines."""
+
+
+def _absent(name: str) -> tuple[str, str]:
+    return f"the provider {name!r} is not there yet", f"choose from: {', '.join((*NAMES, SERVERS))}"
+
+
+def kind(name: str) -> Kind:
+    """Return the provider called ``name``.
+
+    Raises:
+        TopologyError: there is none.
+    """
+    if name not in NAMES:
+        what, instead = _absent(name)
+        raise TopologyError(what, where="provider", hint=instead)
+    # Imported only now: most commands are about one provider, and start sooner without the others.
+    found: Kind = import_module(f"tuchanka.machines.providers.{name}.provider").KIND
+    return found
+
+
+def needs_root(name: str) -> bool:
+    """Say whether only root can have labs of the provider; of one that isn't there, too: it is refused elsewhere."""
+    return kind(name).needs_root if name in NAMES else name != SERVERS
+
+
+def make(folder: Path, topology: Topology, *, watchdog_s: float) -> Provider:
+    """Return the topology's provider for the lab in ``folder``."""
+    return kind(topology.provider).make(folder, topology, watchdog_s)
+
+
+def findings(topology: Topology) -> tuple[Finding, ...]:
+    """Return what of the topology its provider can't do. Of the host it asks the machines' pace and watchdogs."""
+    if topology.on_servers:
+        return ()
+    if topology.provider not in NAMES:
+        return (Finding("error", topology.source, "provider", *_absent(topology.provider)),)
+    found = kind(topology.provider)
+    return (*found.findings(topology), *too_fast(topology, found.pace(topology)))
+
+
+def too_fast(topology: Topology, pace: float) -> tuple[Finding, ...]:
+    """Return why the topology's timeouts are nothing for machines of this pace. Pure."""
+    if topology.profile != FASTEST or pace <= 1:
+        return ()
+    what = (
+        f"{FASTEST!r} is for machines at full speed, and these are emulated, {pace:g} times slower: a busy node "
+        "would be taken for a dead one, and a cut-off primary might still live when the next one starts"
+    )
+    return (Finding("error", topology.source, "profile", what, "write 'steady', or use a host with KVM"),)
+
+
+def refuse_impossible(topology: Topology) -> None:
+    """Go on only where the provider can do what the topology asks for.
+
+    Raises:
+        TopologyError: it can't; the first reason.
+    """
+    for finding in findings(topology):
+        if finding.severity == "error":
+            raise TopologyError(finding.what, where=f"{finding.file}: {finding.key}", hint=finding.instead)

@@ -1,0 +1,296 @@
+"""The VirtualBox provider: a lab of virtual machines that an ordinary user may have."""
+
+import os
+import re
+import shutil
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from ipaddress import IPv4Network, ip_network
+from pathlib import Path
+
+from tuchanka.errors import Finding, HostError, MachineError
+from tuchanka.machines.base import Bmc, Cut, Latency, Missing, SlowSystemDisk, Stall, Traffic, WatchdogFailure
+from tuchanka.machines.providers import disk_images, registry
+from tuchanka.machines.providers.guest import NO_SLOWING
+from tuchanka.machines.providers.host import HostCheck, read
+from tuchanka.machines.providers.images import root_of
+from tuchanka.machines.providers.paths import DATA, LabPaths
+from tuchanka.machines.providers.provider import LabProvider
+from tuchanka.machines.providers.recipe import Recipe, with_kernel
+from tuchanka.machines.providers.registry import Kind
+from tuchanka.machines.providers.virtualbox import boot
+from tuchanka.machines.providers.virtualbox.machine import (
+    NO_BREAKING,
+    NO_STALL,
+    OFF,
+    VirtualBoxMachine,
+    colons,
+    group_of,
+    mac,
+    make_template,
+    template_name,
+)
+from tuchanka.machines.providers.virtualbox.manage import PROGRAM, adapters, ask, info, manage, names
+from tuchanka.topology.types import Topology
+
+NO_NETWORK = "VirtualBox's network loses and delays nothing on purpose"
+NO_BMC = "the network of these machines has no place for one"
+
+
+def missing() -> Missing:
+    """Return what the machines have on no host."""
+    return {
+        Stall: NO_STALL,
+        SlowSystemDisk: NO_SLOWING,
+        WatchdogFailure: NO_BREAKING,
+        Traffic: NO_NETWORK,
+        Latency: NO_NETWORK,
+        Bmc: NO_BMC,
+    }
+
+
+def experimental(topology: Topology) -> Finding:
+    """Return what is said against every topology for VirtualBox."""
+    what = "'virtualbox' is experimental: no test has started a machine of it yet"
+    return Finding("warning", topology.source, "provider", what, "see docs/how-to/vms.md, and tell us how it went")
+
+
+# --- A network that is left alone
+
+
+class Unbreakable:
+    """Refuses to do anything to the network, and has nothing to take back."""
+
+    async def block(self, name: str, cuts: Sequence[Cut]) -> float:
+        """Refuse it."""
+        raise HostError(f"{name!r}, with {len(cuts)} cuts, isn't possible: {NO_NETWORK}")
+
+    async def unblock(self, name: str | None = None) -> None:
+        """Do nothing."""
+
+    async def blocked(self) -> tuple[str, ...]:
+        """Return nothing."""
+        return ()
+
+    async def delay(self, machine: str, milliseconds: int) -> float:
+        """Refuse it."""
+        raise HostError(f"can't be delayed by {milliseconds} ms: {NO_NETWORK}", where=machine)
+
+    async def undelay(self, machine: str) -> None:
+        """Do nothing."""
+
+
+# --- What stands in VirtualBox's way on this host, and the command that puts it right
+#
+# Sources: VirtualBox's manual, "Host-Only Networking"; its issues 188 and 711 for KVM, which Linux 6.12 and newer let
+# take the processor's virtualization for itself.
+
+NETWORK = IPv4Network("192.168.60.0/24")
+"""That of examples/virtualbox.toml, which VirtualBox allows unless it is told otherwise."""
+OLDEST = (7, 1)
+# From here on VirtualBox asks KVM for the processor, which therefore must have it.
+WITH_KVM = (7, 2, 10)
+DRIVER = Path("/dev/vboxdrv")
+ALLOWED = "/etc/vbox/networks.conf"
+ALWAYS_ALLOWED = "* 192.168.56.0/21"
+HAS_PROCESSOR = "/sys/module/kvm/parameters/enable_virt_at_load"
+MODULES = Path("/sys/module")
+OPTION = "/etc/modprobe.d/tuchanka-virtualbox.conf"
+
+
+def host_checks(_: Path) -> tuple[HostCheck, ...]:
+    """Look at VirtualBox, its driver, KVM, and what networks it may make."""
+    version = version_in(attempt_version())
+    kvm = any((MODULES / name).exists() for name in ("kvm_intel", "kvm_amd"))
+    return (
+        of_version(version),
+        of_driver(there=DRIVER.exists()),
+        of_kvm(version, loaded=kvm, at_load=read(HAS_PROCESSOR).strip()),
+        of_networks(read(ALLOWED), NETWORK),
+    )
+
+
+def attempt_version() -> str:
+    """Return what VBoxManage says of its version; empty where there is none."""
+    try:
+        return ask("--version")
+    except (HostError, MachineError):
+        return ""
+
+
+def version_in(text: str) -> tuple[int, ...]:
+    """Return the version in what ``VBoxManage --version`` writes: ``7.2.22_Debianr175245``. Pure."""
+    found = re.search(r"^(\d+)\.(\d+)\.(\d+)", text, re.MULTILINE)
+    return tuple(map(int, found.groups())) if found else ()
+
+
+def of_version(version: tuple[int, ...]) -> HostCheck:
+    """``version`` is empty where there is no VirtualBox."""
+    ok = version >= OLDEST
+    found = ".".join(map(str, version)) or f"there is no {PROGRAM}"
+    remedy = "" if ok else "install VirtualBox 7.1 or newer from virtualbox.org; it needs no extension pack"
+    return HostCheck("VirtualBox", ok, found, "the virtual machines", remedy)
+
+
+def of_driver(*, there: bool) -> HostCheck:
+    """``there``: the driver's device is."""
+    found = "works" if there else f"there is no {DRIVER}"
+    remedy = "" if there else "sudo modprobe vboxdrv, or build it first: sudo /sbin/vboxconfig"
+    return HostCheck("VirtualBox's driver", there, found, "the virtual machines", remedy)
+
+
+def of_kvm(version: tuple[int, ...], *, loaded: bool, at_load: str) -> HostCheck:
+    """``at_load`` is KVM's parameter of that name, empty where the kernel hasn't got it: KVM takes nothing then."""
+    wanted = "Y" if version >= WITH_KVM else "N"
+    ok = not loaded or at_load in {"", wanted}
+    if ok:
+        return HostCheck("KVM beside VirtualBox", ok=True, found="not in the way", needed_for="the virtual machines")
+    if wanted == "N":
+        found = "KVM has taken the processor's virtualization for itself"
+        remedy = f"echo options kvm enable_virt_at_load=0 | sudo tee {OPTION}; then restart this host"
+    else:
+        found = "KVM is told to leave the processor's virtualization off, which this VirtualBox relies on"
+        remedy = "remove 'enable_virt_at_load=0' from /etc/modprobe.d and the kernel's command line; then restart"
+    return HostCheck("KVM beside VirtualBox", ok=False, found=found, needed_for="the virtual machines", remedy=remedy)
+
+
+def of_networks(allowed: str, wanted: IPv4Network) -> HostCheck:
+    """``allowed`` is the text of ``networks.conf``, empty where there is none: then one range is."""
+    ranges = [ip_network(word) for word in re.findall(r"\d+\.\d+\.\d+\.\d+/\d+", allowed or ALWAYS_ALLOWED)]
+    ok = any(isinstance(one, IPv4Network) and wanted.subnet_of(one) for one in ranges)
+    found = f"{wanted} is {'allowed' if ok else 'not allowed'}"
+    lines = f"* {wanted}" if allowed else f"{ALWAYS_ALLOWED}\\n* {wanted}"
+    remedy = "" if ok else f"sudo mkdir -p /etc/vbox; printf '{lines}\\n' | sudo tee -a {ALLOWED}"
+    return HostCheck("host-only networks", ok, found, "the network of examples/virtualbox.toml", remedy)
+
+
+LOADER = "systemd-boot-efi"
+ADAPTER = "adapter"
+"""The file in a lab's folder with the name of its host-only adapter."""
+
+
+def with_loader(recipe: Recipe) -> Recipe:
+    """Return the recipe of the same image for machines whose firmware looks for a loader on their disk."""
+    made = with_kernel(recipe)
+    return replace(made, packages=(*made.packages, LOADER))
+
+
+class VirtualBoxProvider(LabProvider):
+    """The machines of one lab, in VirtualBox's group of the lab's name."""
+
+    def __init__(self, folder: Path, topology: Topology, watchdog_s: float) -> None:
+        super().__init__(folder, topology, watchdog_s, missing, with_loader)
+        self.network = Unbreakable()
+
+    def _disks(self, recipe: Recipe) -> tuple[Path, ...]:
+        """Return the raw disks that machines of the image begin with, in the order of their ports."""
+        image = root_of(recipe)
+        made = disk_images.boot_of(image, self.topology.limits)
+        return boot.disk_of(image), made.root, made.data
+
+    def disks_of(self, name: str) -> tuple[Path, ...]:
+        """Return the raw disks that the machine begins with."""
+        return next(self._disks(one) for one in self.recipes if root_of(one) == self.image_of(name))
+
+    async def make_image(self, note: Callable[[str], None]) -> None:
+        """Build the images' disks, which needs root, unless they are there."""
+        if all(disk.exists() for recipe in self.recipes for disk in self._disks(recipe)):
+            return
+        if os.geteuid() != 0:
+            raise HostError(
+                "the machines' image isn't built yet, and that needs root",
+                hint="run 'sudo tuchanka image' once, with the same --topology",
+            )
+        await super().make_image(note)
+        for recipe in self.recipes:
+            note("making the machines' disks")
+            await disk_images.make_disks(root_of(recipe), DATA, self.topology.limits)
+            boot.ensure(root_of(recipe))
+
+    async def prepare(self) -> None:
+        """Make the lab's host-only adapter and the templates."""
+        self.paths.run.mkdir(parents=True, exist_ok=True, mode=0o700)
+        adapter = await self._adapter()
+        for recipe in self.recipes:
+            memory = self.topology.limits.memory_bytes
+            await make_template(self.paths, recipe.name, self._disks(recipe), memory_bytes=memory, adapter=adapter)
+
+    async def _adapter(self) -> str:
+        """Return the name of the host-only adapter that has this host's address in the lab; or make one."""
+        network = self.topology.network
+        there = adapters(await manage("list", "--long", "hostonlyifs"))
+        if str(network.host) in there:
+            return there[str(network.host)]
+        kept = self.paths.folder / ADAPTER
+        if not (kept.exists() and kept.read_text() in there.values()):
+            kept.write_text(created(await manage("hostonlyif", "create")))
+        name = kept.read_text()
+        mask = f"--netmask={network.subnet.netmask}"
+        await manage("hostonlyif", "ipconfig", name, f"--ip={network.host}", mask)
+        return name
+
+    async def tidy(self) -> None:
+        """Do nothing: what a killed command has left running ends with its connection (``ssh.KEEPER``)."""
+
+    def machine(self, name: str) -> VirtualBoxMachine:
+        """Return the machine called ``name``."""
+        image, limits = self.image_of(name).parent.name, self.topology.limits
+        return VirtualBoxMachine(self.paths, name, self.topology.machine(name).address, image=image, limits=limits)
+
+    def inside(self, argv: Sequence[str]) -> list[str]:
+        """Return the command that runs ``argv`` here, where the lab's addresses can be reached."""
+        return ["setpriv", "--pdeathsig", "KILL", "--", *argv]
+
+
+def created(answer: str) -> str:
+    """Return the name of the adapter in what ``hostonlyif create`` writes. Pure.
+
+    Raises:
+        HostError: it names none.
+    """
+    found = re.search(r"Interface '(\S+)' was successfully created", answer)
+    if found is None:
+        raise HostError(f"VirtualBox made no host-only adapter: {answer.strip()}", hint="see 'tuchanka doctor'")
+    return found[1]
+
+
+def traces(folder: Path) -> tuple[str, ...]:
+    """Return what the lab in the folder has on this host outside of it."""
+    paths = LabPaths(folder)
+    return f"the virtual machines in VirtualBox's group {group_of(paths)}", str(paths.run)
+
+
+async def destroy(folder: Path) -> None:
+    """Remove the lab's machines from VirtualBox, what they are clones of after them, and the lab's adapter."""
+    paths = LabPaths(folder)
+    known = names(await manage("list", "vms"))
+    machines = [name for name in known if name.startswith(f"{paths.label}-")]
+    templates = [name for name in known if name.startswith(template_name(paths, ""))]
+    for name in machines:
+        if (await info(name)).get("VMState") not in OFF:
+            await manage("controlvm", name, "poweroff")
+    for name in (*machines, *templates):
+        await manage("unregistervm", name, "--delete")
+    kept = folder / ADAPTER
+    if kept.exists():
+        if kept.read_text() in adapters(await manage("list", "--long", "hostonlyifs")).values():
+            await manage("hostonlyif", "remove", kept.read_text())
+        kept.unlink()
+    for left in (paths.run, folder / "machines"):
+        if left.exists():
+            shutil.rmtree(left)
+
+
+KIND = Kind(
+    make=VirtualBoxProvider,
+    missing=missing,
+    checks=host_checks,
+    findings=lambda topology: (*registry.image_findings(topology), experimental(topology)),
+    traces=traces,
+    destroy=destroy,
+    card=lambda machine: f"MACAddress={colons(mac(machine.address, 1))}",
+    needs_root=False,
+    sets_clock=True,
+    sets_watchdog=True,
+    pace=lambda _: 1.0,
+)

@@ -1,0 +1,179 @@
+"""Machines that exist, reached with the user's own OpenSSH. They have no power switch and no snapshots."""
+
+import atexit
+import math
+import os
+import re
+import shutil
+import socket
+import tempfile
+import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import cache
+from ipaddress import IPv4Address
+from pathlib import Path
+
+from tuchanka.errors import HostError, InputError, MachineError, NoRoot, NoWay
+from tuchanka.machines.login_shell import BECOME, NEEDS_TERMINAL
+from tuchanka.machines.programs import run_now
+from tuchanka.machines.ssh import Destination, Master, SshNode
+from tuchanka.waiting import within
+
+LOGIN_S = 7
+"""For the whole way, unless the user's ``ConnectTimeout`` is longer."""
+PROBE_S = 60
+LOOPBACK = IPv4Address("127.0.0.2")
+"""The first address of this host that stands for one behind a server."""
+PATIENCE = 2
+"""For so many logins' time a server waits for a word from us."""
+# Who looks again and again isn't held up by a server that has just failed: its login goes on meanwhile.
+JUST_S, AGAIN_S = 3.0, 0.5
+SUDO = re.compile(r"sudo(?:-rs)?: (?!unable to resolve).*|.*sudoers.*|Sorry, user \S+ (?:is not allowed|may not)")
+NO_SUDO = re.compile(r"sudo: not found")
+NOT_RUN = "the login succeeds, but runs no command"
+NO_SESSION = "the connection ended without a session"
+HINTS = (
+    (NOT_RUN, "'{ssh} true' must work: check the account's shell, its startup files, and sshd's ForceCommand"),
+    (NO_SESSION, "try '{ssh} true', and set MaxSessions to at least 1 in its sshd_config"),
+    ("Host key verification failed", "log in once with '{ssh}', and compare the key's fingerprint"),
+    ("Permission denied", "'{ssh}' has to work without a question: add your key to ssh-agent"),
+    ("Could not resolve hostname", "give it a Host in ~/.ssh/config"),
+    ("no answer within", "is it up, and its bastion? If '{ssh}' is only slow, give it a longer ConnectTimeout"),
+    ("", "is it up, and its bastion? Try '{ssh}'"),
+)
+"""What ssh says, and what to do."""
+ECHOES = re.compile(
+    r"UNKNOWN port 65535|stdio forwarding failed|^kex_exchange_identification|^@|^Warning: Permanently"
+)
+"""What ssh says besides the cause."""
+
+
+def login_error(name: str, ssh: str, said: str) -> MachineError:
+    """Return the error for a login that has failed with these words; ``ssh`` is the user's own way there. Pure."""
+    if NO_SUDO.search(said):
+        return NoRoot("sudo is not installed", where=name, hint="install sudo, or log in as root")
+    if refusal := SUDO.search(said):
+        hint = "the account needs 'NOPASSWD: ALL' in sudoers there"
+        return NoRoot(f"sudo is refused ({refusal[0].strip()})", where=name, hint=hint)
+    lines = [line.strip().rstrip(".") for line in said.splitlines() if line.strip() and not ECHOES.search(line)]
+    hint = next(hint for words, hint in HINTS if words in said)
+    why = lines[-1] if lines else "the connection was closed on the way"
+    return MachineError(f"can't be reached by SSH ({why})", where=name, hint=hint.format(ssh=ssh))
+
+
+class Server(SshNode):
+    """A ``base.Node`` with a ``Login``."""
+
+    def __init__(self, destination: Destination, login_s: int, route: str = "") -> None:
+        super().__init__(destination)
+        self.route = route
+        """Where ssh connects to: it distinguishes servers of the same name."""
+        self._login_s = login_s
+        self._failure, self._failed = "", -math.inf
+        self._admitted: Master | None = None
+
+    async def log_in(self) -> None:
+        """Connect, and see that commands are run there.
+
+        Raises:
+            NoRoot: sudo is refused.
+            MachineError: it can't be reached.
+        """
+        again = time.monotonic() - self._failed < JUST_S
+        master = self._connection.master()
+        if master is self._admitted or await master.end((), seconds=AGAIN_S if again else self._login_s):
+            self._admitted, self._failed = master, -math.inf
+            return
+        if not (again and master.lives() and time.monotonic() - master.began < self._login_s):
+            master.close(f"no answer within {self._login_s} s" if master.lives() else NO_SESSION)
+            self._failure = master.failure
+            if master.ran_nothing and not (SUDO.search(self._failure) or NO_SUDO.search(self._failure)):
+                self._failure = ": ".join([NOT_RUN, *master.output.splitlines()[-1:]])
+            if NEEDS_TERMINAL in master.failure and not master.destination.requires_tty:
+                self._connection.destination = replace(master.destination, requires_tty=True)
+                await self.log_in()
+                return
+        self._failed = time.monotonic()
+        raise login_error(self.name, " ".join((*self.destination.ssh, self.destination.host)), self._failure)
+
+    @property
+    def login(self) -> str:
+        """The mark of the last login; its keeper has it as an argument."""
+        return self._admitted.mark if self._admitted else ""
+
+    def has_login(self, mark: str) -> bool:
+        """Say whether the login with this mark still lasts."""
+        return self._admitted is not None and self.login == mark and self._connection.is_current(self._admitted)
+
+    @asynccontextmanager
+    async def forwarded(self, addresses: Sequence[str], port: int) -> AsyncIterator[tuple[dict[str, str], int]]:
+        """Have a port of addresses of this host's loopback lead through the server to these; give which.
+
+        Raises:
+            NoWay: the first one can't be reached so.
+        """
+        await self.log_in()
+        master = self._connection.master()
+
+        async def ask(*words: str) -> int:
+            argv = ["ssh", "-F", os.devnull, "-S", str(master.socket), "-o", "ProxyCommand=false", *words, self.name]
+            return (await within(self._login_s, self._talk(argv, b""), what=f"a way through {self.name}"))[0]
+
+        with socket.socket() as probe:
+            probe.bind((str(LOOPBACK), 0))
+            own_port = probe.getsockname()[1]
+        here = {address: str(LOOPBACK + number) for number, address in enumerate(addresses)}
+        ways = [f"-L{near}:{own_port}:{far}:{port}" for far, near in here.items()]
+        if await ask("-W", f"{addresses[0]}:{port}") or await ask("-O", "forward", *ways):
+            hint = "does it serve, and has sshd AllowTcpForwarding?"
+            raise NoWay(f"passes no connection on to {addresses[0]}:{port}", where=self.name, hint=hint)
+        try:
+            yield here, own_port
+        finally:
+            await ask("-O", "cancel", *ways)
+
+    async def execute(
+        self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
+    ) -> tuple[int, bytes, bytes]:
+        """Run a command to its end; the login has its own deadline."""
+        await self.log_in()
+        return await super().execute(argv, stdin, user, timeout)
+
+    async def command(self, argv: Sequence[str]) -> list[str]:
+        """Return the command of this host that runs ``argv`` on the server, while this process lives."""
+        # The caller can't repeat the command, so find out first how the server treats a session.
+        await self.execute(["true"], b"", None, PROBE_S)
+        return await super().command(argv)
+
+
+@cache
+def _sockets() -> Path:
+    """Return this process's folder for control sockets, whose paths have to be short."""
+    folder = tempfile.mkdtemp(prefix="tuchanka-ssh-")
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    return Path(folder)
+
+
+@cache
+def server(name: str, host: str, config: str | None, *, root: bool = True) -> Server:
+    """Return the server that ``ssh host`` reaches, with the file ``config`` or else with the user's own.
+
+    Raises:
+        HostError: there is no ssh.
+        InputError: there is no such file.
+    """
+    if not shutil.which("ssh"):
+        raise HostError("there is no ssh", hint="install OpenSSH's client (openssh-client)")
+    if config and not os.access(config, os.R_OK):
+        raise InputError("can't be read", where=config, hint="name an ssh_config file, or none for ~/.ssh/config")
+    become = BECOME if root else ()
+    to = Destination(
+        name, Path(config or os.devnull), _sockets() / "ssh", (), become, host, own=not config, foreign=True
+    )
+    told = run_now([*to.ssh, "-TG", host], seconds=60, where=name, hint="correct the configuration of ssh").stdout
+    login_s = max([LOGIN_S, *map(int, re.findall(r"^connecttimeout (\d+)", told, re.MULTILINE))])
+    limits = (f"ServerAliveCountMax={login_s - 2}",)
+    route = [config or "", *re.findall(r"^(?:hostname|port|proxyjump) (.*)", told, re.MULTILINE)]
+    return Server(replace(to, limits=limits, patience_s=PATIENCE * login_s), login_s, " ".join(route))

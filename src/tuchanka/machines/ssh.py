@@ -1,0 +1,588 @@
+"""A machine that is reached by SSH: virtual machines, and servers that aren't ours."""
+
+import asyncio
+import atexit
+import hashlib
+import itertools
+import math
+import os
+import platform
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass
+from functools import cache, partial
+from pathlib import Path
+
+from tuchanka.errors import DeadlineExceeded, MachineError, in_words
+from tuchanka.machines.base import ENVIRONMENT
+from tuchanka.machines.login_shell import (
+    FRAMED,
+    SUDO_ON_TERMINAL,
+    give_terminal,
+    is_bare_frame,
+    quote_for_any_shell,
+    unframe,
+)
+from tuchanka.machines.providers.machine import Executor, not_ended
+from tuchanka.waiting import paced, truth, wait_until
+
+
+@dataclass(frozen=True, slots=True)
+class Destination:
+    """How ssh(1) reaches a machine."""
+
+    name: str
+    """The machine's name: the ``Host`` in the configuration, and in errors."""
+    config: Path
+    """An ssh_config(5) file."""
+    socket: Path
+    """The master's control socket, below ``/run/tuchanka/LAB/NAME``."""
+    enter: tuple[str, ...] = ()
+    """Put before ssh: the way into the lab's namespaces."""
+    become: tuple[str, ...] = ()
+    """Put before the command on the machine, e.g. ``sudo -n``."""
+    alias: str = ""
+    """What ssh calls the machine, where that isn't its name."""
+    own: bool = False
+    """The connection is made with the user's and the system's own configuration, not with ``config``."""
+    limits: tuple[str, ...] = ()
+    """Settings of ssh_config(5) in place of those that give a lab's machine up."""
+    patience_s: int = 0
+    """The machine ends all that is ours once it has heard nothing of this process for so long; 0: it waits."""
+    foreign: bool = False
+    """The login shell, sudo and sshd are configured by the machine's owner; see ``login_shell``."""
+    requires_tty: bool = False
+    """sudo runs nothing without a terminal."""
+
+    @property
+    def ssh(self) -> tuple[str, ...]:
+        """The program with its configuration."""
+        return ("ssh",) if self.own else ("ssh", "-F", str(self.config))
+
+    @property
+    def host(self) -> str:
+        """The machine on ssh's command line."""
+        return self.alias or self.name
+
+    def login_line(self, line_after: Callable[[Sequence[str]], str], *, has_terminal: bool = False) -> str:
+        """Return the line for the login shell; ``line_after`` gives the line for sh, given the way to become root."""
+        if self.requires_tty and not has_terminal:
+            return quote_for_any_shell(give_terminal(line_after(SUDO_ON_TERMINAL)))
+        return quote_for_any_shell(line_after(self.become)) if self.foreign else line_after(self.become)
+
+
+# --- What SSH runs on a machine: commands with a mark, and the keeper that ends them. Pure
+#
+# Every command has its mark in the environment, which its children inherit: ``LAB.PID.CONNECTION.NUMBER``, after the
+# process here that wants it. The keeper is a shell that lives as long as the connection. It kills what has a mark
+# that it is told, and at the connection's end every command that still runs: sshd would let them go on. A command
+# that sshd starts only after the keeper has looked for it finds a file with its mark, and doesn't begin.
+
+MARK = "TUCHANKA_RUN"
+USERS = "user"
+"""The number of a command that a user started: it ends with its connection, and what it leaves running is spared."""
+ENDED = "/run/tuchanka-ssh"
+"""The folder on the machine with a file for each mark that was ended, for as long as its connection lasts."""
+KEEPER = f"""
+end() {{
+    for _ in 1 2 3 4 5 6 7 8 9 10; do
+        found=$(grep -lsz "^{MARK}=$1\\$" /proc/[0-9]*/environ)
+        [ -n "$found" ] || return
+        for process in $found; do
+            process=${{process%/environ}}
+            kill -KILL "${{process#/proc/}}"
+        done
+        sleep 0.05
+    done
+}}
+exec 2>/dev/null
+mkdir -p {ENDED}
+while read -r ${{2:+-t "$2"}} mark; do
+    [ -n "$mark" ] || continue
+    true > "{ENDED}/$mark"
+    end "$mark"
+    echo "$mark"
+done
+for process in $(grep -lsz "^{MARK}=$1\\." /proc/[0-9]*/environ); do
+    read -r name < "${{process%environ}}comm"
+    [ "$name" != timeout ] || end "$(tr '\\0' '\\n' < "$process" | sed -n 's/^{MARK}=//p')"
+done
+rm -f "{ENDED}/$1".*
+"""
+"""The arguments are what the marks of the connection begin with, and for bash how long it waits for a line.
+
+sshd takes hours to notice a connection that was cut without a word, so an empty line says that we are still there.
+A command that still runs is known by its timeout(1). What one that has ended left running (a database) is spared.
+"""
+MARKS = f"cat /proc/[0-9]*/environ 2>/dev/null | tr '\\0' '\\n' | sed -n 's/^{MARK}=//p' | sort -u"
+
+
+def clean_line(argv: Sequence[str], become: Sequence[str], variables: Mapping[str, str] | None = None) -> str:
+    """Return the line for the user's shell on the machine that becomes ``argv``, with nothing of its environment.
+
+    It is run in a directory that every user may enter.
+    """
+    environment = [f"{name}={value}" for name, value in {**ENVIRONMENT, **(variables or {})}.items()]
+    return "exec " + shlex.join([*become, "env", "--ignore-environment", "--chdir=/", *environment, *argv])
+
+
+def marked_line(
+    argv: Sequence[str],
+    become: Sequence[str],
+    mark: str,
+    *,
+    user: str | None = None,
+    seconds: float = 0,
+    terminal: str = "",
+    framed: bool = False,
+) -> str:
+    """Return the line that runs ``argv`` with a mark; it is killed after ``seconds`` (0: never).
+
+    ``terminal`` is the type of the one that it has. The output of a ``framed`` command is for ``unframe``.
+    """
+    as_user = ["setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups", "--"] if user else []
+    limit = ["timeout", "--signal=KILL", *(["--foreground"] if terminal else []), f"{seconds:g}"]
+    # A signal that ended the command would end timeout as well, and ssh has no status for that; a shell has.
+    # The umask is set here because sudo and PAM set their own.
+    shell = ["sh", "-c", FRAMED if framed else 'umask 022; [ ! -e "$0" ] && "$@"; exit $?', f"{ENDED}/{mark}"]
+    variables = {MARK: mark, **({"TERM": terminal} if terminal else {})}
+    return clean_line([*shell, *limit, *as_user, *argv], become, variables)
+
+
+# --- Files in memory for what ssh reads and writes
+#
+# The connection's master holds them as well: a pipe wouldn't end with ssh, but with a machine that may be frozen. And
+# what a command is given, a secret perhaps, touches no disk.
+
+
+@contextmanager
+def file_in_memory(content: bytes = b"") -> Iterator[int]:
+    """Give the descriptor of a file with this content, at its beginning."""
+    descriptor = os.memfd_create("tuchanka-ssh")
+    try:
+        with os.fdopen(descriptor, "wb", closefd=False) as file:
+            file.write(content)
+        os.lseek(descriptor, 0, os.SEEK_SET)
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def read_all(descriptor: int) -> bytes:
+    """Return all that was written so far, without moving where others write."""
+    parts = []
+    size = 0
+    while part := os.pread(descriptor, 1 << 20, size):
+        parts.append(part)
+        size += len(part)
+    return b"".join(parts)
+
+
+# --- One connection to a machine: an ``ssh -M`` that the others go through, with the machine's keeper as its session
+
+CONNECTIONS = itertools.count()  # of this process's connections
+CONNECT_S = 5
+SILENCE_S = 3
+SIGN_OF_LIFE_S = 1.0
+# For the whole way: bastions, keys, the login.
+LOGIN_S = 15.0
+LOST = 255  # ssh's status where the command has none; or the command's own
+# What a user's configuration may ask for, and none of our connections does.
+PLAIN = ("LogLevel=ERROR", "ControlPersist=no", "RemoteCommand=none", "ClearAllForwardings=yes", "ForwardX11=no")
+
+
+def ssh_options(*settings: str) -> list[str]:
+    """Return settings of ssh_config(5) as arguments of ssh."""
+    return [word for setting in settings for word in ("-o", setting)]
+
+
+UNATTENDED = (*PLAIN, "BatchMode=yes", "StrictHostKeyChecking=yes", "UpdateHostKeys=no", "ServerAliveInterval=1")
+
+
+def _uptime() -> float:
+    """Return a monotonic time that includes suspension of this host."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+class Master:
+    """A connection, begun when this is made. It ends with this process, however that ends."""
+
+    def __init__(self, destination: Destination, owner: str, *, spare: bool = False) -> None:
+        """Begin to connect; ``owner`` is what the marks of this process's commands begin with.
+
+        A ``spare`` connection has no keeper, so that its first session is free for a command.
+        """
+        self.destination = destination
+        number = next(CONNECTIONS)
+        self.mark = f"{owner}.{number}"
+        self.socket = destination.socket.with_name(f"{destination.socket.name}.{os.getpid()}.{number}")
+        self.socket.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        self.socket.unlink(missing_ok=True)  # of a process that had the same PID
+        self._questions = itertools.count()
+        self.failure = self.output = ""
+        self.ran_nothing = False
+        """Once it is closed: ssh had logged in, and the session had ended by itself."""
+        self._ended = threading.Event()
+        self._files = ExitStack()
+        self._answers, self._errors = (self._files.enter_context(file_in_memory()) for _ in range(2))
+        shell, *patience = ("bash", str(destination.patience_s)) if destination.patience_s else ("sh",)
+        keeper = destination.login_line(partial(clean_line, [shell, "-c", KEEPER, "keeper", self.mark, *patience]))
+        limits = f"ConnectTimeout={round(paced(CONNECT_S))}", f"ServerAliveCountMax={round(paced(SILENCE_S))}"
+        self.began = time.monotonic()
+        self._last_sign = _uptime() if patience and not spare else math.inf
+        self._process = subprocess.Popen(
+            [
+                *("setpriv", "--pdeathsig", "TERM", "--", *destination.enter),
+                *(*destination.ssh, "-M", "-S", str(self.socket), "-T"),
+                *ssh_options(*UNATTENDED, *(destination.limits or limits)),
+                *(("-N", destination.host) if spare else (destination.host, keeper)),
+            ],
+            stdin=subprocess.PIPE,
+            stdout=self._answers,
+            stderr=self._errors,
+            # The user's own: an agent may have the key. Nobody is asked for a password, not by a bastion either.
+            env={**os.environ, "SSH_ASKPASS_REQUIRE": "never"},
+            # No terminal, and no Ctrl-C from there: who is interrupted still has commands to end.
+            start_new_session=True,
+        )
+        assert self._process.stdin is not None  # noqa: S101 - it was asked for
+        self._pipe = self._process.stdin
+        self._closed = False
+        if patience and not spare:
+            threading.Thread(target=self._give_signs_of_life, args=[os.dup(self._pipe.fileno())], daemon=True).start()
+
+    def _give_signs_of_life(self, descriptor: int) -> None:
+        """Do so until ssh has ended, also while no event loop runs: a user may be reading a question."""
+        with suppress(BrokenPipeError), os.fdopen(descriptor, "wb", buffering=0) as pipe:
+            while not self._ended.wait(SIGN_OF_LIFE_S) and not self._has_lapsed():
+                self._last_sign = _uptime()
+                pipe.write(b"\n")
+
+    def _has_lapsed(self) -> bool:
+        """Say whether this process was suspended for so long that the keeper may have ended, unnoticed by ssh."""
+        return _uptime() - self._last_sign > self.destination.patience_s - SIGN_OF_LIFE_S
+
+    def lives(self) -> bool:
+        """Say whether it is connected, or still connecting."""
+        return self._process.poll() is None and not self._has_lapsed()
+
+    async def ready(self) -> None:
+        """Wait until commands can go through it.
+
+        Raises:
+            MachineError: the machine can't be reached, or doesn't let us in.
+        """
+        settled = truth(lambda: self.socket.exists() or not self.lives())
+        with suppress(DeadlineExceeded):
+            await wait_until(settled, deadline_s=LOGIN_S, interval_s=0.01, what="the login")
+        if self.lives() and self.socket.exists():
+            return
+        self.close(f"no login within {paced(LOGIN_S):g} s")
+        raise MachineError(f"can't be reached by SSH: {self.failure}", where=self.destination.name)
+
+    def lost(self, command: str) -> MachineError:
+        """Return the error for a command that was under way when the connection ended."""
+        self.close("it answers nothing any more")
+        return MachineError(
+            f"the connection was lost during {command!r}: {self.failure}", where=self.destination.name
+        )
+
+    async def end(self, marks: Iterable[str], *, seconds: float) -> bool:
+        """Have the keeper kill every process with one of the marks; say whether it answered within ``seconds``."""
+        # It takes one mark after the other, and nothing has the last one.
+        last = f"{self.mark}.question.{next(self._questions)}"
+
+        def answered() -> bool:
+            return not self._closed and f"{last}\n".encode() in read_all(self._answers)
+
+        if self._closed:
+            return False
+        # ssh may still take the question, and then find out that the machine says nothing any more.
+        settled = truth(lambda: answered() or self._closed or not self.lives())
+        try:
+            os.write(self._pipe.fileno(), "".join(f"{mark}\n" for mark in (*marks, last)).encode())
+            await wait_until(settled, deadline_s=seconds, interval_s=0.01, what="the keeper's answer")
+        except (BrokenPipeError, DeadlineExceeded):
+            return False
+        return answered()
+
+    def close(self, why: str = "closed") -> None:
+        """End it at once, and whatever goes through it; safe to repeat. ``why`` is told where ssh said nothing."""
+        if self._closed:
+            return
+        self.ran_nothing = self._process.poll() not in {None, LOST} and self._process.returncode >= 0
+        if self._process.poll() is None:
+            os.killpg(self._process.pid, signal.SIGKILL)
+            self._process.wait()
+        self._closed = True
+        self._ended.set()
+        self._pipe.close()
+        self.failure = read_all(self._errors).decode(errors="replace").strip() or why
+        self.output = read_all(self._answers).decode(errors="replace").strip()
+        self._files.close()
+        self.socket.unlink(missing_ok=True)
+
+
+# --- What all objects of this process share of a machine: its connection, and who may use it when
+
+COMMANDS = itertools.count()  # of this process's commands
+SESSIONS = 8  # sshd permits ten for each connection (MaxSessions), and the keeper is one
+# For killing a command that is over its deadline, or cancelled; after that it is done before the next one.
+KILL_S = 0.7
+END_S = 5.0
+
+
+class Connection:
+    """The way to one machine: made when it is needed, and again when it was lost."""
+
+    def __init__(self, destination: Destination) -> None:
+        self.destination = destination
+        # Another host may reach the same machine, and have a lab in a folder of the same name.
+        place = f"{platform.node()}:{destination.socket}"
+        self.lab = hashlib.sha256(place.encode()).hexdigest()[:12]
+        """What the marks of all our commands on this machine begin with."""
+        self._master: Master | None = None
+        self._sessions = 0
+        self.crowded = False
+        """sshd permits too few sessions (``MaxSessions``), so each command has a connection to itself."""
+        self._spares: list[Master] = []  # the idle ones
+        self._unended: set[str] = set()  # marks of commands that nobody waits for, and that may still run
+
+    def master(self) -> Master:
+        """Return the connection that is there or being made, or begin one."""
+        if self._master is None or not self._master.lives():
+            self.close()
+            self._master = Master(self.destination, f"{self.lab}.{os.getpid()}")
+        return self._master
+
+    async def connected(self) -> Master:
+        """Return a connection that works, after the end of whatever was left running by a command of ours.
+
+        Raises:
+            MachineError: the machine can't be reached.
+        """
+        master = self.master()
+        await master.ready()
+        if left := set(self._unended):
+            if not await master.end(left, seconds=END_S):
+                raise MachineError("doesn't end the commands of before", where=self.destination.name)
+            self._unended -= left
+        return master
+
+    async def end(self, marks: Iterable[str]) -> None:
+        """End the commands with these marks.
+
+        Raises:
+            MachineError: the machine can't be reached, or doesn't end them.
+        """
+        self._unended |= set(marks)
+        await self.connected()
+
+    @asynccontextmanager
+    async def session(self, seconds: float) -> AsyncIterator[tuple[Master, str]]:
+        """Give a connection, and a mark for one command on it. A command that ends in an exception is killed.
+
+        Raises:
+            MachineError: the machine can't be reached.
+            DeadlineExceeded: other commands took all sessions for so many seconds.
+        """
+
+        async def has_room() -> bool:
+            if self._sessions < SESSIONS:
+                self._sessions += 1
+                return True
+            return False
+
+        await wait_until(
+            has_room, deadline_s=seconds, interval_s=0.02, what=f"a free session on {self.destination.name}"
+        )
+        try:
+            master = await self.connected()
+            mark = f"{master.mark}.{next(COMMANDS)}"
+            try:
+                yield master, mark
+            except BaseException:
+                self._unended.add(mark)
+                if await asyncio.shield(master.end([mark], seconds=KILL_S)):
+                    self._unended.discard(mark)
+                raise
+        finally:
+            self._sessions -= 1
+
+    def note_refusal(self) -> None:
+        """Record that sshd has refused a session. With many commands running, a short wait is enough."""
+        self.crowded |= self.destination.foreign and self._sessions <= SESSIONS // 2
+
+    @asynccontextmanager
+    async def carrier(self, master: Master) -> AsyncIterator[Master]:
+        """Give the connection for one session: ``master``, or a spare connection if that is crowded.
+
+        Raises:
+            MachineError: the machine can't be reached.
+        """
+        if not self.crowded:
+            yield master
+            return
+        spare = self._spares.pop(0) if self._spares else None
+        if spare is None or not spare.lives():
+            if spare:
+                spare.close()
+            spare = Master(self.destination, master.mark, spare=True)
+        try:
+            await spare.ready()
+            yield spare
+        except BaseException:
+            spare.close()
+            raise
+        self._spares.append(spare)
+
+    def is_current(self, master: Master) -> bool:
+        """Say whether ``master`` is still the connection, without making a new connection."""
+        return master is self._master and master.lives()
+
+    def close(self) -> None:
+        """End the connection at once; safe to repeat."""
+        while self._spares:
+            self._spares.pop().close()
+        if self._master:
+            self._master.close()
+            self._master = None
+
+
+@cache
+def connection(destination: Destination) -> Connection:
+    """Return this process's way to the machine."""
+    made = Connection(destination)
+    atexit.register(made.close)
+    return made
+
+
+# --- A machine that takes commands and files by SSH
+
+BOOT_S = 60.0
+# sshd counts a session for a moment after its end, and refuses one that is too many. Then ssh tries to connect by
+# itself, which fails, see ``_client``: that command has not begun. How it words the failure depends on who is faster.
+NO_SESSION = re.compile(
+    rb"mux_client_request_session: session request failed: .*\s*"
+    rb"((kex_exchange_identification: |banner exchange: |Connection (closed|reset) ).*\s*)*"
+)
+AGAIN_S = 0.05
+FOR_LOGIN = ("HOME", "PATH", "SSH_AUTH_SOCK", "KRB5CCNAME")
+"""The variables that ssh needs to log in by itself."""
+UNFRAME = Path(__file__).with_name("unframe.py")
+
+
+class SshNode(Executor):
+    """A ``Runner``, ``Copier`` and ``Ready``.
+
+    All objects of a process for the same destination share a connection, which the first command makes. A command is
+    killed at its deadline, or when its caller ends, with its children; after a connection that was lost at the latest
+    by the next one. So is one that is under way when the machine says nothing for three seconds.
+    """
+
+    def __init__(self, destination: Destination) -> None:
+        self.name = destination.name
+        self.destination = destination
+        self._connection = connection(destination)
+        self._noisy = False  # the login has added text to the output of the last command
+
+    async def execute(
+        self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
+    ) -> tuple[int, bytes, bytes]:
+        """Run a command to its end; see ``Executor``."""
+        limit = paced(timeout)
+        try:
+            async with asyncio.timeout(limit), self._connection.session(timeout) as (master, mark):
+                # Here it ends first, unless the machine has lost sight of us.
+                framed = master.destination.foreign
+                line = master.destination.login_line(
+                    partial(marked_line, argv, mark=mark, user=user, seconds=limit + 1, framed=framed)
+                )
+                done = await self._send(master, line, stdin)
+                while NO_SESSION.fullmatch(done[2]) and await master.end((), seconds=timeout):
+                    self._connection.note_refusal()
+                    await asyncio.sleep(AGAIN_S)
+                    done = await self._send(master, line, stdin)
+                if done[0] == LOST and not await master.end((), seconds=timeout):
+                    raise master.lost(in_words(argv))
+                if not framed:
+                    return done
+                self._noisy = not is_bare_frame(mark, done[1])
+                return unframe(mark, *done)
+        except TimeoutError as error:
+            raise not_ended(self.name, argv, limit) from error
+
+    async def _send(self, master: Master, line: str, stdin: bytes) -> tuple[int, bytes, bytes]:
+        async with self._connection.carrier(master) as carrier:
+            done = await self._talk([*self._client(carrier), "-T", self.name, line], stdin)
+            if done[0] == LOST and carrier is not master and not carrier.lives():
+                raise carrier.lost("a command")
+            return done
+
+    def _client(self, master: Master) -> list[str]:
+        # Without a session of its master ssh would connect by itself.
+        alone = ssh_options(*PLAIN, "ControlMaster=no", "ProxyCommand=false")
+        return ["ssh", "-F", str(self.destination.config), "-S", str(master.socket), *alone]
+
+    async def _talk(self, argv: Sequence[str], stdin: bytes) -> tuple[int, bytes, bytes]:
+        with file_in_memory(stdin) as given, file_in_memory() as output, file_in_memory() as errors:
+            process = await asyncio.create_subprocess_exec(
+                *argv, stdin=given, stdout=output, stderr=errors, env=ENVIRONMENT
+            )
+            try:
+                status = await process.wait()
+            finally:
+                if process.returncode is None:
+                    process.kill()
+                    await process.wait()
+            return status, read_all(output), read_all(errors)
+
+    async def command(self, argv: Sequence[str]) -> list[str]:
+        """Return the command of this host that runs ``argv`` on the machine, while this process lives.
+
+        It has a terminal there where this process has one.
+        """
+        master = await self._connection.connected()
+        terminal = os.environ.get("TERM", "dumb") if sys.stdin.isatty() and sys.stdout.isatty() else ""
+        to, mark, framed = master.destination, f"{master.mark}.{USERS}", self._noisy and not terminal
+        marked = partial(marked_line, argv, mark=mark, terminal=terminal, framed=framed)
+        line, mode = to.login_line(marked, has_terminal=bool(terminal)), "-t" if terminal else "-T"
+        command = [*self._client(master), mode, self.name, line]
+        if self._connection.crowded:
+            own = [f"{name}={os.environ[name]}" for name in FOR_LOGIN if name in os.environ]
+            options = ssh_options(*UNATTENDED, *to.limits, "ControlPath=none")
+            command = ["env", *own, *to.ssh, *options, mode, to.host, line]
+        return [sys.executable, "-IS", str(UNFRAME), mark, *command] if framed else command
+
+    async def wait_ready(self) -> None:
+        """Wait until its systemd has reached multi-user.target."""
+
+        async def booted() -> bool:
+            return await self.reached("multi-user.target")
+
+        await wait_until(booted, deadline_s=BOOT_S, what=f"the boot of {self.name}")
+
+    async def tidy(self) -> None:
+        """End what a killed process of this host has left running on the machine.
+
+        Raises:
+            MachineError: the machine can't be reached.
+        """
+        marks = (await self.run(["sh", "-c", MARKS])).stdout.split()
+        await self._connection.end([mark for mark in marks if self._is_abandoned(mark)])
+
+    def _is_abandoned(self, mark: str) -> bool:
+        lab, _, rest = mark.partition(".")
+        owner, _, number = rest.partition(".")
+        return lab == self._connection.lab and not number.endswith(USERS) and not Path(f"/proc/{owner}").exists()
+
+    async def disconnect(self) -> None:
+        """End the connection at once, with the commands that go through it: the machine's power was cut."""
+        self._connection.close()

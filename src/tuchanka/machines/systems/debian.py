@@ -1,0 +1,213 @@
+"""Packages for a node: which there are, and how they get there.
+
+Servers have their own apt. A lab's nodes have no way to a mirror, so this host fetches the packages with the node's
+own state of apt: what the node has installed, its sources, pins and keys are copied into a folder here, apt works on
+that folder, and lists and packages go to the places where the node's own apt looks for them. What installs them there
+is the command that an administrator would use, but for ``--no-download``.
+"""
+
+import io
+import os
+import re
+import shutil
+import tarfile
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tuchanka.errors import HostError, LabError
+from tuchanka.files import write_atomically
+from tuchanka.machines import programs
+from tuchanka.machines.base import Node
+from tuchanka.machines.unattended import run_to_its_end
+
+DIES_WITH_US = ("setpriv", "--pdeathsig", "KILL", "--")
+FETCH_S = 1800.0
+INSTALL_S = 1800.0
+STATE = ("etc/apt", "var/lib/dpkg/status", "var/lib/apt/extended_states")
+GIVEN = ("var/lib/apt/lists", "var/cache/apt/archives")
+CARRIED = "/run/tuchanka-apt.tar"
+UPGRADE = ("apt-get", "--yes", "--with-new-pkgs", "upgrade")
+CONFIG = """\
+Dir "{root}";
+Dir::State::status "{root}/var/lib/dpkg/status";
+APT::Architecture "{architecture}";
+APT::Architectures {{ "{architecture}"; }};
+APT::Sandbox::User "root";
+Acquire::Languages "none";
+Acquire::GzipIndexes "true";
+Acquire::Retries "3";
+"""
+CHANGE = re.compile(r"^Inst (\S+) (?:\[([^\]]*)\] )?\((\S+)", re.MULTILINE)
+
+# The packages' scripts neither stop nor start what begins like one of the patterns: invoke-rc.d(8). The owner's own
+# policy goes on holding. A run that was killed may have left packages half configured.
+HANDS_OFF = """\
+policy=/usr/sbin/policy-rc.d
+[ ! -e "$policy" ] || grep -q tuchanka "$policy" || mv "$policy" "$policy.owners"
+trap 'rm -f "$policy"; [ ! -e "$policy.owners" ] || mv "$policy.owners" "$policy"' EXIT
+printf '%s\\n' '#!/bin/sh' 'for word; do case $word in {patterns}) exit 101 ;; esac; done' \\
+    '[ ! -x "$0.owners" ] || exec "$0.owners" "$@"' '# by tuchanka' > "$policy"
+chmod 755 "$policy"
+export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+apt="apt-get --yes -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold"
+# While another apt runs, its packages look half configured: "check" waits for its end.
+[ -z "$(dpkg --audit)" ] || $apt check > /dev/null 2>&1 || true
+[ -z "$(dpkg --audit)" ] || dpkg --force-confdef --force-confold --configure -a
+"""
+OF_STACKS = "corosync*|pacemaker*|sbd*|pcsd*|postgresql*|patroni*|vip-manager*"
+INSTALL = HANDS_OFF.format(patterns=OF_STACKS) + "$apt --no-download --with-new-pkgs upgrade\napt-get clean\n"
+# Arguments: packages. PostgreSQL's own would make an instance on the port 5432.
+ADD = f"""\
+case " $* " in *" postgresql-"*)
+    mkdir -p /etc/postgresql-common/createcluster.d
+    echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/tuchanka.conf ;;
+esac
+{HANDS_OFF.format(patterns=f"{OF_STACKS}|etcd*|pgbackrest*")}\
+$apt --quiet=2 --no-install-recommends --no-upgrade install "$@"
+"""
+# Arguments: packages, or choices like "a|b", or "a>=2". It prints each that is lacking, with what apt has for it.
+LACKING = """\
+update_lists() {  # DPkg::Lock::Timeout doesn't cover the lock of the lists, which apt's daily job holds
+    for _ in $(seq 300); do
+        said=$(LC_ALL=C apt-get --quiet=2 update 2>&1)
+        case $said in *"Could not get lock"*) sleep 2 ;; *) break ;; esac
+    done
+    echo "$said" >&2
+}
+for choices; do
+    names=$(echo "${choices%>=*}" | tr '|' ' ') least=${choices#*>=} there=
+    [ "$least" != "$choices" ] || least=0
+    has=$(dpkg-query --show --showformat='${db:Status-Status} ${Version}\\n' $names 2>/dev/null |
+        awk '$1 == "installed" { print $2; exit }')
+    [ -z "$has" ] || { dpkg --compare-versions "$has" ge "$least" || echo "$choices "; continue; }
+    [ -n "$listed" ] || update_lists
+    listed=yes
+    for name in $names; do
+        newest=$(apt-cache madison "$name" | awk '{ print $3; exit }')
+        [ -n "$there" ] || ! dpkg --compare-versions "$newest" ge "$least" || there=$name
+    done
+    echo "$choices $there"
+done
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A package that gets another version; ``old`` is empty for one that comes new."""
+
+    package: str
+    old: str
+    new: str
+
+
+class AptState:
+    """The state of a node's apt in a folder of this host."""
+
+    def __init__(self, folder: Path) -> None:
+        self.root = folder
+
+    async def changes(self, node: Node) -> tuple[Change, ...]:
+        """Return what a node's packages can be upgraded to; nothing is changed there.
+
+        Raises:
+            HostError: apt can't ask a mirror.
+        """
+        await self._copy_state(node)
+        await self._apt("apt-get", "update", "--error-on=any")
+        return parse_changes(await self._apt(*UPGRADE, "--simulate"))
+
+    async def give(self, node: Node) -> None:
+        """Fetch the packages that ``changes`` has just named, and put them where the node's apt looks for them."""
+        await self._apt(*UPGRADE, "--download-only")
+        packed = io.BytesIO()
+        with tarfile.open(fileobj=packed, mode="w") as archive:
+            for path in GIVEN:
+                archive.add(self.root / path, path, filter=_plain)
+        await node.run(["tar", "--extract", "--directory=/"], stdin=packed.getvalue(), timeout=FETCH_S)
+
+    async def _copy_state(self, node: Node) -> None:
+        as_files = ("--dereference", "--hard-dereference", "--ignore-failed-read")
+        await node.run(["tar", "--create", f"--file={CARRIED}", "--directory=/", *as_files, *STATE])
+        packed = await node.get(CARRIED)
+        await node.run(["rm", CARRIED])
+        for path in STATE:
+            shutil.rmtree(self.root / path, ignore_errors=True)
+        for path in ("var/lib/apt/lists/partial", "var/cache/apt/archives/partial"):
+            (self.root / path).mkdir(parents=True, exist_ok=True)
+        with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
+            # Python before 3.11.4 has no safe ``extractall``.
+            for member in archive:
+                target = self.root / os.path.normpath(f"/{member.name}").lstrip("/")
+                if member.isdir():
+                    target.mkdir(parents=True, exist_ok=True)
+                elif member.isreg() and (content := archive.extractfile(member)):
+                    target.parent.mkdir(parents=True, exist_ok=True)
+                    target.write_bytes(content.read())
+        architecture = (await node.run(["dpkg", "--print-architecture"])).stdout.strip()
+        write_atomically(self.root / "apt.conf", CONFIG.format(root=self.root, architecture=architecture))
+
+    async def _apt(self, *words: str) -> str:
+        hint = f"can this host reach a Debian mirror, and is 'apt-get check' content on {self.root.name}?"
+        config = {"APT_CONFIG": f"{self.root}/apt.conf"}
+        done = await programs.run([*DIES_WITH_US, *words], seconds=FETCH_S, env=config, check=False, hint=hint)
+        if done.status:
+            # apt's last line says that something has failed, its first error what.
+            lines = (done.stderr or done.stdout).strip().splitlines() or [f"status {done.status}"]
+            said = next((line for line in lines if line.startswith("E: ")), lines[-1])
+            raise HostError(f"can't fetch packages: {said}", hint=hint)
+        return done.stdout
+
+
+class OwnApt:
+    """The apt of a server, which reaches its mirror itself; as ``AptState``."""
+
+    async def changes(self, node: Node) -> tuple[Change, ...]:
+        """Return what its packages can be upgraded to; only apt's lists change."""
+        await node.run(["apt-get", "update", "--error-on=any"], timeout=FETCH_S)
+        return parse_changes((await node.run([*UPGRADE, "--simulate"], timeout=FETCH_S)).stdout)
+
+    async def give(self, node: Node) -> None:
+        """Have it fetch them."""
+        await node.run([*UPGRADE, "--download-only"], timeout=FETCH_S)
+
+
+def _plain(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    """Keep files and folders alone, as root's."""
+    member.uid = member.gid = 0
+    member.uname = member.gname = "root"
+    return member if (member.isfile() or member.isdir()) and not member.name.endswith("/lock") else None
+
+
+def parse_changes(text: str) -> tuple[Change, ...]:
+    """Read what ``apt-get --simulate`` would install. Pure."""
+    return tuple(Change(package, old, new) for package, old, new in CHANGE.findall(text))
+
+
+async def install_packages(node: Node) -> None:
+    """Install what was given to the node; its own configuration stays, and Pacemaker's services are left alone.
+
+    Raises:
+        CommandFailed, DeadlineExceeded: apt failed; running it again goes on.
+    """
+    await run_to_its_end(node, "apt-get upgrade", INSTALL, (), INSTALL_S)
+
+
+async def lacking_packages(server: Node, wanted: Sequence[str]) -> tuple[str, ...]:
+    """Return those that a server has to install; of ``a|b`` the first that its apt has.
+
+    Raises:
+        LabError: it has none for one.
+    """
+    shown = await server.run(["sh", "-c", LACKING, "apt-cache", *wanted], timeout=FETCH_S)
+    found = dict(line.split(" ", 1) for line in shown.stdout.splitlines())
+    if absent := [choices.replace("|", " or ") for choices, name in found.items() if not name]:
+        hint = "see 'apt-get update' there; other versions of PostgreSQL and its tools are at apt.postgresql.org"
+        raise LabError(f"its apt has no {absent[0]}", where=server.name, hint=hint)
+    return tuple(found.values())
+
+
+async def add_packages(server: Node, packages: Sequence[str]) -> None:
+    """Install them by the server's own apt, and start none of their daemons."""
+    if packages:
+        await run_to_its_end(server, "apt-get install", ADD, packages, INSTALL_S)

@@ -1,0 +1,1 @@
+"""Operations on deployments: install, apply, switchover, restore, move, upgrade and adopt."""

@@ -1,0 +1,95 @@
+"""The last failover of an instance, from its nodes' journals: nothing was recorded, so they are all that tells."""
+
+import json
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import CommandFailed, InputError, TuchankaError
+from tuchanka.machines.base import Node
+from tuchanka.machines.providers.machine import plain
+from tuchanka.measure.events.journal import JOURNAL_POINTS, MONITOR, PROMOTION_DONE, TOKEN_LOST, VIP_UP, JournalRule
+from tuchanka.stacks.reader import readers
+from tuchanka.topology.types import Cluster
+from tuchanka.waiting import apart
+
+CAUSE_S, NEAR_S = 300, 30
+"""How long before a promotion its cause is looked for; and what belongs to it without one, or after it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A line of a node's journal; ``t`` in seconds since 1970, by that node's clock."""
+
+    t: float
+    node: str
+    unit: str
+    message: str
+
+
+def last_failover(entries: Iterable[Entry], rules: Sequence[JournalRule]) -> dict[str, Entry]:
+    """Return point → its line, in order of time, of the last promotion; nothing if there is none. Pure."""
+    marks = [
+        (rule, entry)
+        for entry in sorted(entries, key=lambda entry: entry.t)
+        for rule in rules
+        if re.fullmatch(rule.unit, entry.unit) and re.search(rule.message, entry.message)
+    ]
+    promotions = [entry for rule, entry in marks if rule.point == PROMOTION_DONE]
+    if not promotions:
+        return {}
+    *earlier, promotion = promotions
+    since = max([promotion.t - CAUSE_S, *(entry.t for entry in earlier)])
+    # A node that is cut off tells of a cluster of its own.
+    before = [
+        (rule, entry)
+        for rule, entry in marks
+        if since < entry.t <= promotion.t and (rule.of != "survivors" or entry.node == promotion.node)
+    ]
+    causes = {rule: entry.t for rule, entry in before if rule.point in {TOKEN_LOST, MONITOR}}
+    began = min(causes.values(), default=promotion.t - NEAR_S)
+    told: dict[str, Entry] = {}
+    for rule, entry in before:
+        if entry.t >= began and (not rule.after or rule.after in told) and rule.point != VIP_UP:
+            told.setdefault(rule.point, entry)
+    for rule, entry in marks:
+        if rule.point == VIP_UP and entry.node == promotion.node and began <= entry.t <= promotion.t + NEAR_S:
+            told.setdefault(VIP_UP, entry)
+    return dict(sorted(told.items(), key=lambda pair: pair[1].t))
+
+
+async def _read_journal(node: Node, since: str, rules: Iterable[JournalRule]) -> list[Entry]:
+    wanted = "|".join(dict.fromkeys(rule.message for rule in rules))
+    options = ["--output=json", "--output-fields=SYSLOG_IDENTIFIER,MESSAGE", f"--since={since}"]
+    # By standard input, or sudo would write the very words into the journal.
+    command = ["sh", "-c", 'exec journalctl --quiet --grep="$(cat)" "$@"', "journalctl", *options]
+    done = await node.run(command, stdin=wanted.encode(), check=False)
+    if done.status and re.search(r"^(?!sudo: ).", done.stderr, re.MULTILINE):  # silent: it has found nothing
+        raise CommandFailed(node.name, "journalctl", done.status, done.stderr)
+    return [read_entry(node.name, line) for line in done.stdout.split("\n") if line]
+
+
+def read_entry(node: str, line: str) -> Entry:
+    """Read a line of journalctl's JSON, which has a message in colours as bytes, and a very long one not at all."""
+    fields = json.loads(line)
+    message = fields["MESSAGE"] if isinstance(fields["MESSAGE"], str) else plain(bytes(fields["MESSAGE"] or ()))
+    return Entry(int(fields["__REALTIME_TIMESTAMP"]) / 1e6, node, fields.get("SYSLOG_IDENTIFIER", ""), message)
+
+
+async def read_failovers(
+    lab: Deployment, cluster: Cluster, since: float
+) -> tuple[dict[str, dict[str, Entry]], list[TuchankaError]]:
+    """Return instance → its last failover after a time in seconds since 1970, and why journals are missing."""
+    if (reader := readers().get(cluster.stack)) is None:
+        raise InputError(f"the journals of {cluster.stack} can't be read", where=cluster.name)
+    rules = {
+        instance.name: [rule for rule in reader.failover_rules(instance) if rule.point in JOURNAL_POINTS]
+        for instance in cluster.instances
+    }
+    every = [rule for own in rules.values() for rule in own]
+    journals, failed = await apart(*(_read_journal(node, f"@{since:.0f}", every) for node in lab.nodes(cluster)))
+    if not journals:
+        raise failed[0]
+    entries = [entry for journal in journals for entry in journal]
+    return {name: last_failover(entries, own) for name, own in rules.items()}, failed

@@ -1,0 +1,91 @@
+"""Asks servers about their cluster. Every command that it runs there only reads."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from tuchanka.errors import Finding, InputError, LabError, NoRoot, TuchankaError
+from tuchanka.machines.base import Node
+from tuchanka.machines.servers import server
+from tuchanka.manage.adopt.document import Adoption, adoption_of, with_choices_of
+from tuchanka.sections import read_sections, side_by_side
+from tuchanka.stacks.common.survey import ASK_S, SECTIONS, Host, Risk
+from tuchanka.stacks.reader import readers
+from tuchanka.topology.types import Cluster, Topology
+from tuchanka.waiting import apart, together
+
+
+async def _ask(node: Node, host: Host, sections: Mapping[str, str]) -> Host:
+    """Return the host with these sections, too."""
+    done = await node.run(["sh"], stdin=side_by_side(sections).encode(), timeout=2 * ASK_S)
+    if not (shown := read_sections(done.stdout)):
+        raise LabError(f"shows nothing: {done.stderr}", where=node.name, hint="is there room in /tmp?")
+    return replace(host, shown={**dict.fromkeys(sections, ""), **host.shown, **shown})
+
+
+async def survey(names: Sequence[str], config: str | None) -> Adoption:
+    """Read the cluster of the servers that SSH calls so; those that don't answer are among its risks.
+
+    Raises:
+        TuchankaError: none answers, or they haven't exactly one cluster.
+    """
+    stacks = readers().values()
+    first = SECTIONS | {name: text for reader in stacks for name, text in reader.first_sections().items()}
+    nodes = {name: server(name, name, config) for name in names}
+    troubles: list[TuchankaError] = []
+
+    async def greet(name: str) -> Host:
+        try:
+            await nodes[name].log_in()
+        except NoRoot as refusal:
+            troubles.append(refusal)
+            nodes[name] = server(name, name, config, root=False)
+        return await _ask(nodes[name], Host(name, {}), first)
+
+    answers, failed = await apart(*map(greet, nodes))
+    troubles = sorted((*troubles, *failed), key=str)
+    clusters = {(name, reader) for host in answers for reader in stacks if (name := reader.cluster_name(host))}
+    if not clusters:
+        hint = f"a node has {', or '.join(reader.NEEDS for reader in stacks)}"
+        raise next(iter(troubles), LabError("no cluster is found", where=", ".join(nodes), hint=hint))
+    if len(clusters) > 1:
+        what = f"these are nodes of several clusters: {', '.join(sorted(name for name, _ in clusters))}"
+        raise InputError(what, hint="adopt each one by itself")
+    ((name, reader),) = clusters
+    hosts = [host for host in answers if reader.cluster_name(host)]
+    while more := {key: text for key, text in reader.more_sections(hosts).items() if key not in hosts[0].shown}:
+        hosts, failed = await apart(*(_ask(nodes[host.ssh], host, more) for host in hosts))
+        troubles += failed
+        if not hosts:
+            raise failed[0]
+    account = reader.account_of(sorted(hosts, key=lambda host: host.ssh))
+    account.notes += (f"{host.ssh} hasn't {reader.NEEDS}" for host in answers if not reader.cluster_name(host))
+    account.risks += (Risk(f"{error.where}: {error.what}", error.hint or "try again") for error in troubles)
+    return adoption_of(name, account, config, reached=not troubles)
+
+
+async def _survey_again(topology: Topology, cluster: Cluster) -> Adoption:
+    return await survey([topology.ssh.hosts.get(node.name, node.name) for node in cluster.nodes], topology.ssh.config)
+
+
+async def topology_now(topology: Topology) -> Topology:
+    """Return the topology as the servers have it now; what they can't tell stays as in the given one.
+
+    Raises:
+        TuchankaError: a cluster can't be read.
+    """
+    adoptions = await together(*(_survey_again(topology, cluster) for cluster in topology.clusters))
+    return with_choices_of(topology, [adoption.topology for adoption in adoptions])
+
+
+async def findings(topology: Topology) -> list[Finding]:
+    """Return what is wrong on the servers of a topology that none of its keys says."""
+
+    async def of_cluster(cluster: Cluster) -> list[Finding]:
+        try:
+            risks = (await _survey_again(topology, cluster)).risks
+        except TuchankaError as error:
+            risks = (Risk(str(error), "--offline checks the file alone"),)
+        key = f"clusters.{cluster.name}"
+        return [Finding(risk.severity, topology.source, key, risk.what, risk.todo) for risk in risks]
+
+    return [finding for found in await together(*map(of_cluster, topology.clusters)) for finding in found]

@@ -1,0 +1,70 @@
+"""The plan for a cluster that was adopted: its files aren't ours, so what the topology says is compared."""
+
+from collections.abc import Iterator, Mapping
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.manage.adopt.survey import topology_now
+from tuchanka.manage.apply.compare import override_line, public, running_line
+from tuchanka.manage.apply.model import Difference, Plan
+from tuchanka.manage.apply.plan import observe_all, primaries, unseen_servers
+from tuchanka.manage.apply.server import CONFIGURED, Server
+from tuchanka.manage.apply.wanted import Wanted
+from tuchanka.topology.differ import differences
+from tuchanka.topology.types import Instance
+from tuchanka.topology.values import SECRET_NAME, is_setting
+from tuchanka.waiting import both
+
+
+async def plan_adopted(servers: Deployment) -> Plan:
+    """Compare the topology with the one that ``adopt`` would write now, and with each running server.
+
+    Raises:
+        TuchankaError: a cluster can't be read.
+    """
+    topology = servers.topology
+    nodes = [
+        Wanted(node.name, {}, {}, (), {}, SECRET_NAME) for cluster in topology.clusters for node in cluster.nodes
+    ]
+    now, (seen, silent) = await both(topology_now(topology), observe_all(servers, topology, nodes))
+    keys = (
+        line.replace(": was ", ": is ", 1).replace(", is now ", ", wanted ", 1)
+        for line in differences(now, topology)
+        if ".settings." not in line.partition(": ")[0]
+    )
+    found: list[Difference] = []
+    for instance in (instance for cluster in topology.clusters for instance in cluster.instances):
+        running = {
+            node: shown.servers[instance.name] for node, shown in seen.items() if instance.name in shown.servers
+        }
+        found += adopted_differences(instance, running)
+    return Plan(tuple(keys), tuple(found), {}, primaries(seen), silent, tuple(unseen_servers(topology, seen)))
+
+
+def adopted_differences(instance: Instance, servers: Mapping[str, Server]) -> Iterator[Difference]:
+    """Yield each setting that a server (by its node) has otherwise, or would after it has read its files. Pure.
+
+    A topology says nothing of defaults, nor of what ``settings`` can't have.
+    """
+    for node, server in servers.items():
+        for name, setting in sorted(server.settings.items()):
+            value = instance.settings.get(name)
+            if value is None and not is_setting(name, setting.value):
+                continue
+            goal = setting.default if value is None else value
+            runs = setting.runs_with(goal) or (value is None and setting.source not in CONFIGURED)
+            lines = [] if runs else [running_line(setting, value)]
+            last = next((line for line in reversed(server.lines) if line.name == name), None)
+            is_right = last is not None and setting.means_the_same(last.value, goal)
+            if last and not is_right and not (runs and setting.runs_with(last.value)):
+                lines.insert(0, override_line(last.file, name, last.value))
+            if lines:
+                yield Difference(
+                    node,
+                    "setting",
+                    name,
+                    "pending" if is_right else "adopted",
+                    "restart" if not runs and setting.context == "postmaster" else "reload",
+                    tuple(map(public, lines)),
+                    instance.name,
+                    direction=setting.direction(value),
+                )

@@ -1,0 +1,368 @@
+"""Takes the steps of a plan while the clusters serve. The first failure stops it."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.contract.stack import primary_node, stack_of
+from tuchanka.cluster.deployment.folder import STAGES, keep_image, keep_topology
+from tuchanka.cluster.deployment.model import Deployment, Lab
+from tuchanka.cluster.deployment.progress import Note, Progress, Silent
+from tuchanka.cluster.deployment.recording import record_shared
+from tuchanka.cluster.deployment.revision import stamp_folder
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.cluster.health import against
+from tuchanka.errors import LabError, TuchankaError
+from tuchanka.manage.apply import changes, machines, pending, reshaping, updating
+from tuchanka.manage.apply.course import Course, course_of
+from tuchanka.manage.apply.model import Difference, Plan
+from tuchanka.manage.apply.node import activate, reset_and_reload, write_files
+from tuchanka.manage.apply.observe import observe
+from tuchanka.manage.apply.plan import machine_differences, plan_lab
+from tuchanka.manage.apply.rehearsal import is_tried_late, try_step
+from tuchanka.manage.apply.reshape import reshape_of
+from tuchanka.manage.apply.steps import Step, Work, is_below_primary, new_sql
+from tuchanka.manage.apply.updates import RELOAD_UNITS, outdated_paths
+from tuchanka.manage.apply.wanted import wanted_on
+from tuchanka.manage.install import renewal
+from tuchanka.manage.operations import standby, up, update
+from tuchanka.manage.operations.outage import Gap, watch_outage
+from tuchanka.manage.operations.switchover import switch_over
+from tuchanka.postgres.checkpoint import checkpoint
+from tuchanka.postgres.controldata import lsn
+from tuchanka.postgres.psql import psql
+from tuchanka.stacks.common.replication_tls import secure_replication
+from tuchanka.topology.differ import differences
+from tuchanka.topology.types import Cluster, Instance, Topology, Vip
+from tuchanka.waiting import apart, together, wait_until
+
+READY_S = 60.0
+AGAIN = "'tuchanka status' shows the whole, and the next apply goes on from there"
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The plan afterwards, and instance → what its clients noticed."""
+
+    plan: Plan
+    gaps: dict[str, Gap]
+
+
+async def settle(lab: Lab | Servers, progress: Progress, *, only_wait: bool = False) -> None:
+    """Start what an earlier ``apply`` has made or taken out, and wait for the end of what a killed one has begun."""
+    course = course_of(lab, lab.topology)
+    lasting, node = course.lasting, changes.node_away(lab.path)
+    made = [one for one in lab.topology.clusters if changes.note(lab.path, "cluster", one.name) == changes.MADE]
+    if only_wait and (node or made):
+        return
+    for cluster in () if only_wait else lab.topology.clusters:
+        await renewal.catch_up(lab, cluster, progress)
+    for cluster in made:
+        await machines.start(lab, cluster, progress)
+    if node:
+        cluster = lasting.topology.cluster_of(node)
+        await standby.take_back(lasting, cluster, "standby", node)
+        await up.bring_up(lasting, cluster, progress)
+        changes.keep_away(lab.path, "")
+    if not any(change.outcome == changes.UNFINISHED for change in changes.unfinished(lab.path)[:1]):
+        return
+    for cluster in lasting.topology.clusters:
+        if all(node.stack_running for node in (await stack_of(cluster).observe(lasting, cluster)).nodes):
+            await _wait_healthy(course, cluster.name, progress)
+
+
+async def _wait_healthy(course: Course, cluster: str, progress: Progress) -> None:
+    wrong: tuple[str, ...] = ()
+    with progress.step("healthy", cluster) as note:
+
+        async def is_healthy() -> bool:
+            nonlocal wrong
+            wrong = await course.problems(cluster)
+            note(next(iter(wrong), ""))
+            return not wrong
+
+        what = f"a healthy {cluster}"
+        await wait_until(
+            is_healthy, deadline_s=2 * READY_S, interval_s=0.5, what=what, why_not=lambda: wrong[0], hint=AGAIN
+        )
+
+
+async def apply_to_lab(
+    lab: Lab | Servers, topology: Topology, text: str, plan: Plan, work: Work, progress: Progress
+) -> Outcome:
+    """Do the work while the heartbeat runs, and make the topology, which has this text, the deployment's own.
+
+    Raises:
+        TuchankaError: a step failed; the deployment's topology is the old one still.
+    """
+    if differences(changes.topology_in(lab, text), topology):
+        hint = f"write them from /, or keep the file in {lab.folder.topology_folder}"
+        raise LabError("its relative paths would lead elsewhere for the lab", where=topology.source, hint=hint)
+    if isinstance(lab, Lab):
+        keep_image(lab.folder)
+    course, gaps = course_of(lab, topology), dict[str, Gap]()
+    lasting = course.lasting
+
+    async def measure(cluster: Cluster, instance: Instance, act: Callable[[], Awaitable[None]]) -> None:
+        if gap := (await watch_outage(lasting, cluster, instance, act, progress)).gap:
+            gaps[instance.name] = gap
+
+    change = _begin_change(lab, topology, text, plan, work)
+    # Machines take long to make, and that disturbs no client.
+    first = [step for step in work.steps if step.action == "make"]
+    rest = [step for step in work.steps if step.action != "make"]
+    act = partial(take_steps, course, plan, work, rest, change.number, progress)
+    for cluster in map(lasting.topology.cluster, work.serving):
+        for instance in cluster.instances:
+            if not is_below_primary(plan, instance.name):  # or the heartbeat would wait for fresh reads
+                act = partial(measure, cluster, instance, act)
+    try:
+        for step in first:
+            await _make(course, step.subjects, work, progress)
+        await act()
+    except TuchankaError as error:
+        changes.keep(lab.path, change, f"failed: {error.where and f'{error.where}: '}{error.what}")
+        error.hint = error.hint or AGAIN
+        raise
+    if plan.keys or lab.topology.on_servers:
+        keep_topology(lab.folder, text, lab.snapshots())
+    await _end_change(course.lab, work, change)
+    return Outcome(await updating.stamp_current(course.lab, await plan_lab(course.lab, topology)), gaps)
+
+
+def _begin_change(lab: Deployment, topology: Topology, text: str, plan: Plan, work: Work) -> changes.Change:
+    """Record what is about to change, before any machine is touched."""
+    others = (f"{difference.where}: {difference.subject}" for difference in work.taken if not difference.asked)
+    made = (f"{name}: installed" for name in plan.bare)
+    renewed = (f"new {step.subjects[0]}" for step in work.steps if step.action == "renew")
+    migrated = (f"{step.where}: {step.subjects[0]}" for step in work.steps if step.action == "migrate")
+    changes.keep_profile(lab, topology)
+    change = changes.begin(lab.path, (*plan.keys, *made, *renewed, *migrated, *others), text)
+    stamp_folder(lab.path)
+    if work.taken:
+        pending.record_pending(lab.path, outdated_paths(plan, work.taken))
+    return change
+
+
+async def _end_change(lab: Deployment, work: Work, change: changes.Change) -> None:
+    for name in {step.where for step in work.steps if step.action in {"found", "share"}}:
+        await record_shared(lab, lab.topology.cluster(name))
+    changes.keep(lab.path, change, changes.DONE)
+    changes.drop_notes(lab.path)
+    if not any(step.action in {"renew", "replace"} for step in work.steps):
+        pending.record_pending(lab.path, {})
+
+
+async def _make(course: Course, names: Sequence[str], work: Work, progress: Progress) -> None:
+    lab = course.lab
+    await machines.make(lab, names, progress)
+    founded, replaced = ({step.where for step in work.steps if step.action == one} for one in ("found", "replace"))
+    for name in names:
+        if lab.topology.is_node(name) and lab.topology.cluster_of(name).name not in founded:
+            lab.keep_stages(name, STAGES)  # or ``up`` would make its cluster anew
+        if name not in replaced:
+            changes.keep_note(lab.path, "machine", name, changes.MADE)
+
+
+async def take_steps(
+    course: Course, plan: Plan, work: Work, steps: Sequence[Step], change: int, progress: Progress
+) -> None:
+    """Take each step of the change of this number, and see that the clusters are healthy."""
+    lab, lasting = course.lab, course.lasting
+    for step in steps:
+        if step.action in reshaping.STEPS:
+            await reshaping.STEPS[step.action](course, step, change, progress)
+        elif step.action in updating.STEPS:
+            await updating.STEPS[step.action](course, step, progress)
+        elif step.action == "renew":
+            renewal.renew(lab, renewal.Renewable(step.subjects[0]))
+            for cluster in map(lab.topology.cluster, work.serving):
+                await renewal.complete(lab, cluster, progress)
+        elif step.action == "restart stack":
+            await _restart_stack(lab, lasting, step, progress)
+        else:
+            with progress.step(step.action.removeprefix("run ").split()[0], step.where) as note:
+                await _in_place(course, step, plan, work, note)
+    for cluster in map(lab.topology.cluster, work.serving):
+        if reshape_of(cluster, course.topologies):  # a copy that was made long ago may need a restore
+            await up.bring_up(lab, cluster, progress)
+        else:
+            await up.wait_healthy(lab, cluster, progress)
+    if work.serving and _vips(lab.topology) - _vips(course.topologies[0]):  # clients may verify a VIP's name
+        renewal.renew(lab, renewal.Renewable.CERTIFICATES)
+        for cluster in map(lab.topology.cluster, work.serving):
+            await renewal.complete(lab, cluster, progress)
+
+
+def _vips(topology: Topology) -> set[Vip]:
+    return {vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips}
+
+
+async def _in_place(course: Course, step: Step, plan: Plan, work: Work, note: Note) -> None:
+    lab, lasting = course.lab, course.lasting
+    if is_tried_late(work):
+        await try_step(course, step)
+    if step.action == "write":
+        await write_files(lab.machine(step.where), lab.topology, step.subjects)
+        await activate(lab.machine(step.where), lab.topology, step.subjects)
+    elif step.action == "equip":
+        await machines.equip(lab, [*course.earlier.values()], step.where, step.subjects)
+        await activate(lab.machine(step.where), lab.topology, step.subjects)
+    elif step.action == "reload stack":
+        await _reload_stack(lab, lasting, step, note)
+    elif step.action == "share":
+        cluster = lab.topology.cluster(step.where)
+        if reshape_of(cluster, course.topologies).devices > 0:
+            await machines.ask_devices(lab, cluster, Silent())
+        await configuration_of(cluster).write_shared(lab, cluster, step.subjects)
+    elif step.action == "run sql":
+        cluster = lasting.topology.cluster(step.where)
+        instance = cluster.instance(step.instance)
+        primary = lab.machine(await primary_node(lasting, cluster, instance))
+        for sql in new_sql(lab.topology, course.topologies[0], instance.name, lab.secrets().services):
+            await psql(
+                primary, instance.port, sql.statements, database=sql.database, programs=instance.paths.programs
+            )
+    else:
+        await _on_server(lab, lasting, step, plan, work.taken, note)
+
+
+async def _reload_stack(lab: Deployment, lasting: Deployment, step: Step, note: Note) -> None:
+    cluster = lasting.topology.cluster(step.where)
+    stack, nodes = stack_of(cluster), lab.nodes(cluster)
+    await stack.wait_healthy(lasting, cluster, note)
+    await together(*(write_files(node, lab.topology, step.subjects) for node in nodes))
+    # A node that is lost now comes back with the new files, so the others must not go on with the old ones.
+    _, failures = await apart(*(activate(node, lab.topology, step.subjects, together=True) for node in nodes))
+    if failures:
+        raise failures[0]
+    for node in nodes:
+        await activate(node, lab.topology, step.subjects)
+        pending.mark_done(lab.path, node.name, step.subjects)
+        await stack.wait_healthy(lasting, cluster, note)
+
+
+async def _restart_stack(lab: Deployment, lasting: Deployment, step: Step, progress: Progress) -> None:
+    cluster = lasting.topology.cluster(step.where)
+    for node in update.order(await up.wait_healthy(lasting, cluster, progress)):
+        if node not in step.nodes:
+            continue
+        absence = await stack_of(cluster).plan_absence(lasting, cluster, node)
+        changes.keep_away(lab.path, node)
+        await absence.leave(progress)
+        with progress.step("rejoin", node) as note:
+            await write_files(lab.machine(node), lab.topology, step.subjects)
+            await lab.machine(node).run(RELOAD_UNITS.split())
+            pending.mark_done(lab.path, node, step.subjects)
+            await absence.rejoin(note)
+        changes.keep_away(lab.path, "")
+
+
+async def _on_server(
+    lab: Deployment, lasting: Deployment, step: Step, plan: Plan, taken: Sequence[Difference], note: Note
+) -> None:
+    cluster, primary = lasting.topology.cluster_of(step.where), plan.primaries.get(step.instance, "")
+    instance, stack, machine = cluster.instance(step.instance), stack_of(cluster), lab.machine(step.where)
+    own = [
+        difference for difference in taken if (difference.where, difference.instance) == (step.where, step.instance)
+    ]
+    if step.action == "configure":
+        await secure_replication(lab, lab.topology.cluster_of(step.where).instance(instance.name))
+        restarts = any(difference.consequence == "restart" for difference in own)
+        if restarts and not is_below_primary(plan, instance.name):
+            await _checkpoint(lab, instance, primary, step.where)
+        await write_files(machine, lab.topology, step.subjects)
+        await reset_and_reload(machine, instance, step.resets)
+        await _wait_in_force(lab, instance, step.where, own, restarted=False)
+        return
+    await _wait_ready(lasting, cluster, instance, primary, step.where, note)
+    if step.action == "switchover":
+        switch = partial(switch_over, lasting, cluster, instance, Silent(), measure=False)
+        if (await switch()).result.done:  # that only ended an earlier one, which was killed
+            await switch()
+    else:
+        await configuration_of(cluster).restart_in_place(lasting, cluster, instance, step.where)
+    await _wait_in_force(lab, instance, step.where, own, restarted=True)
+    await stack.wait_healthy(lasting, cluster, note)
+
+
+async def _checkpoint(lab: Deployment, instance: Instance, primary: str, node: str) -> None:
+    """Have a node's next start begin from now: it is short then, and meets no WAL of a primary with higher settings.
+
+    Raises:
+        CommandFailed: the primary is one no more.
+    """
+
+    async def ask(name: str, statements: str) -> str:
+        machine, programs = lab.machine(name), instance.paths.programs
+        return (await psql(machine, instance.port, statements, programs=programs)).stdout.strip()
+
+    await checkpoint(lab.machine(primary), instance.paths, instance.port)
+    position, replayed = lsn(await ask(primary, "select pg_current_wal_flush_lsn();\n")), 0
+
+    async def has_replayed() -> bool:
+        nonlocal replayed
+        replayed = lsn(await ask(node, "select coalesce(pg_last_wal_replay_lsn(), '0/0');\n"))
+        return replayed >= position
+
+    if node != primary:
+        what = f"the replay of a checkpoint on {node}"
+        await wait_until(
+            has_replayed, deadline_s=READY_S, what=what, remaining=lambda: {node: position - replayed}, hint=AGAIN
+        )
+        await checkpoint(lab.machine(node), instance.paths, instance.port)
+
+
+async def _wait_ready(
+    lab: Deployment, cluster: Cluster, instance: Instance, primary: str, node: str, note: Note
+) -> None:
+    """Wait until the node's server would start again, and no other standby has anything against taking over.
+
+    Raises:
+        LabError: the primary has moved, so the order of the steps holds no longer.
+    """
+    why = ""
+
+    async def is_ready() -> bool:
+        nonlocal why
+        state = await stack_of(cluster).observe(lab, cluster, thorough=True)
+        seen = state.instance(instance.name)
+        if seen.primary not in {primary, None}:
+            raise LabError(f"the primary has moved to {seen.primary} meanwhile", where=instance.name, hint=AGAIN)
+        reasons = [] if seen.primary else ["there is no primary"]
+        for copy in seen.copies:
+            if copy.node == node:
+                reasons += [f"{node} {reason.says}" for reason in copy.found if reason.kind == "configuration"]
+            elif copy.node != primary:
+                found = against(state, instance.name, copy, planned=True)
+                reasons += [f"{copy.node} {reason.says}" for reason in found if reason != copy.passed_over]
+        why = next(iter(reasons), "")
+        note(why)
+        return not why
+
+    what = f"readiness for a restart on {node}"
+    await wait_until(is_ready, deadline_s=READY_S, interval_s=1, what=what, why_not=lambda: why, hint=AGAIN)
+
+
+async def _wait_in_force(
+    lab: Deployment, instance: Instance, node: str, taken: Sequence[Difference], *, restarted: bool
+) -> None:
+    """Wait until the differences are gone; before a restart, until all that they wait for is that."""
+    wanted, why = wanted_on(node, lab.topology, (), {}), ""
+    subjects = {(difference.instance, difference.subject) for difference in taken}
+
+    async def is_in_force() -> bool:
+        nonlocal why
+        observed = await observe(lab.machine(node), wanted, [instance])
+        left = [
+            f"{difference.subject} {difference.lines[-1]}"
+            for difference in machine_differences(lab.topology, wanted, observed)
+            if (difference.instance, difference.subject) in subjects
+            and (restarted or (difference.origin, difference.consequence) != ("pending", "restart"))
+        ]
+        why = next(iter(left), "") if observed.servers else "the server doesn't answer"
+        return not why
+
+    what = f"the change of {instance.name} on {node}"
+    await wait_until(is_in_force, deadline_s=READY_S, interval_s=0.5, what=what, why_not=lambda: why, hint=AGAIN)

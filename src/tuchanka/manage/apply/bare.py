@@ -1,0 +1,262 @@
+"""Whether servers can take their part, found out before anything on them is changed.
+
+What is their owner's stays so: host name, network, sshd, time, locales, /etc/hosts. Clusters use addresses alone.
+"""
+
+import asyncio
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from tuchanka.cluster.contract.configuration import Needs, Port, configuration_of
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.asking import ask
+from tuchanka.cluster.deployment.model import Deployment, needed_by
+from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.instance_paths import PGPASS
+from tuchanka.machines.base import Node
+from tuchanka.manage.apply.model import Obstacle
+from tuchanka.manage.apply.wanted import instances_on
+from tuchanka.sections import limited, read_sections, side_by_side
+from tuchanka.services import registry
+from tuchanka.services.archive.service import LEAST_VERSION, SERVER, SERVER_PORT
+from tuchanka.services.extensions import AUDIT, CRON
+from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
+from tuchanka.topology.types import Topology, Vip
+from tuchanka.waiting import paced, together
+
+LOOK_S, KNOCK_S = 60, 10
+OF_NODES = ("python3", "perl", "procps", "iproute2")
+AT_LEAST = {"pgbackrest": f"pgbackrest>={LEAST_VERSION}"}
+OF_EXTENSIONS = {CRON: "postgresql-{}-cron", AUDIT: "postgresql-{}-pgaudit"}
+# One corosync-qnetd serves the clusters of several deployments.
+LISTENING = "ss --no-header --listening --tcp --numeric --processes | awk '!/\"corosync-qnetd\"/ { print $4 }'"
+HIDES_PROCESSES = """\
+findmnt --noheadings --output OPTIONS /proc | grep -q hidepid= &&
+    ! setpriv --reuid=hacluster --regid=haclient --init-groups test -r /proc/1/status && echo hidden"""
+# Arguments: paths. It prints those that are there, and aren't as a package has brought them.
+OWNERS = """\
+for it; do
+    [ -e "$it" ] || continue
+    as_packed=$(dpkg-query --show --showformat='${Conffiles}\\n' | awk -v it="$it" '$1 == it { print $2 "  " it }')
+    dpkg --search "$it" > /dev/null 2>&1 && [ "${as_packed:-$(md5sum "$it")}" = "$(md5sum "$it")" ] || echo "$it"
+done
+"""
+# Arguments: the machine's address, then PROTOCOL:PORT. A port that a daemon has already answers by itself.
+LISTEN = """\
+use IO::Socket::INET; use IO::Select;
+my ($address, $all) = (shift, IO::Select->new);
+for (@ARGV) {
+    my ($protocol, $port) = split /:/;
+    my @tcp = $protocol eq 'tcp' ? (Listen => 32, ReuseAddr => 1) : ();
+    my $socket = IO::Socket::INET->new(LocalAddr => $address, LocalPort => $port, Proto => $protocol, @tcp);
+    $all->add($socket) if $socket;
+}
+while (my @ready = $all->can_read) {
+    $_->socktype == SOCK_DGRAM ? $_->recv(my $word, 9) && $_->send('here') : $_->accept for @ready;
+}
+"""
+# Arguments: seconds, then PROTOCOL:ADDRESS:PORT. It prints those that give no answer.
+KNOCK = """\
+use IO::Socket::INET; use IO::Select;
+my $end = time + shift;
+for my $way (@ARGV) {
+    next if fork;
+    my ($protocol, $peer) = split /:/, $way, 2;
+    while (time < $end) {
+        my $socket = IO::Socket::INET->new(PeerAddr => $peer, Proto => $protocol, Timeout => 1);
+        exit if $socket and $protocol eq 'tcp';
+        exit if $socket and $socket->send('there?') and IO::Select->new($socket)->can_read(1)
+            and defined $socket->recv(my $word, 9);
+        select undef, undef, undef, 0.2;
+    }
+    print "$way\\n";
+    exit;
+}
+1 while wait > 0;
+"""
+
+
+def needs_of(topology: Topology, machine: str) -> Needs:
+    """Return what all clusters ask of a server, with PostgreSQL. Pure."""
+    clusters = [cluster for cluster in topology.clusters if machine in needed_by(topology, [cluster])]
+    every = [configuration_of(cluster).needs(topology, cluster, machine) for cluster in clusters]
+    packages, ports = [name for needs in every for name in needs.packages], [p for n in every for p in n.ports]
+    for instance in instances_on(topology, machine):
+        names = ("postgresql-{}", *filter(None, map(OF_EXTENSIONS.get, instance.extensions)))
+        packages += (*OF_NODES, *(name.format(instance.postgresql) for name in names))
+        ports.append(Port("tcp", instance.port, instance.nodes))
+    if topology.is_node(machine):
+        of_services = [name for service in registry.used(topology) for name in service.packages()]
+        packages += (AT_LEAST.get(name, name) for name in (*of_services, "ca-certificates") if of_services)
+    if SERVER in registry.units(topology, machine):
+        ports.append(Port("tcp", SERVER_PORT, tuple(node.name for node in topology.cluster_of(machine).nodes)))
+    taken = "".join(dict.fromkeys(needs.taken for needs in every))
+    return Needs(tuple(dict.fromkeys(packages)), tuple(ports), taken, any(needs.watchdog for needs in every))
+
+
+def sections(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[str, str]:
+    """Return section → the shell command that shows it. Pure."""
+    paths = shlex.join([*machine_files(topology, machine), *([PGPASS] if topology.is_node(machine) else [])])
+    return {
+        "system": "test -d /run/systemd/system && command -v apt-get",
+        "addresses": "ip -4 -oneline address show | awk '{ print $4 }' | cut -d / -f 1",
+        "watchdog": "ls /dev/watchdog",
+        "hidepid": HIDES_PROCESSES,
+        "locales": "locale -a",
+        "listening": LISTENING,
+        "claims": claims_command(port.number for port in needs_of(topology, machine).ports),
+        "taken": needs_of(topology, machine).taken or "true",
+        "files": f"set -- {paths}\n{OWNERS}",
+    } | _vip_sections(vips)
+
+
+def _vip_sections(vips: Iterable[Vip]) -> dict[str, str]:
+    """A host that drops pings still answers the ARP request that comes before them."""
+    return {
+        f"vip {vip.name}": f"ip neigh flush to {vip.address}; {{ {limited(3, f'ping -c 1 -W 1 {vip.address}')} || "
+        f"ip neigh show to {vip.address} | grep lladdr; }} > /dev/null && echo answers"
+        for vip in vips
+    }
+
+
+def _vips_in_use(machine: str, shown: Mapping[str, str]) -> Iterator[Obstacle]:
+    for name in (name.partition(" ")[2] for name, answer in shown.items() if name.startswith("vip ") and answer):
+        yield Obstacle(machine, f"the address of the VIP {name} is already in use", "choose a free address")
+
+
+def _ports_in_use(machine: str, ports: Iterable[int], listening: str) -> Iterator[Obstacle]:
+    taken = {place.rpartition(":")[2] for place in listening.split()}
+    for port in (port for port in dict.fromkeys(ports) if str(port) in taken):
+        yield Obstacle(machine, f"the port {port} is in use", "stop that program ('ss -lntp' names it), or move it")
+
+
+def _claimed(machine: str, claims: Iterable[PortClaim]) -> Iterator[Obstacle]:
+    yield from (Obstacle(machine, claim.problem, claim.remedy) for claim in claims)
+
+
+def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: bool) -> Iterator[Obstacle]:
+    """Yield what is in the way on a server; on one that is ``ours`` an earlier ``apply`` has left things. Pure."""
+    needs, address = needs_of(topology, machine), str(topology.machine(machine).address)
+    if not shown["system"]:
+        yield Obstacle(machine, "has no systemd, or no apt", "install Debian 12 or 13")
+        return
+    if address not in shown["addresses"].split():
+        yield Obstacle(machine, f"hasn't the address {address}", "write the one that it has")
+    if needs.watchdog and not shown["watchdog"]:
+        yield Obstacle(machine, "has no /dev/watchdog", "load the driver of its hardware watchdog, also on boot")
+    if topology.is_node(machine) and topology.cluster_of(machine).fencing.watchdog and shown.get("hidepid"):
+        what = "/proc is mounted with hidepid, so Pacemaker would not see sbd, and the watchdog would reset the node"
+        yield Obstacle(machine, what, "mount it without hidepid, or with gid= a group of hacluster's")
+    locales = shown["locales"].replace(".utf8", ".UTF-8").split()
+    if topology.is_node(machine) and topology.locale not in locales:
+        yield Obstacle(machine, f"hasn't the locale {topology.locale}", "make it with 'dpkg-reconfigure locales'")
+    yield from _vips_in_use(machine, shown)
+    yield from _claimed(machine, read_claims(shown["claims"]))
+    if ours:
+        return
+    if taken := shown["taken"].splitlines():
+        yield Obstacle(machine, f"isn't bare: {taken[0]}", "'tuchanka adopt' reads a cluster that is there")
+        return
+    tcp_ports = (port.number for port in needs.ports if port.protocol == "tcp")
+    yield from _ports_in_use(machine, tcp_ports, shown["listening"])
+    yield from _not_ours(machine, shown["files"])
+
+
+def _not_ours(machine: str, paths: str) -> Iterator[Obstacle]:
+    for path in paths.splitlines():
+        yield Obstacle(machine, f"{path} is somebody else's, and would be replaced", "move it away")
+
+
+async def look_for(server: Node, paths: Collection[str]) -> list[Obstacle]:
+    """Return what is in the way of files that are new to a server which has its part."""
+    shown = await server.run(["sh", "-c", OWNERS, "files", *paths], timeout=LOOK_S) if paths else None
+    return [*_not_ours(server.name, shown.stdout if shown else "")]
+
+
+async def look_at_member(
+    lab: Deployment, machine: str, earlier: Sequence[Topology]
+) -> tuple[list[Obstacle], list[Obstacle]]:
+    """Return what is in the way of ports and VIPs that are new to a deployed server, and warnings of the others."""
+    topology = lab.topology
+    ports = [port.number for port in needs_of(topology, machine).ports]
+    had = {port.number for one in earlier if one.has_machine(machine) for port in needs_of(one, machine).ports}
+    addresses = {vip.address for one in earlier for c in one.clusters for i in c.instances for vip in i.vips}
+    homed = (instance for instance in instances_on(topology, machine) if instance.home == machine)
+    vips = [vip for instance in homed for vip in instance.vips if vip.address not in addresses]
+    asked = {"listening": LISTENING, "claims": claims_command(ports)} | _vip_sections(vips)
+    shown = read_sections((await ask(lab.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
+    claims, new = read_claims(shown.get("claims", "")), [port for port in ports if port not in had]
+    obstacles = [
+        *_vips_in_use(machine, shown),
+        *_ports_in_use(machine, new, shown.get("listening", "")),
+        *_claimed(machine, (claim for claim in claims if claim.port in new)),
+    ]
+    return obstacles, [*_claimed(machine, (claim for claim in claims if claim.port not in new))]
+
+
+async def look(lab: Deployment, machine: str, vips: Collection[Vip], *, ours: bool, known: bool) -> list[Obstacle]:
+    """Return what is in the way on a server; a ``known`` one may have our password file, on a disk that was kept."""
+    asked = sections(lab.topology, machine, vips)
+    try:
+        shown = read_sections((await ask(lab.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
+    except (MachineError, DeadlineExceeded) as error:
+        return [Obstacle(machine, error.what, error.hint)]
+    if shown.keys() != asked.keys():
+        return [Obstacle(machine, "can't be looked at", "is there room in its /tmp?")]
+    if known:
+        shown["files"] = shown["files"].replace(PGPASS, "").strip()
+    return list(judge(lab.topology, machine, shown, ours=ours))
+
+
+def ports_to_try(topology: Topology, machines: Collection[str], bare: Collection[str]) -> dict[str, list[Port]]:
+    """Return machine → its ports, with the others that call them. Corosync answers no stranger. Pure."""
+    return {
+        machine: [
+            replace(port, callers=tuple(name for name in port.callers if name != machine and name in machines))
+            for port in needs_of(topology, machine).ports
+            if port.protocol == "tcp" or machine in bare
+        ]
+        for machine in machines
+    }
+
+
+async def try_ports(lab: Deployment, machines: Collection[str], bare: Collection[str]) -> None:
+    """Listen on every port that these machines need of each other, and call it.
+
+    Raises:
+        LabError: a firewall is in between.
+    """
+    ports = ports_to_try(lab.topology, machines, bare)
+    address = {name: str(lab.topology.machine(name).address) for name in machines}
+    ways = {f"{port.protocol}:{address[to]}:{port.number}": (to, port) for to in ports for port in ports[to]}
+
+    async def listen(name: str) -> None:
+        wanted = dict.fromkeys(f"{port.protocol}:{port.number}" for port in ports[name])
+        await lab.machine(name).run(["perl", "-e", LISTEN, address[name], *wanted], timeout=LOOK_S + KNOCK_S)
+
+    async def knock(name: str) -> list[str]:
+        own = [
+            f"{port.protocol}:{address[to]}:{port.number}"
+            for to in ports
+            for port in ports[to]
+            if name in port.callers
+        ]
+        done = await lab.machine(name).run(["perl", "-e", KNOCK, f"{paced(KNOCK_S):.0f}", *own], timeout=LOOK_S)
+        return sorted(done.stdout.split())
+
+    listeners = [asyncio.create_task(listen(name)) for name in machines]
+    try:
+        closed = await together(*map(knock, machines))
+    finally:
+        for listener in listeners:
+            listener.cancel()
+        await asyncio.gather(*listeners, return_exceptions=True)
+    for name, own in zip(machines, closed, strict=True):
+        if own:
+            what = ", ".join(
+                f"{port.protocol.upper()} port {port.number} of {to}" for to, port in map(ways.__getitem__, own)
+            )
+            raise LabError(
+                f"can't reach {what}", where=name, hint="open the firewall: docs/how-to/deploy.md has all ports"
+            )

@@ -1,0 +1,58 @@
+"""Opens the directories that an earlier version created under a strict umask, where only root could enter them."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import PurePosixPath
+
+from tuchanka.cluster.contract.configuration import Migration, WriteFiles, configuration_of
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.files import File
+from tuchanka.topology.types import Cluster
+from tuchanka.waiting import together
+
+TITLE = "open directories that a strict umask has closed"
+SYSTEM = PurePosixPath("/usr/local")
+"""No package owns the directories in it, although they belong to the system."""
+# Arguments: directories. It prints those that only root can enter, and that no package has brought.
+CLOSED = """\
+find "$@" -maxdepth 0 -type d -user root -group root ! -perm -o=x 2> /dev/null | while read -r directory; do
+    dpkg --search "$directory" > /dev/null 2>&1 || echo "$directory"
+done
+"""
+
+
+def shared_directories(files: Mapping[str, File]) -> list[str]:
+    """Return the directories above those files that are meant for other users than root. Pure."""
+    shared = (
+        path for path, file in files.items() if file.mode & 0o004 or (file.owner, file.group) != ("root", "root")
+    )
+    above = {directory for path in shared for directory in PurePosixPath(path).parents}
+    return sorted(str(directory) for directory in above if len(directory.parts) > 2 and directory.parent != SYSTEM)
+
+
+async def _find_closed(lab: Deployment, name: str) -> list[str]:
+    directories = shared_directories(machine_files(lab.topology, name))
+    return (await lab.machine(name).run(["sh", "-c", CLOSED, "closed", *directories])).stdout.splitlines()
+
+
+async def find_migrations(lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
+    """Return the migrations of the cluster's stack, after the repair of its nodes' directories if that is needed."""
+    return (*await find_repairs(lab, cluster), *await configuration_of(cluster).find_migrations(lab, cluster))
+
+
+async def find_repairs(lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
+    """Return the migration that opens the closed directories of the cluster's nodes, if there are any."""
+    names = [node.name for node in cluster.nodes if lab.topology.on_servers]
+    closed = dict(zip(names, await together(*(_find_closed(lab, name) for name in names)), strict=True))
+    if not any(closed.values()):
+        return ()
+
+    async def open_all(lab: Deployment, _: WriteFiles, progress: Progress) -> None:
+        for name, directories in closed.items():
+            if directories:
+                with progress.step("directories", name):
+                    await lab.machine(name).run(["chmod", "go+rx", "--", *directories])
+
+    listed = ", ".join(sorted({directory for directories in closed.values() for directory in directories}))
+    return (Migration(TITLE, f"mode 755 for {listed}; the files keep their modes", frozenset(), open_all),)

@@ -1,0 +1,108 @@
+"""What ``apply`` has kept aside. This is the only place where it is deleted."""
+
+import json
+import re
+from dataclasses import asdict, dataclass
+
+from tuchanka.cluster.contract.blueprint import with_topology
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.errors import LabError, TuchankaError
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Node
+from tuchanka.machines.providers.paths import DATA
+from tuchanka.manage.apply import changes
+from tuchanka.manage.install.pipeline import go_back
+from tuchanka.postgres import data_files, pg_ctl
+from tuchanka.waiting import apart
+
+KEPT = re.compile(rf"(\d+)\t(.+){re.escape(data_files.KEPT)}(\d+)(?:\.half)?")
+USUAL = re.compile(rf"{DATA}/(\d+)/(\w+)")
+RECORD = "/var/lib/tuchanka/kept"
+"""A line of JSON for each instance with directories of its own that was set aside: no topology may name it now."""
+APPEND = 'mkdir -p "${0%/*}"; grep -qsxF "$1" "$0" || echo "$1" >> "$0"; sync "$0"'
+SIZE_S = 600.0
+
+
+@dataclass(frozen=True, slots=True)
+class Kept:
+    """A copy that the ``change`` of this number has set aside on a machine."""
+
+    machine: str
+    paths: InstancePaths
+    change: int
+    size_bytes: int
+
+    @property
+    def folder(self) -> str:
+        """Where it is."""
+        return f"{self.paths.data}{data_files.KEPT}{self.change}"
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """The copies, a lab's machines that have left, and why others couldn't be asked."""
+
+    copies: tuple[Kept, ...]
+    machines: tuple[str, ...]
+    silent: tuple[TuchankaError, ...]
+
+
+def _nodes(lab: Lab | Servers) -> dict[str, Node]:
+    """Return the nodes that are made, and those servers that were nodes."""
+    own = {one.name: lab.machine(one.name) for one in lab.topology.machines if lab.topology.is_node(one.name)}
+    gone = changes.retired(lab) if isinstance(lab, Servers) else {}
+    was = {name: Servers(topology).machine(name) for name, topology in gone.items() if topology.is_node(name)}
+    return {name: machine for name, machine in own.items() if lab.made(name)} | was
+
+
+async def record_directories(machine: Node, paths: InstancePaths) -> None:
+    """Note where ``find`` has to look for an instance that is about to be set aside."""
+    if paths.found:
+        await machine.run(["sh", "-ec", APPEND, RECORD, json.dumps(asdict(paths))])
+
+
+async def find_on(machine: Node) -> list[Kept]:
+    """Return the copies that are set aside on a machine."""
+    lines = (await machine.run(["sh", "-c", 'test ! -e "$0" || cat "$0"', RECORD])).stdout.splitlines()
+    recorded = {paths.data: paths for paths in (InstancePaths(**json.loads(line)) for line in lines)}
+    patterns = " ".join(f"{data}{data_files.KEPT}*" for data in (f"{DATA}/*/*", *recorded))
+    shown = await machine.run(["sh", "-c", f"du -sB1 {patterns}"], timeout=SIZE_S, check=False)
+    copies = []
+    for match in filter(None, map(KEPT.fullmatch, shown.stdout.splitlines())):
+        size, data, change = match.groups()
+        usual = USUAL.fullmatch(data)
+        paths = recorded.get(data) or (usual and InstancePaths(int(usual[1]), usual[2]))
+        is_wal = any(data == other.wal for other in recorded.values())
+        if paths and not is_wal:
+            copies.append(Kept(machine.name, paths, int(change), int(size)))
+    return copies
+
+
+async def find(lab: Lab | Servers) -> Found:
+    """Look everywhere."""
+    answers, failed = await apart(*map(find_on, _nodes(lab).values()))
+    machines = tuple(changes.retired(lab)) if isinstance(lab, Lab) else ()
+    return Found(tuple(kept for answer in answers for kept in answer), machines, tuple(failed))
+
+
+async def delete(lab: Lab | Servers, found: Found, progress: Progress) -> None:
+    """Delete it, copies with their tablespaces.
+
+    Raises:
+        LabError: somebody has started a server on one.
+    """
+    nodes = _nodes(lab)
+    for kept in found.copies:
+        with progress.step("forget", kept.machine):
+            if not (await nodes[kept.machine].run(["sh", "-c", pg_ctl.runs(kept.folder)], check=False)).status:
+                raise LabError(f"a server runs on {kept.folder}", where=kept.machine, hint="stop it first")
+            await data_files.set_aside(nodes[kept.machine], kept.paths, kept.change, "drop-old")
+    for name, topology in changes.retired(lab).items():
+        if isinstance(lab, Lab):
+            with progress.step("forget", name):
+                then = with_topology(lab, topology)
+                await go_back(then, then.machine(name), None)
+        if name not in {error.where for error in found.silent}:
+            changes.keep_retired(lab.path, name, "")

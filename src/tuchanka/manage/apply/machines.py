@@ -1,0 +1,185 @@
+"""Machines that come, change their part, or go; and clusters that are made on those that had none."""
+
+from collections.abc import Collection, Sequence
+
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.contract.stack import machine_files, require, stack_of
+from tuchanka.cluster.deployment.folder import STAGES
+from tuchanka.cluster.deployment.hold import STATE
+from tuchanka.cluster.deployment.model import Deployment, Lab
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.record import RECORD
+from tuchanka.cluster.deployment.secrets import certificate_files, forget_certificates
+from tuchanka.cluster.deployment.servers import Bare, Servers
+from tuchanka.cluster.deployment.system import system_files
+from tuchanka.directories import line_for
+from tuchanka.errors import LabError, TuchankaError
+from tuchanka.machines.base import Node, Power, make_ready
+from tuchanka.machines.systems.debian import add_packages, lacking_packages
+from tuchanka.manage.apply import bare, changes, copies
+from tuchanka.manage.apply.node import REPLACED, write_files
+from tuchanka.manage.apply.wanted import instances_on
+from tuchanka.manage.install import machines, pipeline
+from tuchanka.manage.operations import up
+from tuchanka.services import registry
+from tuchanka.services.archive.service import SERVER
+from tuchanka.topology.types import Cluster
+from tuchanka.waiting import together
+
+SYNC_S = 600.0
+# Arguments: units that packages have enabled, and that start with their cluster only.
+NOT_ON_BOOT = """\
+for unit; do
+    ! systemctl is-enabled --quiet "$unit" 2>/dev/null ||
+        SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet --no-reload "$unit"
+done
+"""
+KEEP_REPLACED = f"""\
+install -d -m 700 {REPLACED}
+for file; do [ ! -e "$file" ] || [ -e "{REPLACED}$file" ] || cp -p --parents "$file" {REPLACED}; done
+"""
+
+
+async def make(lab: Deployment, names: Sequence[str], progress: Progress) -> None:
+    """Give machines that have nothing all packages, files and secrets of their parts."""
+    for name in names:
+        changes.keep_note(lab.path, "machine", name, changes.BEGUN)
+    if isinstance(lab, Lab):
+        emptied = [name for name in names if "install" in lab.stages(name)]
+        await pipeline.make_machines(lab, names, progress)
+        await together(*(make_ready(lab.machine(name)) for name in names))
+        for name in emptied:
+            with progress.step("install", name):
+                await machines.put_in_place(lab, lab.machine(name))
+        await together(*(up.serve(lab, one.name, progress) for one in lab.topology.services if one.name in names))
+    else:
+        await together(*(_install(lab, name, progress) for name in names))
+
+
+async def _install(servers: Deployment, name: str, progress: Progress) -> None:
+    topology, machine = servers.topology, servers.machine(name)
+    servers.keep_stages(name, servers.stages(name) or ("create",))
+    with progress.step("packages", name) as note:
+        lacking = await lacking_packages(machine, bare.needs_of(topology, name).packages)
+        note(f"{len(lacking)} to install")
+        await add_packages(machine, lacking)
+    with progress.step("install", name):
+        if topology.is_node(name):
+            await machine.run(["sh", "-ec", NOT_ON_BOOT, "systemctl", *topology.cluster_of(name).traits.not_on_boot])
+        await machine.run(["sh", "-ec", KEEP_REPLACED, "keep", *machine_files(topology, name)])
+        await machines.put_in_place(servers, machine)
+        if units := registry.units(topology, name):
+            await machine.run(["systemctl", "start", "--no-block", *units])
+        await sync(machine)
+    servers.keep_stages(name, (*servers.stages(name), "install"))
+
+
+async def sync(machine: Node) -> None:
+    """Have all on its disks that was written so far."""
+    await machine.run(["sync"], timeout=SYNC_S)
+
+
+async def found(lab: Deployment, cluster: Cluster, change: int, progress: Progress) -> None:
+    """Make a cluster on machines that are installed, and start it.
+
+    Raises:
+        LabError: a data directory isn't empty, or a fencing device doesn't say that its node is on.
+    """
+    if isinstance(lab, Lab):
+        await up.up(lab, (cluster,), progress)
+        return
+    assert isinstance(lab, Servers)  # noqa: S101 - there is no third kind
+    if not changes.is_set_up(lab, cluster):
+        await ask_devices(lab, cluster, progress)
+        with progress.step("setup", cluster.name):
+            for instance in cluster.instances:
+                await copies.make_room(lab, instance, change)
+            await stack_of(cluster).setup(Bare(lab.topology, lab.stack_of, lab.hold), cluster)
+            await together(*map(sync, lab.nodes(cluster)))
+    changes.keep_note(lab.path, "cluster", cluster.name, changes.MADE)
+    await start(lab, cluster, progress)
+
+
+async def ask_devices(lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+    """Go on only where each fencing device tells every other node that its own is on.
+
+    Raises:
+        LabError: one doesn't.
+    """
+    for device in cluster.fencing.devices:
+        with progress.step("device", device.node):
+            for answer in await require(stack_of(cluster).fencer, cluster).ask_device(lab, cluster, device):
+                if answer.says != "on":
+                    what = f"its fencing device tells {answer.by}: {answer.says or answer.problem}"
+                    raise LabError(
+                        what, where=device.node, hint="correct its parameters or its password, and apply again"
+                    )
+
+
+async def start(lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+    """Start what was made of a cluster; its data is never made anew from here on. Only a kill leaves that to do."""
+    for node in cluster.nodes:
+        lab.keep_stages(node.name, STAGES)
+    for instance in cluster.instances:
+        changes.keep_note(lab.path, "instance", instance.name, "")
+    try:
+        await up.bring_up(lab, cluster, progress)
+    except TuchankaError:
+        changes.keep_note(lab.path, "cluster", cluster.name, "")
+        raise
+    changes.keep_note(lab.path, "cluster", cluster.name, "")
+
+
+async def equip(lab: Deployment, earlier: Sequence[Deployment], name: str, paths: Collection[str]) -> None:
+    """Give a machine that runs the packages, secrets and units of its new part, and these files."""
+    topology, machine = lab.topology, lab.machine(name)
+    if topology.on_servers:
+        await add_packages(machine, await lacking_packages(machine, bare.needs_of(topology, name).packages))
+    before = [other for other in earlier if other.topology.has_machine(name)]
+    certifies = name in registry.certified(topology) and any(
+        one.topology.accounts != topology.accounts for one in before
+    )
+    if certifies:  # one that was made for backups may lack VIPs that have come since
+        forget_certificates(lab.folder, [name])
+    units, secrets = registry.units(topology, name), machines.all_secrets(lab, name)
+    if old := sorted({unit for other in before for unit in registry.units(other.topology, name)} - {*units}):
+        await machine.run(["systemctl", "disable", "--quiet", "--now", *old], check=False)
+    consumed = {path for service in registry.used(topology) for path in service.consumes} & secrets.keys()
+    other = {path for one in before for path, _ in machines.all_secrets(one, name).items() ^ secrets.items()}
+    if certifies:
+        other |= certificate_files(lab.folder, topology, topology.machine(name)).keys()
+    await write_files(machine, topology, {*paths, *consumed, *other}, secrets)
+    await machines.prepare(topology, machine)
+    await machine.run(["systemctl", "daemon-reload"])
+    if units:
+        await machine.run(["systemctl", "start", "--no-block", *units])
+    if SERVER in units:  # it reads its configuration when it starts
+        await machine.run(["systemctl", "try-restart", SERVER])
+
+
+async def retire(lab: Deployment, name: str, change: int) -> None:
+    """Take all of its part from a node that has left, and set its data aside; ``lab`` has it still."""
+    topology, machine = lab.topology, lab.machine(name)
+    cluster = topology.cluster_of(name)
+    changes.keep_note(lab.path, "machine", name, changes.BEGUN)
+    if units := registry.units(topology, name):
+        await machine.run(["systemctl", "disable", "--quiet", "--now", *units], check=False)
+    await configuration_of(cluster).members.dismiss(cluster, machine)
+    for instance in instances_on(topology, name):
+        await copies.set_aside(machine, instance.paths, change)
+    own = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()
+    own |= {*machines.all_secrets(lab, name), RECORD}
+    removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(own))
+    await machine.run(["sh", "-e"], stdin=f"{removals}systemctl daemon-reload\n".encode())
+
+
+async def let_go(lab: Deployment, name: str, text: str, *, answers: bool) -> None:
+    """Remember a machine that is in the topology of this text, and in no later one; a lab's is switched off."""
+    machine = lab.machine(name)
+    changes.keep_retired(lab.path, name, text)
+    if isinstance(machine, Power):
+        await machine.shut_down()
+        return
+    lab.keep_stages(name, ())
+    if answers and lab.topology.is_node(name):
+        await machine.run(["rm", "-f", STATE])

@@ -1,0 +1,98 @@
+"""A plan: what differs, why, and what it takes."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Literal, get_args
+
+from tuchanka.cluster.contract.configuration import Consequence, Migration
+from tuchanka.cluster.deployment.revision import Stamp
+
+Kind = Literal["file", "secret", "programs", "setting", "shared"]
+Origin = Literal["topology", "version", "pending", "first aid", "hand", "given", "unknown", "adopted"]
+"""Why something isn't as wanted.
+
+``version``: another version of tuchanka wrote it. ``pending``: the files are right, and the server runs with
+something else. ``given``: a secret was changed by hand, or in the file that the topology names for it.
+``unknown``: by hand, or by a version that kept no record. ``adopted``: nobody knows what was
+applied last.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Difference:
+    """One thing that isn't as wanted. ``where`` is a machine, or the cluster for what its nodes share.
+
+    ``subject`` is a path, a parameter or a key; ``lines`` say what differs, without secrets. ``instance``: it is
+    about this one's servers. ``asked``: the topology says something else of it than when it was last applied.
+    ``dormant``: what is there may come into force with the next reload or restart. ``overrides`` are the files that
+    set a parameter beside ours, ``direction`` says whether a number is to go up (1) or down (-1).
+    ``outdated``: this version of tuchanka renders it otherwise than the version that applied it, or may do so.
+    ``paths`` are the files of a difference of the kind ``programs``.
+    """
+
+    where: str
+    kind: Kind
+    subject: str
+    origin: Origin
+    consequence: Consequence
+    lines: tuple[str, ...] = ()
+    instance: str = ""
+    asked: bool = False
+    dormant: bool = False
+    overrides: tuple[str, ...] = ()
+    direction: int = 0
+    outdated: bool = False
+    paths: tuple[str, ...] = ()
+
+    @property
+    def by_hand(self) -> bool:
+        """Whether it may be somebody's work."""
+        return self.origin in {"hand", "given", "unknown"}
+
+
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """Why a server can't take its part, and what to do."""
+
+    where: str
+    what: str
+    hint: str
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """All that differs. ``keys`` are the lines of ``topology.differ``.
+
+    ``asked`` maps a machine to the files that the topology changes there, whether or not they are written already.
+    ``primaries`` maps an instance to its primary's node. ``silent`` maps a machine that couldn't be asked to why not;
+    ``unseen`` has a cluster, and what else of it wasn't compared. The machines that are ``bare`` have nothing yet, or
+    nothing any more. The clusters that are ``new`` are to be made; the ``idle`` ones of a lab wait for ``up``.
+    ``stamps`` has the version on each machine, ``migrations`` what a cluster has yet to complete, ``unfinished`` the
+    outdated files of each machine that an interrupted ``apply`` may not have put in force. ``warnings`` are risks
+    that ``apply`` neither removes nor refuses.
+    """
+
+    keys: tuple[str, ...] = ()
+    differences: tuple[Difference, ...] = ()
+    asked: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    primaries: Mapping[str, str] = field(default_factory=dict)
+    silent: Mapping[str, str] = field(default_factory=dict)
+    unseen: tuple[tuple[str, str], ...] = ()
+    bare: tuple[str, ...] = ()
+    new: tuple[str, ...] = ()
+    idle: tuple[str, ...] = ()
+    obstacles: tuple[Obstacle, ...] = ()
+    stamps: Mapping[str, Stamp] = field(default_factory=dict)
+    migrations: tuple[tuple[str, Migration], ...] = ()
+    unfinished: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    warnings: tuple[Obstacle, ...] = ()
+
+    @property
+    def empty(self) -> bool:
+        """Whether all that was seen is as wanted."""
+        return not (self.keys or self.differences or self.bare or self.new or self.migrations or self.unfinished)
+
+
+def gravest(consequences: Iterable[Consequence]) -> Consequence:
+    """Return the one that disturbs the most."""
+    return max(consequences, key=get_args(Consequence).index, default="nothing")

@@ -1,0 +1,266 @@
+"""Makes a plan: looks at all machines at once, and has what they show compared. Nothing on them is changed."""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from tuchanka.cluster.contract.blueprint import with_topology
+from tuchanka.cluster.contract.configuration import Migration, configuration_of
+from tuchanka.cluster.deployment.model import Deployment, Lab, needed_by
+from tuchanka.cluster.deployment.record import digest
+from tuchanka.cluster.deployment.recording import read_shared_record
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.cluster.deployment.system import system_files
+from tuchanka.errors import DeadlineExceeded, MachineError
+from tuchanka.files import File
+from tuchanka.manage.apply import bare as bare_servers
+from tuchanka.manage.apply import changes
+from tuchanka.manage.apply.compare import WantedSettings, file_differences, setting_differences, shared_differences
+from tuchanka.manage.apply.directories import find_migrations
+from tuchanka.manage.apply.model import Difference, Obstacle, Origin, Plan
+from tuchanka.manage.apply.observe import Observed, observe
+from tuchanka.manage.apply.outdated import find_reverts
+from tuchanka.manage.apply.pending import read_pending
+from tuchanka.manage.apply.reshape import versions_of, what_lasts
+from tuchanka.manage.apply.wanted import Wanted, instances_on, settings_file, settings_in, wanted_on
+from tuchanka.manage.install.machines import all_secrets, given_secrets
+from tuchanka.services import registry
+from tuchanka.topology.differ import differences
+from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.waiting import together
+
+
+async def plan_lab(lab: Lab | Servers, topology: Topology) -> Plan:
+    """Compare the machines of a lab, or servers, with a topology, which need not be their own."""
+    earlier = (lab.topology, *changes.unfinished_topologies(lab))
+    new, idle = _unmade(lab, topology)
+    needed = needed_by(topology, [cluster for cluster in topology.clusters if cluster.name not in idle])
+    bare = [name for name in needed if len(idle) < len(topology.clusters) and _is_bare(lab, topology, name, new)]
+    names = [one.name for one in topology.machines if one.name not in bare and "install" in lab.stages(one.name)]
+    wanted = [_wanted(lab, name, topology, earlier) for name in names]
+    seen, silent = await observe_all(with_topology(lab, topology), topology, wanted)
+    emptied = [one.machine for one in wanted if one.machine in seen and is_emptied(topology, one, seen[one.machine])]
+    seen = {name: shown for name, shown in seen.items() if name not in emptied}
+    found = await _compare(with_topology(lab, topology), earlier, wanted, seen)
+    bare = [machine.name for machine in topology.machines if machine.name in {*bare, *emptied}]
+    in_the_way = await _obstacles(lab, topology, bare, new)
+    for machine in (one for one in wanted if one.machine in seen and topology.on_servers):
+        coming = machine.files.keys() - set[str]().union(*machine.earlier)
+        there = sorted(coming & seen[machine.machine].files.keys() - {*seen[machine.machine].record})
+        in_the_way += (*await bare_servers.look_for(with_topology(lab, topology).machine(machine.machine), there),)
+    members = [name for name in seen if topology.on_servers]
+    looks = (bare_servers.look_at_member(with_topology(lab, topology), name, earlier) for name in members)
+    warnings = list[Obstacle]()
+    for blocking, risky in await together(*looks):
+        in_the_way += (*blocking,)
+        warnings += risky
+    if topology.on_servers:
+        history = changes.read_changes(lab.path)
+        warnings += find_reverts(history, partial(changes.topology_in, lab), lab.topology, topology)
+    migrations, unknown = await _find_migrations(lab, seen, skipped={*new, *idle})
+    return replace(
+        found,
+        keys=differences(lab.topology, topology),
+        silent=silent,
+        unseen=(*found.unseen, *unknown),
+        bare=tuple(bare),
+        new=new,
+        idle=idle,
+        obstacles=in_the_way,
+        stamps={name: shown.stamp for name, shown in seen.items()},
+        migrations=migrations,
+        warnings=tuple(warnings),
+        unfinished={name: paths for name, paths in read_pending(lab.path).items() if name in seen},
+    )
+
+
+async def _find_migrations(
+    lab: Deployment, seen: Mapping[str, Observed], skipped: Collection[str]
+) -> tuple[tuple[tuple[str, Migration], ...], list[tuple[str, str]]]:
+    """Return each cluster's open migrations, and for a cluster that can't be asked the reason."""
+    found, unknown = list[tuple[str, Migration]](), []
+    for cluster in lab.topology.clusters:
+        if cluster.name not in skipped and all(node.name in seen for node in cluster.nodes):
+            try:
+                found += ((cluster.name, one) for one in await find_migrations(lab, cluster))
+            except (MachineError, DeadlineExceeded) as error:
+                unknown.append((cluster.name, f"the migrations of {cluster.name}: {error}"))
+    return tuple(found), unknown
+
+
+def _unmade(lab: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the clusters that ``apply`` makes, and those of a lab that it leaves to ``up``."""
+    was = {cluster.name: cluster for cluster in lab.topology.clusters}
+    set_up = {name for name in was if any("setup" in lab.stages(node.name) for node in was[name].nodes)}
+    set_up |= {name for name in was if changes.is_set_up(lab, was[name])}
+    unmade = [cluster.name for cluster in topology.clusters if cluster.name not in set_up]
+    idle = tuple(name for name in unmade if name in was and not topology.on_servers)
+    return tuple(name for name in unmade if name not in idle), idle
+
+
+def _is_bare(lab: Deployment, topology: Topology, name: str, new: Collection[str]) -> bool:
+    """Those of new clusters alone get all again: the topology may have changed since an attempt that failed."""
+    if changes.note(lab.path, "machine", name) == changes.BEGUN or name in changes.retired(lab):
+        return True
+    clusters = (cluster for cluster in topology.clusters if name in needed_by(topology, [cluster]))
+    return "install" not in lab.stages(name) or all(
+        cluster.name in new and not changes.is_set_up(lab, cluster) for cluster in clusters
+    )
+
+
+def is_emptied(topology: Topology, wanted: Wanted, observed: Observed) -> bool:
+    """Say whether a machine has nothing of ours any more, as after a new installation of its system. Pure."""
+    if not topology.on_servers and not topology.is_node(wanted.machine):
+        return False  # the lab's stages tell; the witness of an old lab has no file that is as this version writes it
+    own = wanted.files.keys() - system_files(topology, topology.machine(wanted.machine)).keys()
+    versions = (wanted.files, *wanted.earlier)
+    ours = {(path, digest(file.content)) for files in versions for path, file in files.items() if path in own}
+    there = {(path, found.digest) for path, found in observed.files.items()}
+    return bool(own) and not (observed.record or observed.servers or ours & there)
+
+
+def _wanted(lab: Lab | Servers, name: str, topology: Topology, earlier: Sequence[Topology]) -> Wanted:
+    """Return what is wanted on a machine, with the secrets that it was given first."""
+    given = with_topology(lab, next(one for one in (*earlier, topology) if one.has_machine(name)))
+    secrets, is_node = all_secrets(given, name), given.topology.is_node(name)
+    if is_node:
+        secrets |= configuration_of(given.topology.cluster_of(name)).secret_files(given)
+    consumed = {path for service in registry.used(given.topology) for path in service.consumes}
+    wanted = wanted_on(
+        name, topology, earlier, {path: file for path, file in secrets.items() if path not in consumed}
+    )
+    return replace(wanted, given=given_secrets(given, name).keys() if is_node else ())
+
+
+async def _compare(
+    lab: Deployment, earlier: Sequence[Topology], wanted: Sequence[Wanted], seen: Mapping[str, Observed]
+) -> Plan:
+    """Compare what was seen with the lab's topology. ``earlier`` were applied last, or begun since."""
+    topology = lab.topology
+    lasting = what_lasts(topology, earlier)
+    found, unseen = list[Difference](), list(unseen_servers(lasting, seen))
+    for machine in wanted:
+        if machine.machine in seen:
+            found += machine_differences(topology, machine, seen[machine.machine])
+    stacks = {cluster.name: cluster.stack for cluster in earlier[0].clusters}
+    clusters = [
+        cluster
+        for cluster in lasting.clusters
+        if stacks.get(cluster.name) == cluster.stack and any(node.name in seen for node in cluster.nodes)
+    ]
+    for shared, why_not in await together(*(_shared(lab, earlier, cluster, seen) for cluster in clusters)):
+        found += shared
+        unseen += why_not
+    asked = {machine.machine: tuple(filter(machine.is_asked, machine.usages)) for machine in wanted}
+    return Plan(differences=tuple(found), asked=asked, primaries=primaries(seen), unseen=tuple(unseen))
+
+
+async def _obstacles(
+    lab: Lab | Servers, topology: Topology, names: Sequence[str], new: Collection[str]
+) -> tuple[Obstacle, ...]:
+    """Return what is in the way on the bare machines."""
+    if isinstance(lab, Lab):
+        what, retired = "has left the lab, and its disks are kept", changes.retired(lab)
+        hint = "'tuchanka forget' deletes them; or take another name"
+        return tuple(Obstacle(name, what, hint) for name in names if name in retired)
+
+    async def look(name: str) -> list[Obstacle]:
+        first = (cluster for cluster in topology.clusters if cluster.name in new and cluster.nodes[0].name == name)
+        vips = [vip for cluster in first for instance in cluster.instances for vip in instance.vips]
+        ours = bool(changes.note(lab.path, "machine", name))
+        return await bare_servers.look(with_topology(lab, topology), name, vips, ours=ours, known=lab.made(name))
+
+    return tuple(obstacle for found in await together(*map(look, names)) for obstacle in found)
+
+
+async def observe_all(
+    lab: Deployment, topology: Topology, wanted: Sequence[Wanted]
+) -> tuple[dict[str, Observed], dict[str, str]]:
+    """Return machine → what it shows, and machine → why it shows nothing."""
+
+    async def look(machine: Wanted) -> tuple[str, Observed | str]:
+        name = machine.machine
+        try:
+            return name, await observe(lab.machine(name), machine, instances_on(topology, name))
+        except (MachineError, DeadlineExceeded) as error:
+            return name, str(error).removeprefix(f"{name}: ")
+
+    answers = await together(*map(look, wanted))
+    return (
+        {name: answer for name, answer in answers if isinstance(answer, Observed)},
+        {name: answer for name, answer in answers if isinstance(answer, str)},
+    )
+
+
+def primaries(seen: Mapping[str, Observed]) -> dict[str, str]:
+    """Return instance → the node whose server takes writes. Pure."""
+    return {name: node for node, shown in seen.items() for name, server in shown.servers.items() if server.primary}
+
+
+def unseen_servers(topology: Topology, seen: Mapping[str, Observed]) -> Iterable[tuple[str, str]]:
+    """Yield the cluster, and a line, for each instance with servers that didn't answer. Pure."""
+    for name, instance in (
+        (cluster.name, instance) for cluster in topology.clusters for instance in cluster.instances
+    ):
+        if nodes := [node for node in instance.nodes if node in seen and instance.name not in seen[node].servers]:
+            yield name, f"what {instance.name} runs with: no server answers on {', '.join(nodes)}"
+
+
+def machine_differences(topology: Topology, wanted: Wanted, observed: Observed) -> list[Difference]:
+    """Return what differs on one machine: its files, then its servers. Pure."""
+    found = list(file_differences(wanted, observed))
+    origins = {difference.subject: difference.origin for difference in found}
+    for instance in instances_on(topology, wanted.machine):
+        if server := observed.servers.get(instance.name):
+            settings = wanted_settings(topology, wanted, observed, instance)
+            if (origin := origins.get(settings_file(instance))) in {"version", "unknown"} and origin:
+                settings = replace(settings, origin=origin)
+            found += setting_differences(settings, server)
+    return found
+
+
+def wanted_settings(topology: Topology, wanted: Wanted, observed: Observed, instance: Instance) -> WantedSettings:
+    """Return what a server is to run with: what is rendered, and what its stack adds. Pure."""
+    of_stack = configuration_of(topology.cluster_of(wanted.machine)).server_settings
+
+    def values(files: Mapping[str, File]) -> dict[str, str]:
+        rendered = settings_in(files, instance)
+        added = of_stack(replace(instance, settings=rendered))
+        return rendered | {name: value for name, value in added.items() if value is not None}
+
+    file = observed.files.get(settings_file(instance))
+    return WantedSettings(
+        wanted.machine,
+        instance.name,
+        values(wanted.files),
+        tuple(map(values, wanted.earlier)),
+        file.path if file else settings_file(instance),
+        of_stack={name for name, value in of_stack(instance).items() if value is not None},
+        ignored={name for name, value in of_stack(instance).items() if value is None},
+    )
+
+
+async def _shared(
+    lab: Deployment, earlier: Sequence[Topology], cluster: Cluster, seen: Mapping[str, Observed]
+) -> tuple[list[Difference], list[tuple[str, str]]]:
+    """Return what differs in the configuration that the lasting nodes share, or else why that isn't known."""
+    configuration = configuration_of(cluster)
+    nodes = [node.name for node in reversed(cluster.nodes) if node.name in seen]
+    # A node without a server may have left the cluster, and know only what was shared then.
+    member = max(nodes, key=lambda node: bool(seen[node].servers))
+    what = f"the {configuration.shared_name} of {cluster.name}"
+    try:
+        live = await configuration.read_shared(lab, cluster, member)
+        if live is None:
+            return [], [(cluster.name, f"{what}: it can't be read on {member}")]
+        wanted, *before = [
+            await configuration.render_shared(lab, other, other.cluster(cluster.name), nodes[0])
+            for other in (lab.topology, *earlier)
+            if versions_of(cluster.name, [other])
+        ]
+    except (MachineError, DeadlineExceeded) as error:
+        return [], [(cluster.name, f"{what}: {error}")]
+    otherwise: Origin = "hand" if seen[member].record else "unknown"
+    usage_of = partial(configuration.usage_of_key, cluster)
+    record = read_shared_record(lab.path, cluster.name)
+    return list(shared_differences(cluster.name, wanted, before, live, usage_of, otherwise, record)), []

@@ -1,0 +1,126 @@
+"""Finds out all that can be known of a change before anything is changed."""
+
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.deployment.model import needed_by
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.errors import LabError
+from tuchanka.machines.systems.debian import lacking_packages
+from tuchanka.manage.apply import bare, copies
+from tuchanka.manage.apply.changes import is_set_up
+from tuchanka.manage.apply.course import Course
+from tuchanka.manage.apply.model import Plan
+from tuchanka.manage.apply.steps import Step, Work
+from tuchanka.manage.apply.trial import try_configuration
+from tuchanka.manage.apply.wanted import instances_on, wanted_on
+from tuchanka.manage.install.machines import archive_secrets
+from tuchanka.manage.install.own_files import must_have_own_files
+from tuchanka.services.archive.paths import SECRETS
+from tuchanka.services.archive.service import PASSPHRASE_IS
+from tuchanka.waiting import apart, together
+
+
+async def rehearse(course: Course, plan: Plan, work: Work, progress: Progress) -> None:
+    """Go on only where nothing is known against the work.
+
+    Raises:
+        LabError: a cluster isn't healthy, would do more than the plan says, or a server is unfit.
+        InputError: PostgreSQL wouldn't start with the new files.
+    """
+    if plan.bare or any(step.action in {"equip", "renew"} for step in work.steps):
+        must_have_own_files(course.lab.topology)
+    for name in work.serving:
+        if wrong := await course.problems(name):
+            hint = f"apply changes only a healthy cluster: see 'tuchanka status {name}'"
+            raise LabError(wrong[0], where=name, hint=hint)
+    for step in work.steps:
+        await _refuse_data(course, plan, step)
+    await _refuse_other_passphrase(course, plan, work)
+    if course.lab.topology.on_servers:
+        await _try_servers(course, plan, work, progress)
+
+    async def try_early(step: Step) -> None:
+        if step.action == "configure":
+            with progress.step("try", step.where):
+                await try_step(course, step)
+        else:
+            await try_step(course, step)
+
+    # None is cancelled by another's failure: each has a server to stop.
+    _, refusals = await apart(*map(try_early, () if is_tried_late(work) else work.steps))
+    if refusals:
+        raise refusals[0]
+
+
+def is_tried_late(work: Work) -> bool:
+    """Say whether steps need what earlier ones bring, such as a certificate: each is tried when its turn comes."""
+    return any(step.action in {"equip", "regroup", "hand over", "give secrets"} for step in work.steps)
+
+
+async def try_step(course: Course, step: Step) -> None:
+    """Ask PostgreSQL, or the stack, what it would make of a step; nothing is changed."""
+    lab = course.lab
+    if step.action == "configure":
+        instance = lab.topology.cluster_of(step.where).instance(step.instance)
+        await try_configuration(lab.machine(step.where), instance, wanted_on(step.where, lab.topology, (), {}).files)
+    elif step.action == "share":
+        cluster = lab.topology.cluster(step.where)
+        await configuration_of(cluster).try_shared(lab, cluster, step.subjects)
+    elif step.action == "restart stack":
+        lasting = course.lasting
+        cluster = lasting.topology.cluster(step.where)
+        for node in cluster.nodes:
+            await stack_of(cluster).plan_absence(lasting, cluster, node.name)
+
+
+async def _refuse_data(course: Course, plan: Plan, step: Step) -> None:
+    """Look into the folders that a step is going to fill; a lab's machine that is yet to be made has none."""
+    lab, topology = course.lab, course.lab.topology
+
+    def is_there(name: str) -> bool:
+        return topology.on_servers or name not in plan.bare
+
+    if step.action == "create" or (step.action == "found" and not is_set_up(lab, topology.cluster(step.where))):
+        for instance in topology.cluster(step.where).instances:
+            if step.instance in {"", instance.name}:
+                await copies.refuse_occupied(lab, instance, filter(is_there, instance.nodes))
+    elif step.action in {"copy", "replace"} and is_there(step.where):
+        for instance in instances_on(topology, step.where):
+            others = tuple(node for node in instance.nodes if node != step.where and node not in plan.bare)
+            if step.instance in {"", instance.name}:
+                await copies.refuse_foreign(lab, instance, step.where, others)
+
+
+async def _refuse_other_passphrase(course: Course, plan: Plan, work: Work) -> None:
+    """What is in a bucket can be read with the first one only."""
+    lab = course.lab
+    now, was = lab.topology.archive, course.topologies[0].archive
+    if not (now and was and (now.endpoint, now.port, now.bucket) == (was.endpoint, was.port, was.bucket)):
+        return
+    if not any(step.action in {"equip", "make"} or SECRETS in step.subjects for step in work.steps):
+        return
+    wanted = archive_secrets(lab, now)[SECRETS].content.encode()
+    nodes = [lab.machine(name) for name in plan.asked if name not in {*plan.silent, *plan.bare}]
+    answers = await together(*(node.run(["sh", "-c", PASSPHRASE_IS], stdin=wanted) for node in nodes))
+    if {word for done in answers for word in done.stdout.split()} == {"other"}:
+        hint = "write the old one there again, or begin a new archive in another bucket"
+        what = "isn't the passphrase that the archive is encrypted with"
+        raise LabError(what, where=now.passphrase_file or str(lab.folder.secrets), hint=hint)
+
+
+async def _try_servers(course: Course, plan: Plan, work: Work, progress: Progress) -> None:
+    """See that the machines reach each other where they didn't have to before, and that apt has all packages."""
+    lab, topology = course.lab, course.lab.topology
+    growing = {step.where for step in work.steps if step.action in {"create", "copy", "regroup", "equip"}}
+    growing.update(plan.bare)
+    for cluster in topology.clusters:
+        machines = [name for name in needed_by(topology, [cluster]) if name not in plan.silent]
+        if growing & {cluster.name, *machines}:
+            with progress.step("ports", cluster.name):
+                await bare.try_ports(lab, machines, plan.bare)
+
+    async def ask_apt(name: str) -> None:
+        with progress.step("apt", name):
+            await lacking_packages(lab.machine(name), bare.needs_of(topology, name).packages)
+
+    await together(*map(ask_apt, {*plan.bare, *(step.where for step in work.steps if step.action == "equip")}))

@@ -1,0 +1,159 @@
+"""What comes and goes in a running cluster: nodes, instances, copies, the witness's vote, fencing devices. Pure.
+
+``earlier`` are the topology that was applied last, and those of changes that haven't ended. What one of them lacks
+has to come, and what one of them has too much has to go. So a change is ended, or taken back, from wherever it was.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from tuchanka.cluster.contract.configuration import Part, configuration_of
+from tuchanka.errors import LabError
+from tuchanka.topology.types import Cluster, Fencing, Instance, Topology
+
+Copy = tuple[Instance, str]
+"""An instance, and a node of it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reshape:
+    """The nodes that are ``coming`` and ``going``, the instances likewise, and the copies.
+
+    ``new_copies`` are of instances that stay. ``witness`` and ``devices``: 1 where they come or change, -1 where
+    they go.
+    """
+
+    coming: tuple[str, ...] = ()
+    going: tuple[str, ...] = ()
+    new_instances: tuple[Instance, ...] = ()
+    old_instances: tuple[Instance, ...] = ()
+    new_copies: tuple[Copy, ...] = ()
+    old_copies: tuple[Copy, ...] = ()
+    witness: int = 0
+    devices: int = 0
+
+    def __bool__(self) -> bool:
+        return self != Reshape()
+
+    @property
+    def grows(self) -> bool:
+        """Whether anything comes that needs its files first."""
+        return bool(self.coming or self.new_instances or self.new_copies or self.devices > 0)
+
+    @property
+    def shrinks(self) -> bool:
+        """Whether anything goes that needs its files to the last."""
+        return bool(self.going or self.old_copies or self.devices < 0)
+
+    @property
+    def regroups(self) -> bool:
+        """Whether the votes change."""
+        return bool(self.coming or self.going or self.witness)
+
+    @property
+    def order(self) -> tuple[Part, ...]:
+        """The wait for a fencing is longer with a witness, so it is that for as long as the witness votes."""
+        if self.shrinks:
+            return ("quorum", "shared", "nodes") if self.witness < 0 else ("shared", "nodes", "quorum")
+        return ("nodes", "quorum", "shared") if self.witness < 0 else ("nodes", "shared", "quorum")
+
+
+def versions_of(cluster: str, topologies: Sequence[Topology]) -> list[Cluster]:
+    """Return the cluster of this name in each topology that has it."""
+    return [one for topology in topologies for one in topology.clusters if one.name == cluster]
+
+
+def _copies(cluster: Cluster) -> dict[tuple[str, str], Copy]:
+    return {(instance.name, node): (instance, node) for instance in cluster.instances for node in instance.nodes}
+
+
+def reshape_of(now: Cluster, earlier: Sequence[Topology]) -> Reshape:
+    """Return what has to come and go for the cluster to be as it is wanted."""
+    before = versions_of(now.name, earlier)
+    nodes, instances = [node.name for node in now.nodes], [instance.name for instance in now.instances]
+    had_nodes = [[node.name for node in was.nodes] for was in before]
+    had_instances = [{instance.name: instance for instance in was.instances} for was in before]
+    had_copies = [_copies(was) for was in before]
+    new = tuple(instance for instance in now.instances if any(instance.name not in had for had in had_instances))
+    comes = any(device not in was.fencing.devices for was in before for device in now.fencing.devices)
+    return Reshape(
+        tuple(name for name in nodes if any(name not in had for had in had_nodes)),
+        tuple({name: None for had in had_nodes for name in had if name not in nodes}),
+        new,
+        tuple({name: one for had in had_instances for name, one in had.items() if name not in instances}.values()),
+        tuple(
+            copy for key, copy in _copies(now).items() if copy[0] not in new and any(key not in h for h in had_copies)
+        ),
+        tuple({key: copy for had in had_copies for key, copy in had.items() if key not in _copies(now)}.values()),
+        next((now.witness - was.witness for was in before if was.witness != now.witness), 0),
+        1 if comes else -any(was.fencing != now.fencing for was in before),
+    )
+
+
+def refuse_unsafe(now: Topology, cluster: Cluster, earlier: Sequence[Topology], *, prune: bool) -> None:
+    """Go on only where the cluster serves all the way, and nothing goes unasked.
+
+    Raises:
+        LabError: it wouldn't; the message says what to do instead.
+    """
+    for what, hint in _refusals(now, cluster, earlier, prune=prune):
+        raise LabError(what, where=cluster.name, hint=hint)
+
+
+def _refusals(
+    now: Topology, cluster: Cluster, earlier: Sequence[Topology], *, prune: bool
+) -> Iterator[tuple[str, str]]:
+    reshape, before = reshape_of(cluster, earlier), versions_of(cluster.name, earlier)
+    if not reshape:
+        return
+    if reshape.grows and reshape.shrinks:
+        yield "something comes, and something else goes", "add with one apply, and remove with the next"
+    if any((was.profile, was.overrides, was.helpers) != (now.profile, now.overrides, now.helpers) for was in earlier):
+        yield "timeouts or helpers change together with its members", "change them with an apply of their own"
+    yield from filter(None, (configuration_of(cluster).members.refusal(was, cluster) for was in before))
+    for instance in reshape.new_instances:
+        if any(instance.name == kept.name for kept in before[0].instances):
+            yield f"the removal of {instance.name} has begun", "run that apply to its end; the data is kept aside"
+    for instance in what_lasts(now, earlier).cluster(cluster.name).instances:
+        wanted = (one.instance(instance.name).synchronous for one in (cluster, *before))
+        if not instance.nodes:
+            yield f"no copy of {instance.name} stays", "add the new node with one apply, and remove with the next"
+        if max((one.count for one in wanted if one), default=0) >= len(instance.nodes):
+            what = f"commits of {instance.name} would wait for a standby that comes or goes"
+            yield what, "change 'synchronous' with an apply of its own"
+    gone = [*reshape.going, *(instance.name for instance in reshape.old_instances)]
+    gone = gone or [f"{instance.name} on {node}" for instance, node in reshape.old_copies]
+    if gone and not prune:
+        yield f"{' and '.join(gone)} would go", "--prune removes what is no longer wanted, and keeps its data aside"
+
+
+def what_lasts(topology: Topology, others: Sequence[Topology], but: Collection[str] = ()) -> Topology:
+    """Return what has to be healthy all the way: nothing that comes or goes, ``but`` these nodes."""
+    clusters = (_lasting(cluster, versions_of(cluster.name, others), but) for cluster in topology.clusters)
+    return replace(topology, clusters=tuple(clusters))
+
+
+def _lasting(cluster: Cluster, others: Sequence[Cluster], but: Collection[str]) -> Cluster:
+    def narrow(instance: Instance) -> Instance:
+        before = [other.instance(instance.name) for other in others]
+        return replace(
+            instance,
+            nodes=tuple(node for node in instance.nodes if node in but or all(node in was.nodes for was in before)),
+            standby_vips=tuple(
+                vip for vip in instance.standby_vips if all(vip in was.standby_vips for was in before)
+            ),
+            synchronous=instance.synchronous
+            if all(was.synchronous == instance.synchronous for was in before)
+            else None,
+        )
+
+    nodes = {node.name for node in cluster.nodes}.intersection(*([n.name for n in one.nodes] for one in others))
+    kept = {one.name for one in cluster.instances}.intersection(*([i.name for i in one.instances] for one in others))
+    devices = tuple(one for one in cluster.fencing.devices if all(one in other.fencing.devices for other in others))
+    return replace(
+        cluster,
+        nodes=tuple(node for node in cluster.nodes if node.name in {*but, *nodes}),
+        instances=tuple(narrow(instance) for instance in cluster.instances if instance.name in kept),
+        witness=all(other.witness for other in (cluster, *others)),
+        fencing=Fencing(cluster.fencing.levels, devices),
+    )

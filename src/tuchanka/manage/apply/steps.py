@@ -1,0 +1,439 @@
+"""From a plan to the steps of ``apply``, in an order that is safe after each; or why it takes none. Pure.
+
+A standby can't replay the WAL of a primary that has more of one of ``AT_LEAST``. These go up on the standbys first,
+and down on the primary first. That takes a restart of the primary in place: a standby that took over would have the
+old value still. A node gets its files only when it is its turn, so no crash starts it with a value that is too early.
+
+Source: PostgreSQL, "Hot Standby", Administrator's Overview.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+from tuchanka.cluster.contract.configuration import PARTS, Part, Usage, configuration_of
+from tuchanka.cluster.deployment.model import needed_by
+from tuchanka.cluster.deployment.revision import refuse_newer
+from tuchanka.errors import LabError
+from tuchanka.manage.apply import updates
+from tuchanka.manage.apply.model import Difference, Plan
+from tuchanka.manage.apply.reshape import Reshape, refuse_unsafe, reshape_of, versions_of, what_lasts
+from tuchanka.manage.apply.scope import ANEW, OF_MEMBERS, OF_SERVICES, keys_of, obstacles, standby_vips
+from tuchanka.manage.apply.wanted import HOSTS, instances_on, usage_of
+from tuchanka.manage.install.renewal import Renewable
+from tuchanka.services import registry
+from tuchanka.services.base import Sql
+from tuchanka.topology.types import Cluster, Instance, Topology
+
+AT_LEAST = frozenset(
+    {
+        *("max_connections", "max_locks_per_transaction", "max_prepared_transactions"),
+        *("max_wal_senders", "max_worker_processes"),
+    }
+)
+UPDATE_FIRST = "run 'tuchanka apply --take-over' with the unchanged topology first"
+TAKE_OVER = "the plan shows it: write what is to stay into the topology, and say --take-over"
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One thing that is done on a machine, or for a cluster.
+
+    ``subjects`` are the paths to write, or the keys to share. ``configure`` writes an instance's files,
+    takes ``resets`` (file, parameter) out of others, and reloads; a ``switchover`` leads away from the machine.
+    For a cluster are ``share``; ``reload stack``, which all nodes do together; and ``restart stack``, for which one
+    node after the other leaves it. ``make`` has bare machines as its subjects, ``migrate`` a title. Where ``nodes``
+    are named, only these leave for ``restart stack``.
+    """
+
+    action: Literal[
+        "write",
+        "configure",
+        "restart standby",
+        "restart primary",
+        "switchover",
+        "share",
+        "reload stack",
+        "restart stack",
+        "make",
+        "found",
+        "replace",
+        "equip",
+        "run sql",
+        "create",
+        "copy",
+        "regroup",
+        "leave",
+        "hand over",
+        "set aside",
+        "retire",
+        "renew",
+        "give secrets",
+        "migrate",
+        "update",
+    ]
+    where: str
+    instance: str = ""
+    subjects: tuple[str, ...] = ()
+    resets: tuple[tuple[str, str], ...] = ()
+    nodes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Work:
+    """The steps, the differences that they end, those that stay, and the clusters that they touch.
+
+    Those that are ``serving`` have to be healthy first, and are measured.
+    """
+
+    steps: tuple[Step, ...]
+    taken: tuple[Difference, ...]
+    left: tuple[Difference, ...]
+    clusters: tuple[str, ...]
+    serving: tuple[str, ...] = ()
+
+
+def decide(
+    plan: Plan,
+    was: Topology,
+    now: Topology,
+    begun: Sequence[Topology] = (),
+    *,
+    take_over: bool = False,
+    prune: bool = False,
+    renew: Sequence[Renewable] = (),
+) -> Work:
+    """Return what ``apply`` does about a plan; changes to the ``begun`` topologies haven't ended.
+
+    Raises:
+        LabError: it does nothing; the message says what to do instead.
+    """
+    for machine, stamp in plan.stamps.items():
+        refuse_newer(stamp, machine)
+    earlier = (was, *begun)
+    running = [cluster for cluster in now.clusters if cluster.name not in {*plan.new, *plan.idle}]
+    _refuse_keys(plan, was, now, prune=prune)
+    for cluster in running:
+        refuse_unsafe(now, cluster, earlier, prune=prune)
+    for obstacle in plan.obstacles:
+        raise LabError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+    if renew:
+        return _renewal(plan, now, [cluster.name for cluster in running], renew)
+    made = [Step("make", now.name, subjects=plan.bare)] if plan.bare else []
+    if replaced := [*_replaced(plan, now, running, earlier)]:
+        touched = {step.subjects[0] for step in replaced}
+        return Work((*made, *replaced), (), plan.differences, tuple(sorted(touched)))
+    taken = [difference for difference in plan.differences if is_taken(difference, take_over=take_over)]
+    left = [difference for difference in plan.differences if difference not in taken]
+    _refuse_conflicts(taken, left)
+    updates.refuse_mixed_programs(taken, left)
+    lasting = what_lasts(now, earlier)
+    keys = {key for other in earlier for key in keys_of(other, now)}
+    equips = any(OF_SERVICES.fullmatch(key) or OF_MEMBERS.fullmatch(key) for key in keys)
+    regroups = any(reshape_of(cluster, earlier).regroups for cluster in running)
+    files = _asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
+    alone, joint = updates.split_paths(now, updates.outdated_paths(plan, taken))
+    files = {name: {**joint.get(name, {}), **files.get(name, {})} for name in {**files, **joint}}
+    steps = [
+        *_update_steps(plan, now, taken, left, alone),
+        *made,
+        *(step for machine in files if not now.is_node(machine) for step in _write(machine, files[machine])),
+    ]
+    for cluster in (cluster for cluster in now.clusters if cluster.name not in plan.new):
+        if keys or not _gets_slower_watchdogs(cluster, earlier):  # a longer wait alone is safe beside any timeouts
+            _refuse_unknown_timeouts(plan, now, cluster)
+        reshape = reshape_of(cluster, earlier) if cluster in running else Reshape()
+        parts = _parts(plan, cluster, lasting.cluster(cluster.name), files, taken)
+        if cluster in running:
+            parts["nodes"] += _sql(now, lasting.cluster(cluster.name), was)
+        if cluster.traits.sets_watchdog and _gets_slower_watchdogs(cluster, earlier):
+            # Updates and migrations write its nodes' files, whose watchdog margin needs the longer lease.
+            steps[:0], parts["shared"] = parts["shared"], []
+        if reshape:
+            steps += _reshaped(cluster, reshape, parts)
+        else:
+            order = configuration_of(cluster).order(cluster.name, was, begun, now) if cluster in running else PARTS
+            steps += (step for part in order for step in parts[part])
+    steps += (Step("found", name) for name in plan.new)
+    witnesses = {other.witness.name for other in earlier if other.witness and not now.witness}
+    steps += (Step("retire", name) for name in sorted(witnesses))
+    return _work(plan, now, steps, taken, left)
+
+
+def _gets_slower_watchdogs(cluster: Cluster, earlier: Sequence[Topology]) -> bool:
+    return any(before.reset_factor < cluster.reset_factor for before in versions_of(cluster.name, earlier))
+
+
+def _update_steps(
+    plan: Plan,
+    now: Topology,
+    taken: Sequence[Difference],
+    left: Sequence[Difference],
+    files: Mapping[str, tuple[str, ...]],
+) -> Iterator[Step]:
+    """Yield the steps that bring the machines up to this version; no migration begins beside programs that stay."""
+    machines = updates.standbys_first(plan, now)
+    for machine in machines:
+        if secrets := updates.new_secrets(taken, machine):
+            yield Step("give secrets", machine, subjects=secrets)
+    staying = {difference.where for difference in left if difference.origin == "unknown"}
+    for cluster, migration in plan.migrations:
+        if not staying & {node.name for node in now.cluster(cluster).nodes}:
+            yield Step("migrate", cluster, subjects=(migration.title,))
+    yield from (Step("update", machine, subjects=files[machine]) for machine in machines if files.get(machine))
+
+
+def _renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[Renewable]) -> Work:
+    """Return the work for new passwords or certificates: it is done by itself, and on all machines."""
+    if plan.keys or plan.bare or plan.migrations or not clusters:
+        raise LabError("--renew comes with no other change", where=now.source, hint="apply without it first")
+    for machine, why in plan.silent.items():
+        raise LabError(f"has to get them, too: {why}", where=machine, hint="'tuchanka up' brings it back")
+    steps = tuple(Step("renew", now.name, subjects=(str(one),)) for one in dict.fromkeys(what))
+    return Work(steps, (), plan.differences, tuple(clusters), tuple(clusters))
+
+
+def _work(
+    plan: Plan, now: Topology, steps: Sequence[Step], taken: Sequence[Difference], left: Sequence[Difference]
+) -> Work:
+    secrets = {difference.subject for difference in taken if difference.kind == "secret"}
+
+    def clusters(chosen: Iterable[Step]) -> tuple[str, ...]:
+        places = {step.where for step in chosen if step.action != "make" and step.subjects != (HOSTS,)}
+        return tuple(one.name for one in now.clusters if places & {one.name, *(node.name for node in one.nodes)})
+
+    # A password that is wrong keeps a cluster from being healthy.
+    disturbing = (
+        step for step in steps if step.action != "found" and not (step.subjects and secrets >= {*step.subjects})
+    )
+    serving = tuple(name for name in clusters(disturbing) if name not in plan.idle)
+    for name, what in plan.unseen:
+        if name in serving:
+            raise LabError(f"apply has to know {what}", where=name, hint="'tuchanka status' shows what is missing")
+    return Work(tuple(steps), tuple(taken), tuple(left), clusters(steps), serving)
+
+
+def _replaced(plan: Plan, now: Topology, running: Sequence[Cluster], earlier: Sequence[Topology]) -> Iterator[Step]:
+    """Yield a step for each bare machine that a running cluster has had all the time."""
+    for cluster in running:
+        had = (needed_by(other, versions_of(cluster.name, [other])) for other in (*earlier, now))
+        for name in sorted({*plan.bare}.intersection(*had)):
+            if any(keys_of(other, now) for other in earlier):
+                hint = "'tuchanka apply' with the topology as it was applied last brings it back first"
+                raise LabError("has nothing of its part any more", where=name, hint=hint)
+            yield Step("replace", name, subjects=(cluster.name,))
+
+
+def _reshaped(cluster: Cluster, reshape: Reshape, parts: Mapping[Part, list[Step]]) -> Iterator[Step]:
+    """Yield the steps of a cluster in which something comes or goes."""
+    if any(step.action.startswith(("restart", "switchover")) for step in parts["nodes"]):
+        what = "a setting needs a restart, and its members change, too"
+        raise LabError(what, where=cluster.name, hint="change the setting with an apply of its own")
+    staying = [(instance, node) for instance, node in reshape.old_copies if node not in reshape.going]
+    yield from (Step("leave", node) for node in reshape.going)
+    yield from (Step("hand over", node, one.name) for one, node in staying if one not in reshape.old_instances)
+    for part in reshape.order:
+        if part == "nodes":
+            yield from (Step("set aside", node, instance.name) for instance, node in staying)
+        if part == "quorum" and reshape.regroups:
+            yield Step(
+                "regroup", cluster.name, subjects=tuple(path for step in parts[part] for path in step.subjects)
+            )
+        else:
+            yield from parts[part]
+        if part == "nodes":
+            yield from (Step("create", cluster.name, instance.name) for instance in reshape.new_instances)
+            yield from (Step("copy", node, instance.name) for instance, node in reshape.new_copies)
+    yield from (Step("retire", node) for node in reshape.going)
+
+
+def _sql(now: Topology, cluster: Cluster, was: Topology) -> Iterator[Step]:
+    for instance in cluster.instances:
+        if new_sql(now, was, instance.name, defaultdict(str)):
+            yield Step("run sql", cluster.name, instance.name)
+
+
+def new_sql(now: Topology, was: Topology, instance: str, passwords: Mapping[str, str]) -> list[Sql]:
+    """Return what services want in an instance, and didn't before."""
+    wanted, done = (
+        registry.sql(one, one.cluster_with_instance(instance).instance(instance), passwords) for one in (now, was)
+    )
+    return [sql for sql in wanted if sql not in done]
+
+
+def is_below_primary(plan: Plan, instance: str) -> bool:
+    """Say whether a standby lacks what its primary has already of ``AT_LEAST``: it replays nothing then."""
+    primary = plan.primaries.get(instance)
+    low = {
+        (difference.where, difference.subject)
+        for difference in plan.differences
+        if difference.instance == instance and difference.subject in AT_LEAST and difference.direction > 0
+    }
+    return any((primary, name) not in low for _, name in low)
+
+
+def is_taken(difference: Difference, *, take_over: bool) -> bool:
+    """Say whether ``apply`` ends a difference: PostgreSQL's, what the user has changed, and what is outdated."""
+    is_ours = difference.instance or difference.asked or difference.outdated or difference.origin == "given"
+    return bool(is_ours) and (take_over or not difference.by_hand)
+
+
+def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> None:
+    if found := obstacles(was, now, plan.new):
+        (key, instead), more = found[0], f" (nor {len(found) - 1} more)" if found[1:] else ""
+        raise LabError(f"apply can't change this key{more}", where=f"{now.source}: {key}", hint=instead)
+    gone = sorted(vip.name for _, vip in standby_vips(was) - standby_vips(now))
+    if gone and not prune:
+        hint = "--prune removes what is no longer wanted"
+        raise LabError(f"clients may still use {' and '.join(gone)}", where=now.source, hint=hint)
+
+
+def _refuse_conflicts(taken: Sequence[Difference], left: Sequence[Difference]) -> None:
+    for difference in left:
+        beside = {other.subject for other in taken if other.instance and other.instance == difference.instance}
+        conflicts = (
+            (difference.asked, "the topology changes it, too"),
+            (difference.dormant and bool(beside), "a reload or restart would put it in force"),
+            (difference.subject in AT_LEAST & beside, "no standby may have less than its primary"),
+        )
+        if why := next((text for holds, text in conflicts if holds), ""):
+            who = "by hand" if difference.origin == "hand" else "by hand or by an earlier version"
+            what = f"{difference.subject} was changed {who}, and {why}"
+            raise LabError(what, where=difference.where, hint=TAKE_OVER)
+
+
+def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -> None:
+    """The order is safe from the timeouts of a topology, and from no others."""
+    nodes, usage_of_key = {node.name for node in cluster.nodes}, configuration_of(cluster).usage_of_key
+    fencing = [
+        difference
+        for difference in plan.differences
+        if (difference.where in nodes and usage_of(topology, difference.where, difference.subject).fences)
+        or (difference.where == cluster.name and usage_of_key(cluster, difference.subject).fences)
+    ]
+    if not any(difference.asked for difference in fencing):
+        return
+    for difference in fencing:
+        if difference.origin not in {"topology", "version"}:
+            what = f"{difference.subject} isn't as any topology says, so no order of the timeouts is known to be safe"
+            hint = "the plan shows it: undo that by hand first" if difference.origin == "hand" else UPDATE_FIRST
+            raise LabError(what, where=difference.where, hint=hint)
+
+
+def _asked_files(
+    plan: Plan, topology: Topology, lasting: Topology, taken: Sequence[Difference], *, equips: bool, regroups: bool
+) -> dict[str, dict[str, Usage]]:
+    """Return machine → the files to write that no running server reads. One that is written may not be in force yet.
+
+    Where the change ``equips`` machines, services may get files that nothing else puts in force.
+    """
+    found = {}
+    for machine, paths in plan.asked.items():
+        if paths and machine in plan.silent:
+            what = "has files that the topology changes, and doesn't answer"
+            raise LabError(what, where=machine, hint="'tuchanka up' brings it back")
+        serves = {instance.name for instance in instances_on(lasting, machine)}
+        usages = {path: usage_of(topology, machine, path) for path in paths}
+        found[machine] = {
+            path: Usage("service") if usage.instance else usage
+            for path, usage in usages.items()
+            if usage.instance not in serves
+        }
+        for path, usage in found[machine].items():
+            comes_along = regroups if usage.of_voters else equips and usage.consequence == "service"
+            if usage.activation is None and not comes_along:
+                raise LabError(f"apply can't change {path}", where=machine, hint=ANEW)
+        found[machine] |= {
+            one.subject: Usage("service")
+            for one in taken
+            if (one.kind, one.where) == ("secret", machine) and not one.outdated
+        }
+    return {machine: usages for machine, usages in found.items() if machine not in plan.bare}
+
+
+def _parts(
+    plan: Plan,
+    cluster: Cluster,
+    lasting: Cluster,
+    files: Mapping[str, Mapping[str, Usage]],
+    taken: Sequence[Difference],
+) -> dict[Part, list[Step]]:
+    """Return the steps of each part. The stack restarts last of its part, for that moves primaries."""
+    own = {node.name: files.get(node.name, {}) for node in cluster.nodes}
+
+    def paths(wanted: Callable[[Usage], object]) -> tuple[str, ...]:
+        return tuple({path: None for usages in own.values() for path, usage in usages.items() if wanted(usage)})
+
+    on_nodes = [step for node, usages in own.items() for step in _write(node, usages)]
+    for instance in lasting.instances:
+        of_instance = [difference for difference in taken if difference.instance == instance.name]
+        restarts = any(difference.consequence == "restart" for difference in of_instance)
+        # For a reload it needn't be known: it may be on a node that goes.
+        primary = plan.primaries.get(instance.name, None if restarts else instance.nodes[0])
+        on_nodes += _instance_steps(cluster, instance, of_instance, primary)
+    if away := paths(lambda usage: usage.while_away):
+        leaving = tuple(node for node, usages in own.items() if usages.keys() & {*away})
+        on_nodes.append(Step("restart stack", cluster.name, subjects=away, nodes=leaving))
+    together = paths(lambda usage: usage.together)
+    return {
+        "nodes": on_nodes,
+        "quorum": [Step("reload stack", cluster.name, subjects=together)] if together else [],
+        "shared": [*_share(cluster, [difference for difference in taken if not difference.instance])],
+    }
+
+
+def _write(machine: str, files: Mapping[str, Usage]) -> Iterator[Step]:
+    alone = {path: usage for path, usage in files.items() if updates.is_written_alone(usage)}
+    if alone:
+        equips = any(usage.activation is None for usage in alone.values())
+        yield Step("equip" if equips else "write", machine, subjects=tuple(alone))
+
+
+def _share(cluster: Cluster, differences: Sequence[Difference]) -> Iterator[Step]:
+    own = [
+        difference for difference in differences if (difference.kind, difference.where) == ("shared", cluster.name)
+    ]
+    if own:
+        yield Step("share", cluster.name, own[0].instance, tuple(difference.subject for difference in own))
+
+
+def _instance_steps(
+    cluster: Cluster, instance: Instance, differences: Sequence[Difference], primary: str | None
+) -> Iterator[Step]:
+    if not differences:
+        return
+    if primary is None:
+        hint = f"'tuchanka up {cluster.name}' starts it as it was, then apply changes it"
+        raise LabError("has no primary", where=instance.name, hint=hint)
+    standbys = [node for node in instance.nodes if node != primary]
+    lowers = _lowers(instance, differences, primary)
+    yield from _share(cluster, differences)
+    for node in [primary, *standbys] if lowers else [*standbys, primary]:
+        own = [difference for difference in differences if difference.where == node and difference.kind != "shared"]
+        if own:
+            paths = tuple(difference.subject for difference in own if difference.kind == "file")
+            resets = tuple((file, difference.subject) for difference in own for file in difference.overrides)
+            yield Step("configure", node, instance.name, paths, resets)
+        if any(difference.consequence == "restart" for difference in own):
+            if node != primary:
+                yield Step("restart standby", node, instance.name)
+            elif lowers or not standbys or instance.failback == "automatic":
+                yield Step("restart primary", node, instance.name)
+            else:
+                yield Step("switchover", node, instance.name)
+
+
+def _lowers(instance: Instance, differences: Sequence[Difference], primary: str) -> bool:
+    """Say whether the primary has to go first.
+
+    Raises:
+        LabError: the standbys have to, too.
+    """
+    bound = [difference for difference in differences if difference.subject in AT_LEAST]
+    down = [difference.subject for difference in bound if difference.where == primary and difference.direction < 0]
+    up = [difference.subject for difference in bound if difference.where != primary and difference.direction > 0]
+    if down and up:
+        what = f"{up[0]} has to go up on the standbys first, and {down[0]} down on the primary first"
+        raise LabError(what, where=instance.name, hint="raise with one apply, and lower with the next")
+    return bool(down)

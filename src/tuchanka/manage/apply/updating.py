@@ -1,0 +1,94 @@
+"""Takes the steps that bring machines up to this version of tuchanka; ``updates`` decides them.
+
+They work on the topology that was applied last, so a change of the topology finds up-to-date machines.
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import replace
+
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.contract.stack import machine_files, stack_of
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.record import RECORD, with_record
+from tuchanka.cluster.deployment.revision import REVISION, own_stamp
+from tuchanka.machines.systems.debian import add_packages, lacking_packages
+from tuchanka.manage.apply import bare, pending
+from tuchanka.manage.apply.course import Course
+from tuchanka.manage.apply.directories import find_migrations
+from tuchanka.manage.apply.model import Plan
+from tuchanka.manage.apply.node import activate, replace_in_force, write_files
+from tuchanka.manage.apply.steps import Step
+from tuchanka.manage.apply.wanted import PROGRAMS, usage_of
+from tuchanka.manage.install import machines
+from tuchanka.services import registry
+
+
+def _as_applied(course: Course, machine: str) -> Deployment:
+    return course.last_with(machine)[1]
+
+
+async def _give_secrets(course: Course, step: Step, progress: Progress) -> None:
+    lab = _as_applied(course, step.where)
+    secrets = machines.all_secrets(lab, step.where)
+    if lab.topology.is_node(step.where):
+        secrets |= configuration_of(lab.topology.cluster_of(step.where)).secret_files(lab)
+    with progress.step("secrets", step.where):
+        if lab.topology.on_servers:  # the migrations that follow may need new packages
+            needed = bare.needs_of(lab.topology, step.where).packages
+            await add_packages(lab.machine(step.where), await lacking_packages(lab.machine(step.where), needed))
+        await write_files(lab.machine(step.where), lab.topology, step.subjects, secrets)
+
+
+async def _migrate(course: Course, step: Step, progress: Progress) -> None:
+    lab = next(iter(course.earlier.values()))
+    cluster = lab.topology.cluster(step.where)
+
+    async def write(machine: str, paths: Collection[str]) -> None:
+        await write_files(lab.machine(machine), lab.topology, paths)
+
+    for migration in await find_migrations(lab, cluster):
+        if migration.title in step.subjects:
+            await migration.run(lab, write, progress)
+
+
+async def _update(course: Course, step: Step, progress: Progress) -> None:
+    lab, name = _as_applied(course, step.where), step.where
+    topology, machine = lab.topology, lab.machine(name)
+    with progress.step("update", name) as note:
+        if topology.on_servers:
+            await add_packages(machine, await lacking_packages(machine, bare.needs_of(topology, name).packages))
+        await replace_in_force(machine, topology, step.subjects)
+        await activate(machine, topology, step.subjects)
+        if any(usage_of(topology, name, path).activation is None for path in step.subjects):
+            configures = any(not path.startswith(PROGRAMS) for path in step.subjects)
+            await _refresh_services(lab, name, restart=configures)
+        pending.mark_done(lab.path, name, step.subjects)
+        if course.lasting.topology.is_node(name):
+            cluster = course.lasting.topology.cluster_of(name)
+            await stack_of(cluster).wait_healthy(course.lasting, cluster, note)
+
+
+async def _refresh_services(lab: Deployment, name: str, *, restart: bool) -> None:
+    """Repeat what follows the files at an installation, and have the optional services read their files."""
+    machine = lab.machine(name)
+    await machine.run(["systemctl", "daemon-reload"])
+    await machines.prepare(lab.topology, machine)
+    if units := registry.units(lab.topology, name):
+        await machine.run(["systemctl", "restart" if restart else "start", "--no-block", *units])
+
+
+STEPS: Mapping[str, Callable[[Course, Step, Progress], Awaitable[None]]] = {
+    "give secrets": _give_secrets,
+    "migrate": _migrate,
+    "update": _update,
+}
+
+
+async def stamp_current(lab: Deployment, plan: Plan) -> Plan:
+    """Give each older machine on which nothing differs a record of this version, and return the plan after that."""
+    differing = {difference.where for difference in plan.differences}
+    current = [name for name, stamp in plan.stamps.items() if stamp.revision < REVISION and name not in differing]
+    for name in current:
+        await lab.machine(name).put({RECORD: with_record(machine_files(lab.topology, name))[RECORD]})
+    return replace(plan, stamps={**plan.stamps, **dict.fromkeys(current, own_stamp())})

@@ -1,0 +1,148 @@
+"""The watchdogs' part in ``plan`` and ``apply`` on servers: timeouts for the devices that the nodes have now."""
+
+from dataclasses import dataclass, replace
+
+from tuchanka.cluster.contract.stack import Absence
+from tuchanka.cluster.deployment.disk_sizes import with_measured_sizes
+from tuchanka.cluster.deployment.model import Deployment, Lab
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.cluster.deployment.watchdogs import (
+    Device,
+    Measurement,
+    factors_of,
+    read_record,
+    record_measurement,
+    with_factors,
+)
+from tuchanka.cluster.health import problems
+from tuchanka.errors import LabError
+from tuchanka.manage.apply import changes
+from tuchanka.manage.apply import watchdog_rules as rules
+from tuchanka.manage.apply.model import Obstacle, Plan
+from tuchanka.manage.apply.plan import plan_lab
+from tuchanka.manage.apply.watchdog_rules import NodeWatchdog
+from tuchanka.manage.operations import watchdog
+from tuchanka.topology.types import Topology
+from tuchanka.waiting import apart
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """The ``topology`` with the factors for this ``apply``, and its plan.
+
+    ``is_postponed``: the timeouts that the watchdogs need take another change after this one.
+    """
+
+    topology: Topology
+    plan: Plan
+    watchdogs: tuple[NodeWatchdog, ...] = ()
+    is_postponed: bool = False
+
+    @property
+    def measurable(self) -> tuple[str, ...]:
+        """The servers that have no data yet, and a watchdog that is worth measuring."""
+        return tuple(rated.node for rated in self.watchdogs if rated.needs_measuring and rated.node in self.plan.bare)
+
+
+async def rate_watchdogs(servers: Deployment) -> tuple[NodeWatchdog, ...]:
+    """Identify and rate the watchdogs that the clusters use; nodes that don't answer are left out."""
+
+    async def identify(name: str) -> tuple[str, Device | None]:
+        return name, await watchdog.identify(servers.machine(name))
+
+    clusters = filter(rules.uses_watchdogs, servers.topology.clusters)
+    devices, _ = await apart(*(identify(node.name) for cluster in clusters for node in cluster.nodes))
+    return rules.rate_nodes(servers.topology, dict(devices), read_record(servers.path).measurements)
+
+
+async def survey(
+    lab: Lab | Servers, topology: Topology, *, postpone: bool = False, take_over: bool = False, measure: bool = False
+) -> Survey:
+    """Make the plan, on servers with the timeouts that their watchdogs need.
+
+    The timeouts stay as they are with ``postpone``, and where changing them would block the rest of the plan.
+    ``measure``: new servers are about to be measured, so an earlier failure is no obstacle.
+    """
+    if isinstance(lab, Lab):
+        return Survey(topology, await plan_lab(lab, topology))
+    topology = await with_measured_sizes(lab.at(topology))
+    watchdogs = await rate_watchdogs(lab.at(topology))
+    needed = rules.needed_factors(topology, watchdogs, read_record(lab.path).applied)
+    running = {one.name: one.reset_factor for one in lab.topology.clusters if changes.is_set_up(lab, one)}
+    earlier = (lab.topology, *changes.unfinished_topologies(lab))
+    wanted = with_factors(topology, rules.next_factors(topology, needed, earlier, running, postpone=postpone))
+    held = with_factors(topology, rules.next_factors(topology, needed, earlier, running, postpone=True))
+    plan, refusal = await plan_lab(lab, wanted), None
+    if wanted != held:
+        refusal = rules.find_refusal(plan, earlier, wanted, take_over=take_over)
+        replaces_a_server = any(lab.topology.has_machine(name) for name in plan.bare)
+        if refusal or replaces_a_server:
+            wanted, plan = held, await plan_lab(lab, held)
+    obstacles, warnings = list[Obstacle](), list[Obstacle]()
+    for rated in watchdogs:
+        is_bare = rated.node in plan.bare
+        blocks = is_bare and rules.requires_watchdogs(topology.cluster(rated.cluster))
+        judged = replace(rated, basis="unmeasured") if is_bare and measure else rated
+        (obstacles if blocks else warnings).extend(rules.find_conflicts(topology, judged, is_bare=is_bare))
+    postponed = needed != factors_of(wanted)
+    warnings += rules.explain_factors(wanted, watchdogs, running, needed, bare=plan.bare, postponed=postponed)
+    if refusal:
+        warnings.append(replace(refusal, what=f"the timeouts for the watchdogs have to wait: {refusal.what}"))
+    plan = replace(plan, obstacles=(*plan.obstacles, *obstacles), warnings=(*plan.warnings, *warnings))
+    return Survey(wanted, plan, watchdogs, is_postponed=postponed and not refusal)
+
+
+async def measure_server(servers: Deployment, node: str, progress: Progress) -> Measurement:
+    """Measure the watchdog of a server that no cluster needs now, and record the result."""
+    timeout_s = rules.probe_timeout_s(servers.topology, servers.topology.cluster_of(node))
+    with progress.step("watchdog", node) as note:
+        measurement = await watchdog.measure(servers.machine(node), timeout_s, note)
+    record_measurement(servers.path, node, measurement)
+    return measurement
+
+
+async def plan_measurement(servers: Deployment, node: str) -> Absence:
+    """Return how a standby's node leaves its cluster for a measurement; nothing is changed.
+
+    Raises:
+        LabError: the cluster can't spare the node, or its watchdog can't be measured.
+    """
+    cluster = servers.topology.cluster_of(node)
+    if not rules.uses_watchdogs(cluster):
+        raise LabError(f"{cluster.name} uses no watchdog", where=node, hint="there is nothing to measure")
+    state = await servers.stack_of(cluster).observe(servers, cluster)
+    for instance in state.instances:
+        if instance.primary == node:
+            hint = f"run 'tuchanka switchover {instance.name}' first"
+            raise LabError(f"has the primary of {instance.name}", where=node, hint=hint)
+    if wrong := problems(state, cluster):
+        raise LabError(wrong[0], where=cluster.name, hint="a node is reset only in a healthy cluster")
+    device = await watchdog.identify(servers.machine(node))
+    if device is None:
+        raise LabError("has no /dev/watchdog", where=node, hint="load its driver, also on boot")
+    for conflict in rules.find_holders(node, device):
+        raise LabError(conflict.what, where=node, hint=conflict.hint)
+    return await servers.stack_of(cluster).plan_absence(servers, cluster, node)
+
+
+async def measure_standby(servers: Deployment, node: str, absence: Absence, progress: Progress) -> Measurement:
+    """Take the node out of its cluster, measure its watchdog, and bring it back.
+
+    After a kill, the next ``apply`` or measurement brings it back.
+    """
+
+    async def rejoin() -> None:
+        with progress.step("healthy", servers.topology.cluster_of(node).name) as note:
+            await absence.rejoin(note)
+        changes.keep_away(servers.path, "")
+
+    changes.keep_away(servers.path, node)
+    await absence.leave(progress)
+    try:
+        measurement = await measure_server(servers, node, progress)
+    except LabError:  # the server runs
+        await rejoin()
+        raise
+    await rejoin()
+    return measurement

@@ -1,0 +1,169 @@
+"""A plan and its steps, as lines for people. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from tuchanka.cluster.contract.configuration import Consequence, configuration_of
+from tuchanka.cluster.deployment.revision import REVISION, Stamp, own_stamp
+from tuchanka.manage.apply.model import Difference, Origin, Plan, gravest
+from tuchanka.manage.apply.steps import AT_LEAST, Step
+from tuchanka.topology.types import Cluster, Topology
+
+ORIGINS: Mapping[Origin, str] = {
+    "topology": "the topology has changed",
+    "version": "written by another version of tuchanka",
+    "pending": "only in the running server",
+    "first aid": "raised by first aid",
+    "hand": "changed by hand",
+    "given": "changed by hand, or in the file that the topology names",
+    "unknown": "changed by hand, or by an earlier version",
+    "adopted": "isn't what the topology says",
+}
+CONSEQUENCES: Mapping[Consequence, str] = {
+    "nothing": "needs no restart",
+    "reload": "needs a reload",
+    "vip": "starts or stops a VIP",
+    "service": "needs a reload or restart of its service",
+    "qdevice": "needs a restart of the quorum device",
+    "maintenance": "goes in during a maintenance, in which nobody fails over",
+    "restart": "needs a restart of PostgreSQL",
+    "stack": "needs a restart of the stack",
+}
+PLAIN = {
+    "restart standby": "restart the standby of {step.instance}",
+    "restart primary": "restart the primary of {step.instance} in place",
+    "switchover": "switch {step.instance} over, which restarts it here as a standby",
+    "make": "install packages, files and secrets on {subjects}",
+    "found": "make its instances in empty folders, and start it",
+    "replace": "take its place in {subjects} again",
+    "run sql": "create what services need in {step.instance}",
+    "create": "make {step.instance} in empty folders",
+    "copy": "copy {step.instance} from its primary",
+    "regroup": "tell all nodes at once who votes from now on",
+    "leave": "hand everything over, and leave the cluster",
+    "hand over": "switch {step.instance} over, if its primary is here",
+    "set aside": "keep the data of {step.instance} aside, until 'tuchanka forget'",
+    "give secrets": "get the keys and certificates that are new in this version",
+    "migrate": "{subjects}",
+    "update": "get this version's programs and files, and go on serving",
+    "renew": "make new {subjects}, and put them in force on all machines",
+    "retire": "go; what data it has is kept aside, until 'tuchanka forget'",
+}
+"""What the steps do that name no files."""
+NAMED = 3
+"""Of more files a step says only how many: the plan has them."""
+
+
+def plan_lines(plan: Plan, topology: Topology) -> Iterator[str]:
+    """Yield the differences; what is the same on several machines stands once."""
+    yield from _version_lines(plan)
+    if plan.keys:
+        yield from (topology.source, *(f"    {line}" for line in plan.keys), "")
+    if plan.bare:
+        yield from (f"{', '.join(plan.bare)}: nothing is installed", "")
+    yield from (line for one in plan.obstacles for line in (f"{one.where}: {one.what}", f"  {one.hint}", ""))
+    yield from (line for one in plan.warnings for line in (f"warning: {one.where}: {one.what}", f"  {one.hint}", ""))
+    for cluster, migration in plan.migrations:
+        yield from (f"{cluster}: {migration.title}", f"  a new default; {migration.consequence}", "")
+    if plan.unfinished:
+        yield from (f"{', '.join(plan.unfinished)}: the update to this version has not ended", "")
+    alike: dict[tuple[str, str, tuple[str, ...]], list[str]] = {}
+    for difference in _with_shared_joined(plan.differences, topology):
+        of = f" of {difference.instance}" if difference.kind == "setting" else ""
+        why = f"{ORIGINS[difference.origin]}; {CONSEQUENCES[difference.consequence]}"
+        if difference.kind == "secret" and difference.outdated:
+            why = "is new in this version of tuchanka"
+        alike.setdefault((difference.subject + of, why, difference.lines), []).append(difference.where)
+    for (subject, why, lines), places in alike.items():
+        yield from (f"{', '.join(places)}: {subject}", f"  {why}", *(f"    {line}" for line in lines), "")
+
+
+def _version_lines(plan: Plan) -> Iterator[str]:
+    alike: dict[Stamp, list[str]] = {}
+    for machine, stamp in plan.stamps.items():
+        alike.setdefault(stamp, []).append(machine)
+    yield from (f"{', '.join(machines)}: tuchanka {stamp.description}" for stamp, machines in alike.items())
+    if any(stamp.revision != REVISION for stamp in alike):
+        yield f"  this computer has {own_stamp().description}"
+    if alike:
+        yield ""
+
+
+def _with_shared_joined(differences: Sequence[Difference], topology: Topology) -> Iterator[Difference]:
+    shared: dict[tuple[str, Origin], list[Difference]] = {}
+    for difference in differences:
+        if difference.kind == "shared":
+            shared.setdefault((difference.where, difference.origin), []).append(difference)
+        else:
+            yield difference
+    for (cluster, _), keys in shared.items():
+        yield replace(
+            keys[0],
+            subject=configuration_of(topology.cluster(cluster)).shared_name,
+            consequence=gravest(key.consequence for key in keys),
+            lines=tuple(line for key in keys for line in key.lines),
+        )
+
+
+def step_line(step: Step, topology: Topology) -> str:
+    """Say what a step does."""
+    names = ", ".join(path.rpartition("/")[2] for path in step.subjects)
+    names = names if len(step.subjects) <= NAMED else f"or remove {len(step.subjects)} files"
+    resets = ", ".join(name for _, name in step.resets)
+    if step.action in PLAIN:
+        return f"{step.where}: {PLAIN[step.action].format(step=step, subjects=', '.join(step.subjects))}"
+    match step.action:
+        case "write":
+            what = f"write {names}"
+        case "share":
+            what = f"change the {configuration_of(topology.cluster(step.where)).shared_name}"
+        case "reload stack":
+            what = f"write {names}, and reload it on all nodes at once"
+        case "restart stack":
+            what = f"each node in turn leaves, gets {names}, and returns; primaries last"
+        case "configure":
+            what = f"{names and f'write {names}, '}{resets and f'reset {resets}, '}reload {step.instance}"
+        case _:
+            what = f"write {names}, and start what needs them"
+    return f"{step.where}: {what}"
+
+
+def outages(plan: Plan, steps: Sequence[Step], topology: Topology) -> dict[str, str]:
+    """Return cluster → for how long writes would be away, of each that has differences, where that is known."""
+    found = {}
+    for cluster in topology.clusters:
+        places = {cluster.name, *(node.name for node in cluster.nodes)}
+        if own := [difference for difference in plan.differences if difference.where in places]:
+            mine = [step for step in steps if step.where in places or step.action == "leave"]
+            found[cluster.name] = _outage(plan, own, mine, topology, cluster)
+    return {name: outage for name, outage in found.items() if outage}
+
+
+def _outage(
+    plan: Plan, differences: Sequence[Difference], steps: Sequence[Step], topology: Topology, cluster: Cluster
+) -> str:
+    serving = {cluster.name, *plan.primaries.values()}
+    lowers = any(
+        difference.subject in AT_LEAST and difference.direction < 0
+        for difference in differences
+        if difference.where == plan.primaries.get(difference.instance)
+    )
+    if any(step.action == "restart primary" for step in steps) if steps else lowers:
+        return "writes are away while the primary stops and starts"
+    restarts = [difference for difference in differences if difference.consequence in {"restart", "stack"}]
+    moves = any(difference.where in serving for difference in restarts)
+    parts = []
+    kinds = {step.action for step in steps} & {"switchover", "restart stack"}
+    handed = [(step.instance, step.where) for step in steps if step.action == "hand over"]
+    unseen = any(instance.name not in plan.primaries for instance in cluster.instances)
+    if {*handed} & {*plan.primaries.items()} or (unseen and any(step.action == "leave" for step in steps)):
+        kinds.add("switchover")
+    if kinds if steps else moves:
+        seconds, twice = configuration_of(cluster).switchover_s(topology, cluster), ", twice" * (len(kinds) > 1)
+        parts.append(f"writes are away for a switchover ({seconds:g} s in an idle lab){twice}")
+    if restarts and any(
+        instance.synchronous and instance.synchronous.count >= len(instance.nodes) - 1
+        for instance in cluster.instances
+    ):
+        parts.append("commits wait while a synchronous standby restarts")
+    return ", and ".join(parts) or ("writes go on" if steps or not plan.keys else "")

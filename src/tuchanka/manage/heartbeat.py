@@ -1,0 +1,157 @@
+"""Starts a process that records in the lab's network, and hands on its events: the parent's side of ``serve``."""
+
+import asyncio
+import contextlib
+import signal
+import sys
+import uuid
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+from typing import TypeVar
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import HostError
+from tuchanka.measure.events import Event
+from tuchanka.measure.events.history import from_json
+from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, to_json
+from tuchanka.services.heartbeat import DATABASE, PASSWORD, USER
+from tuchanka.topology.types import Cluster, Instance
+
+STOP_S = 5.0
+LINE_BYTES = 1 << 20
+
+S = TypeVar("S")
+
+
+@asynccontextmanager
+async def running(
+    lab: Deployment,
+    module: str,
+    config: str,
+    sink: Callable[[Event], None],
+    *,
+    what: str,
+    end_s: float = STOP_S,
+) -> AsyncIterator[asyncio.Task[None]]:
+    """Keep ``python -m MODULE`` running inside the block; ``sink`` gets every event. It is waited for at the exit.
+
+    ``config`` is the line that it is told, ``what`` its name in an error, ``end_s`` how long its end may take. The
+    task given is done when the process has ended by itself (its duration is over, or it failed).
+
+    Raises:
+        HostError: the process ended with an error.
+    """
+    process = await asyncio.create_subprocess_exec(
+        *lab.inside([sys.executable, "-m", module]),
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
+        limit=LINE_BYTES,
+        cwd="/",
+    )
+    stdout = _stream(process.stdout)
+
+    async def hand_on() -> None:
+        async for line in stdout:
+            sink(from_json(line.decode(), where=module))
+
+    reading = asyncio.create_task(hand_on())
+    try:
+        with contextlib.suppress(ConnectionError):  # it has ended already: its status and words say why
+            stdin = _stream(process.stdin)
+            stdin.write(config.encode() + b"\n")
+            await stdin.drain()
+        yield reading
+    finally:
+        status, complaint = await _stop(process, reading, end_s)
+        if status != 0:
+            # Whatever failed meanwhile failed because of this.
+            raise HostError(f"{what} ended with status {status}: {complaint}")
+
+
+async def _stop(process: asyncio.subprocess.Process, reading: asyncio.Task[None], end_s: float) -> tuple[int, str]:
+    """End the process, hand on its last events, and return its status and what it complained about."""
+    # The end of its input ends it. A signal would not do: sending one asks first whether the process has ended, and
+    # so can take its exit status away from asyncio, which then makes up another one (255).
+    _stream(process.stdin).close()
+    try:
+        async with asyncio.timeout(end_s):
+            await reading
+            complaint = (await _stream(process.stderr).read()).decode().strip()
+            return await process.wait(), complaint
+    except TimeoutError:
+        return -signal.SIGKILL, f"it did not stop within {end_s:g} s"
+    finally:
+        if process.returncode is None:
+            process.kill()
+
+
+def _stream(stream: S | None) -> S:
+    """Return a stream that was asked for as a pipe, and so is there."""
+    if stream is None:
+        raise HostError("a process that records has no pipe")
+    return stream
+
+
+# Runs the recorder in the lab's network and hands on its events.
+
+
+def configure(
+    lab: Deployment,
+    instances: Sequence[tuple[Cluster, Instance]],
+    *,
+    rate: float | None = None,
+    duration_s: float | None = None,
+) -> Config:
+    """Return the recorder's configuration for these instances, with a run name of its own.
+
+    ``rate`` is in beats a second, by default the topology's.
+    """
+    password = lab.secrets().services[PASSWORD]
+    return Config(
+        run=uuid.uuid4().hex,
+        rate=rate or lab.topology.heartbeat.rate,
+        duration_s=duration_s,
+        instances=tuple(
+            InstanceConfig(
+                name=instance.name,
+                port=instance.port,
+                database=DATABASE,
+                user=USER,
+                password=password,
+                primary=str(instance.primary_vip.address),
+                readers=tuple(Reader(vip.name, str(vip.address)) for vip in instance.standby_vips),
+                probes=tuple(Probe(name, str(cluster.node(name).address)) for name in instance.nodes),
+                vip=instance.primary_vip.name,
+                sslmode="prefer" if instance.ssl == "required" else "allow",
+            )
+            for cluster, instance in instances
+        ),
+    )
+
+
+@asynccontextmanager
+async def recording(
+    lab: Deployment, config: Config, sink: Callable[[Event], None]
+) -> AsyncIterator[asyncio.Task[None]]:
+    """Keep a recorder running inside the block, see ``running``; ``sink`` gets every event.
+
+    Raises:
+        NoWay: it couldn't reach the servers.
+    """
+    async with AsyncExitStack() as ways:
+        instances = []
+        for instance in config.instances:
+            cluster = lab.topology.cluster_with_instance(instance.name)
+            addresses = (instance.primary, *(reader.address for reader in instance.readers))
+            addresses += tuple(probe.address for probe in instance.probes)
+            near, port = await ways.enter_async_context(lab.way_to(cluster, addresses, instance.port))
+            readers = tuple(replace(reader, address=near[reader.address]) for reader in instance.readers)
+            probes = tuple(replace(probe, address=near[probe.address]) for probe in instance.probes)
+            instances += [
+                replace(instance, port=port, primary=near[instance.primary], readers=readers, probes=probes)
+            ]
+        told = to_json(replace(config, instances=tuple(instances)))
+        async with running(lab, "tuchanka.measure.heartbeat", told, sink, what="the heartbeat's recorder") as process:
+            yield process

@@ -1,0 +1,85 @@
+"""Reads from the nodes the secret files that the topology names and this administrator doesn't have.
+
+The content stays in memory. Only a file that the applied topology names is borrowed, so a misspelled path is still an
+error, and a local file always has precedence.
+"""
+
+import base64
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from tuchanka.cluster.contract.blueprint import blueprint_of
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.machines.base import Node
+from tuchanka.machines.providers.machine import GET_S, Executor
+from tuchanka.manage.install import own_files
+from tuchanka.services.accounts.names import DIRECTORY_PASSWORD
+from tuchanka.services.accounts.nodes import DIRECTORY_CA, SERVER_KEYTAB
+from tuchanka.services.archive.paths import SECRETS, STORE_CA
+from tuchanka.topology.types import Topology
+from tuchanka.waiting import apart
+
+# Arguments: paths. For each that exists it prints the path, the time of its last change, and its content.
+READ = 'for file; do [ ! -f "$file" ] || echo "$file $(stat --format=%Y "$file") $(base64 --wrap=0 "$file")"; done'
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The ``local`` file is installed on nodes as ``remote``: as a whole, or as the values of these ``options``."""
+
+    local: str
+    remote: str
+    options: tuple[str, ...] = ()
+
+    def extract(self, installed: bytes) -> bytes:
+        """Return the content of the local file, given that of the remote file."""
+        if not self.options:
+            return installed
+        lines = (re.search(rb"^%b=(.*)$" % option.encode(), installed, re.MULTILINE) for option in self.options)
+        return b"".join(line[1] + b"\n" for line in lines if line)
+
+
+def sources_of(topology: Topology) -> Iterator[Source]:
+    """Yield where the nodes have each file that the topology names. Pure."""
+    for cluster in topology.clusters:
+        # Each password is replaced by the path of its local file, which shows where the stack installs it.
+        paths = {device.node: device.password_file or "" for device in cluster.fencing.devices}
+        for node in cluster.nodes:
+            for remote, file in blueprint_of(cluster.stack).fencing_files(cluster, node.name, paths).items():
+                if (local := file.content.removesuffix("\n")) in filter(None, paths.values()):
+                    yield Source(local, remote)
+    directory, realm, archive = topology.accounts.directory, topology.accounts.realm, topology.archive
+    others = (
+        (directory and directory.password_file, DIRECTORY_PASSWORD, ()),
+        (directory and directory.ca_file, DIRECTORY_CA, ()),
+        (realm and realm.keytab_file, SERVER_KEYTAB, ()),
+        (archive and archive.key_file, SECRETS, ("repo1-s3-key", "repo1-s3-key-secret")),
+        (archive and archive.passphrase_file, SECRETS, ("repo1-cipher-pass",)),
+        (archive and archive.ca_file, STORE_CA, ()),
+    )
+    yield from (Source(local, remote, options) for local, remote, options in others if local)
+
+
+async def borrow_missing(lab: Deployment) -> None:
+    """Make each missing file of the deployment's topology readable by ``own_files``, if a node that answers has it.
+
+    Where the nodes differ, the newest content counts: a colleague may have begun to replace it.
+    """
+    missing = own_files.missing_files(lab.topology)
+    if not (sources := {source for source in sources_of(lab.topology) if source.local in missing}):
+        return
+
+    async def read(node: Node) -> list[str]:
+        # Not by ``run``, which writes the output into the log.
+        assert isinstance(node, Executor)  # noqa: S101 - every server is
+        argv = ["sh", "-c", READ, "read-secrets", *sorted({source.remote for source in sources})]
+        return (await node.execute(argv, b"", None, GET_S))[1].decode().splitlines()
+
+    answers, _ = await apart(*(read(node) for cluster in lab.topology.clusters for node in lab.nodes(cluster)))
+    found = [line.split(" ") for lines in answers for line in lines]
+    for remote, _, content in sorted(found, key=lambda words: int(words[1])):
+        for source in sources:
+            if source.remote == remote:
+                own_files.lend(Path(source.local), source.extract(base64.b64decode(content)))

@@ -1,0 +1,185 @@
+"""The stages of one machine: create gives it a name, a network and SSH; install all packages and files."""
+
+import base64
+from pathlib import Path
+
+from tuchanka import directories
+from tuchanka.cluster.contract.blueprint import blueprint_of
+from tuchanka.cluster.contract.stack import machine_files, stack_of, stacks_of
+from tuchanka.cluster.deployment.model import Deployment, Lab
+from tuchanka.cluster.deployment.record import with_record
+from tuchanka.cluster.deployment.secrets import authority_files, certificate_files, ssh_files
+from tuchanka.cluster.deployment.system import ENABLE, system_files
+from tuchanka.files import File
+from tuchanka.machines.base import Bmc, LiveSnapshots, Machine, Node, come_to_rest, make_ready
+from tuchanka.manage.install.own_files import certificates_in, keys_in, keytab_in, password_in
+from tuchanka.services import registry, store
+from tuchanka.services.accounts.names import DIRECTORY_PASSWORD
+from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
+from tuchanka.services.archive.paths import STORE_CA
+from tuchanka.services.archive.service import PASSPHRASE, archived_here, secrets_conf
+from tuchanka.stacks.common.instance import replicator_files
+from tuchanka.stacks.common.replication_tls import prepare_node
+from tuchanka.topology.services import Accounts, Archive
+from tuchanka.topology.types import Cluster, Topology
+
+# --- What a node needs of the user's own directory and KDC: files that the topology names
+
+
+def account_files(accounts: Accounts) -> dict[str, File]:
+    """Return path → file of a node; none for a directory and a KDC of the lab.
+
+    Raises:
+        InputError: a file that the topology names can't be used.
+    """
+    files: dict[str, File] = {}
+    if accounts.directory and accounts.directory.password_file:
+        password = password_in(Path(accounts.directory.password_file))
+        files[DIRECTORY_PASSWORD] = File(password, mode=0o600, owner="postgres", group="postgres")
+    if accounts.directory and accounts.directory.ca_file:
+        files[DIRECTORY_CA] = File(certificates_in(Path(accounts.directory.ca_file)))
+    if accounts.realm and accounts.realm.keytab_file:
+        keytab = keytab_in(Path(accounts.realm.keytab_file))
+        files[KEYTABS] = File(base64.encodebytes(keytab).decode(), mode=0o600)
+    return files
+
+
+# --- What a node needs of the archive beside rendered files
+
+
+def archive_secrets(lab: Deployment, archive: Archive) -> dict[str, File]:
+    """Return path → file of what the topology doesn't say: keys, the passphrase, the user's certificates.
+
+    Raises:
+        InputError: a file that the topology names can't be used.
+    """
+    secrets = lab.secrets().services
+    passphrase = password_in(Path(archive.passphrase_file)) if archive.passphrase_file else secrets[PASSPHRASE]
+    if archive.store is not None:
+        return secrets_conf(key=store.ACCESS_KEY, key_secret=secrets[store.SECRET], passphrase=passphrase)
+    assert archive.key_file is not None  # noqa: S101 - an endpoint has one
+    key, key_secret = keys_in(Path(archive.key_file))
+    files = secrets_conf(key=key, key_secret=key_secret, passphrase=passphrase)
+    if archive.ca_file is not None:
+        files[STORE_CA] = File(certificates_in(Path(archive.ca_file)))
+    return files
+
+
+LOCALE_S = 120.0
+# The longest is to fill the database of a monitoring server, on a host that others keep busy.
+PREPARE_S = 300.0
+# What a boot would do about new units, for a machine that goes on without one.
+AS_BOOTED = "systemctl daemon-reload; systemctl start --no-block multi-user.target"
+
+
+async def create(lab: Lab, machine: Machine) -> None:
+    """Make the machine known by its name, address and SSH key, from its first boot on, which comes later."""
+    lab.ensure_keys()
+    files = system_files(lab.topology, lab.topology.machine(machine.name))
+    files |= ssh_files(lab.folder, lab.topology, machine.name)
+    await machine.seed(files)
+
+
+async def install(lab: Lab, machine: Machine) -> None:
+    """Put every file and secret of the machine's part in its place; it is at rest at the end."""
+    await make_ready(machine)
+    await put_in_place(lab, machine)
+    if lab.topology.locale.split(".", maxsplit=1)[0] not in {"C", "POSIX"}:
+        await machine.run(["locale-gen"], timeout=LOCALE_S)
+    if isinstance(machine, LiveSnapshots):
+        await machine.run(["sh", "-ec", AS_BOOTED])
+    await come_to_rest(machine)
+
+
+async def put_in_place(lab: Deployment, machine: Node) -> None:
+    """Give a machine that has its packages, and runs no cluster, every file and secret of its part."""
+    await machine.put(with_record(machine_files(lab.topology, machine.name)) | all_secrets(lab, machine.name))
+    await prepare_node(lab, machine)
+    await prepare(lab.topology, machine)
+    if lab.topology.on_servers:  # which aren't booted for it
+        await machine.run(["systemctl", "daemon-reload"])
+    for stack in stacks_of(lab.topology):
+        await stack.install(lab, machine)
+
+
+async def prepare(topology: Topology, machine: Node) -> None:
+    """Do what files can't, once they are in place; safe to repeat, also while the cluster runs."""
+    for script in registry.prepare(topology, machine.name):
+        await machine.run(["sh"], stdin=script.encode(), timeout=PREPARE_S)
+    await machine.run(["sh", "-e"], stdin=finish(topology, machine.name).encode())
+
+
+def all_secrets(lab: Deployment, name: str) -> dict[str, File]:
+    """Return path → file of a machine's secrets and certificates, but for those of its stack."""
+    return service_files(lab, name) | (secret_files(lab, name) if lab.topology.is_node(name) else {})
+
+
+def finish(topology: Topology, name: str) -> str:
+    """Return the script for what files can't say: links, owners of folders, and what starts on boot. Pure."""
+    lines = [] if topology.on_servers else [f"ln -sf /usr/share/zoneinfo/{topology.timezone} /etc/localtime"]
+    units = [*registry.units(topology, name)]
+    if topology.is_node(name):
+        cluster = topology.cluster_of(name)
+        if copies := [instance.paths for instance in cluster.instances if name in instance.nodes]:
+            parents = [directories.parent_of(path) for paths in copies for path in (paths.config, *paths.storage)]
+            lines.append(directories.script_lines("data", [*parents, *(paths.config for paths in copies)]))
+        units += blueprint_of(cluster.stack).units_on_boot(cluster)
+    if units:
+        lines.append(f"{ENABLE} {' '.join(units)}")
+    return "\n".join([*lines, ""])
+
+
+def service_files(lab: Deployment, name: str) -> dict[str, File]:
+    """Return path → file of a machine's secrets and certificates for services."""
+    topology = lab.topology
+    files = registry.secret_files(topology, name, lab.secrets().services)
+    certified = registry.certified(topology)
+    if certified and (topology.is_node(name) or not topology.on_servers):
+        files |= authority_files(lab.folder, topology)
+    if name in certified:
+        files |= certificate_files(lab.folder, topology, topology.machine(name))
+    return files
+
+
+def secret_files(lab: Deployment, node: str) -> dict[str, File]:
+    """Return path → file of a node's secrets."""
+    return replicator_files(lab.secrets().replication) | given_secrets(lab, node)
+
+
+def given_secrets(lab: Deployment, node: str) -> dict[str, File]:
+    """Return those that may come from files which the topology names."""
+    cluster, archive = lab.topology.cluster_of(node), lab.topology.archive
+    return (
+        blueprint_of(cluster.stack).fencing_files(cluster, node, device_passwords(lab, cluster))
+        | account_files(lab.topology.accounts)
+        | (archive_secrets(lab, archive) if archive and archived_here(cluster, node) else {})
+    )
+
+
+def device_passwords(lab: Deployment, cluster: Cluster) -> dict[str, str]:
+    """Return node → the password of its fencing device, of those that have one.
+
+    Raises:
+        InputError: a password's file can't be read, or isn't one line.
+    """
+    devices = cluster.fencing.devices
+    virtual = {device.node: lab.machine(device.node) for device in devices if device.bmc}
+    of_bmcs = {node: machine.bmc_password() for node, machine in virtual.items() if isinstance(machine, Bmc)}
+    return of_bmcs | {one.node: password_in(Path(one.password_file)) for one in devices if one.password_file}
+
+
+# --- Everything that is rendered of a topology, in one tree
+
+
+def tree(topology: Topology) -> dict[str, str]:
+    """Return relative path → text: ``nodes/NODE/…`` as on the node, ``pcs/CLUSTER/…`` the scripts."""
+    files = {
+        f"nodes/{machine.name}{path}": file.content
+        for machine in topology.machines
+        for path, file in machine_files(topology, machine.name).items()
+    }
+    for cluster in topology.clusters:
+        files |= {
+            f"pcs/{cluster.name}/{name}": text for name, text in stack_of(cluster).scripts(topology, cluster).items()
+        }
+    return files

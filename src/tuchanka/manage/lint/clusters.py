@@ -1,0 +1,89 @@
+"""What a cluster survives: its votes, what switches a node off, and the rules that its timeouts keep. Pure."""
+
+from collections.abc import Iterator
+
+from tuchanka.cluster.contract.blueprint import blueprint_of, clusters_by_stack
+from tuchanka.services.zabbix.names import ZABBIX
+from tuchanka.topology.remarks import Remark
+from tuchanka.topology.traits import NAMES, traits_of
+from tuchanka.topology.types import Cluster, Topology
+
+
+def witness_stands_apart(topology: Topology) -> Iterator[Remark]:
+    """A witness is used, and isn't lost with the nodes that it votes for."""
+    if topology.witness is None:
+        return
+    users = [cluster for cluster in topology.clusters if cluster.witness]
+    if not users:
+        yield Remark(
+            "warning", "witness", "no cluster uses it", "write witness = true in a cluster, or remove [witness]"
+        )
+    at = topology.witness.site
+    there = [cluster.name for cluster in users if any(node.site == at for node in cluster.nodes)]
+    if there:
+        what = f"{at} has nodes of {', '.join(there)} too: the loss of that site takes both their votes"
+        yield Remark("warning", "witness.site", what, "write a site of its own")
+
+
+def fencing_holds(topology: Topology) -> Iterator[Remark]:
+    """A BMC fails with its node's site; two nodes alone can't have watchdogs; a BMC that nobody asks is said."""
+    for cluster in topology.clusters:
+        key = f"clusters.{cluster.name}.fencing.levels"
+        if cluster.fencing.device and not cluster.fencing.watchdog:
+            what = (
+                "a device that fails with its node (a site without power, a site that is cut off) leaves the cluster "
+                "waiting until an administrator confirms that the node is off"
+            )
+            yield Remark("warning", key, what, 'write ["device", "watchdog"], or accept that')
+        if not cluster.fencing.device:
+            yield from _unused(cluster)
+        yield from _two_nodes(cluster)
+
+
+def _unused(cluster: Cluster) -> Iterator[Remark]:
+    for node in cluster.nodes:
+        if node.bmc is not None:
+            key = f"clusters.{cluster.name}.nodes.{node.name}.bmc"
+            yield Remark(
+                "warning", key, "no level of fencing uses it", 'write fencing.levels = ["device", "watchdog"]'
+            )
+
+
+def _two_nodes(cluster: Cluster) -> Iterator[Remark]:
+    """Sbd distrusts the quorum of one of two nodes, and resets whichever is alone (sbd-cluster.c, CHECK_TWO_NODE)."""
+    if len(cluster.nodes) == 2 and not cluster.witness and cluster.fencing.device and cluster.fencing.watchdog:
+        what = (
+            "the watchdog of either of two nodes without a witness fires when the other is lost, so the one that has "
+            "fenced it is reset, too"
+        )
+        yield Remark("error", f"clusters.{cluster.name}.fencing.levels", what, 'write ["device"], or witness = true')
+
+
+def zabbix_can_read_clusters(topology: Topology) -> Iterator[Remark]:
+    """Every cluster's stack has a collector, where a machine runs Zabbix."""
+    if all(cluster.traits.collector for cluster in topology.clusters):
+        return
+    for machine in topology.services:
+        if ZABBIX in machine.runs:
+            readable = " or ".join(f"{name.capitalize()}'s" for name in NAMES if traits_of(name).collector)
+            what = f"what Zabbix is shown of a cluster is {readable}"
+            instead = "remove it and use 'tuchanka metrics', or make two labs"
+            yield Remark("error", f"services.{machine.name}.runs", what, instead)
+
+
+def stacks_have_votes(topology: Topology) -> Iterator[Remark]:
+    """What each stack says of the votes of its clusters."""
+    for name, clusters in clusters_by_stack(topology).items():
+        yield from blueprint_of(name).lint_votes(topology, clusters)
+
+
+def stacks_keep_instances(topology: Topology) -> Iterator[Remark]:
+    """What each stack says of replication, VIPs and failback."""
+    for name, clusters in clusters_by_stack(topology).items():
+        yield from blueprint_of(name).lint_instances(topology, clusters)
+
+
+def timing_rules_hold(topology: Topology) -> Iterator[Remark]:
+    """What each stack says of its timeouts."""
+    for name, clusters in clusters_by_stack(topology).items():
+        yield from blueprint_of(name).lint_timeouts(topology, clusters)

@@ -1,0 +1,85 @@
+"""What can be said against a topology: findings, or that it can't be used at all. Pure; always in the same order."""
+
+from collections.abc import Callable, Iterator
+
+from tuchanka.cluster.contract.blueprint import clusters_by_stack, must_be_whole, timeouts_of
+from tuchanka.errors import Finding
+from tuchanka.manage.lint.clusters import (
+    fencing_holds,
+    stacks_have_votes,
+    stacks_keep_instances,
+    timing_rules_hold,
+    witness_stands_apart,
+    zabbix_can_read_clusters,
+)
+from tuchanka.manage.lint.instances import (
+    archive_is_of_use,
+    instances_have_room,
+    machines_run_something,
+    services_leave_guarantees_alone,
+    settings_keep_guarantees,
+    settings_of_services_are_theirs,
+)
+from tuchanka.manage.lint.jobs import schedules_are_known
+from tuchanka.manage.lint.machines import (
+    addresses_are_inside,
+    addresses_are_unique,
+    locale_is_there,
+    names_are_unique,
+    time_zone_is_there,
+)
+from tuchanka.services.registry import must_be_provided
+from tuchanka.topology.remarks import Remark
+from tuchanka.topology.types import Topology
+
+
+def usable(topology: Topology) -> Topology:
+    """Return the topology, whose profile, overrides and services are known here. Every command begins with it.
+
+    Raises:
+        TopologyError: a name that is unknown (one line: file, key, what, hint).
+    """
+    timeouts_of(topology)
+    must_be_provided(topology)
+    return topology
+
+
+CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
+    time_zone_is_there,
+    locale_is_there,
+    names_are_unique,
+    addresses_are_unique,
+    addresses_are_inside,
+    stacks_have_votes,
+    witness_stands_apart,
+    fencing_holds,
+    instances_have_room,
+    stacks_keep_instances,
+    settings_keep_guarantees,
+    settings_of_services_are_theirs,
+    services_leave_guarantees_alone,
+    machines_run_something,
+    schedules_are_known,
+    archive_is_of_use,
+    zabbix_can_read_clusters,
+    timing_rules_hold,
+)
+OF_LABS = (time_zone_is_there, locale_is_there, addresses_are_inside, settings_of_services_are_theirs)
+"""About what is to be made; an adopted cluster is there."""
+
+
+def lint(topology: Topology) -> tuple[Finding, ...]:
+    """Return every finding: the file's names and addresses first, then cluster by cluster, then the timing rules.
+
+    An error means that the lab can't work, or can't survive a fault that it is there to survive; a warning is
+    something the owner should know. Raises TopologyError for an unknown profile or override, like ``usable``,
+    and for a stack that isn't whole.
+    """
+    for name in clusters_by_stack(topology):
+        must_be_whole(name)
+    return tuple(
+        Finding(one.severity, topology.source, one.key, one.what, one.instead)
+        for check in CHECKS
+        if not (topology.adopted and check in OF_LABS)
+        for one in check(topology)
+    )

@@ -1,0 +1,394 @@
+"""The verbs of a move. Each finds out how things stand before it acts, so it can be killed and repeated."""
+
+import asyncio
+import time
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, TuchankaError
+from tuchanka.manage.moves import record
+from tuchanka.manage.moves import statements as sql
+from tuchanka.manage.moves.copying import (
+    copy_anew,
+    fill_views,
+    forget_slots,
+    make_alike,
+    remove_followers,
+    silence,
+    strip_database,
+    tables,
+    wait_copied,
+)
+from tuchanka.manage.moves.global_objects import Known, let_follow, let_replicate
+from tuchanka.manage.moves.global_objects import following as marked_as_following
+from tuchanka.manage.moves.guards import must_have_no_more, must_serve
+from tuchanka.manage.moves.hand_over import (
+    Difference,
+    Sessions,
+    active_jobs,
+    compare_rows,
+    hand_over,
+    make_slots_back,
+    opened,
+    pin_together,
+    sessions_with,
+    wake_jobs,
+)
+from tuchanka.manage.moves.record import Move
+from tuchanka.manage.moves.side import Side, databases_of, side_of
+from tuchanka.postgres.psql import psql
+from tuchanka.postgres.session import session
+from tuchanka.waiting import paced, together
+
+FAILOVER_S = 180.0
+RETRY_S = 2.0
+DELAY_S = 5.0
+SLOTS = "select slot_name from pg_replication_slots where wal_status <> 'lost';\n"
+
+OPEN = "select datname from pg_database where datallowconn and datconnlimit <> -2 and not datistemplate;\n"
+"""A database whose drop was interrupted has the limit -2."""
+
+BEHIND = """
+select coalesce(max(pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn)), 0)::bigint
+ from pg_replication_slots where slot_name ~ '^tuchanka_';
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Handed:
+    """What a hand-over cost, and what the comparison of both sides found. ``gap_s``: nobody could connect."""
+
+    gap_s: float
+    rows: int
+    differences: tuple[Difference, ...]
+
+
+async def sides(lab: Deployment, move: Move) -> tuple[Side, Side]:
+    """Return the side that serves, and the one that follows."""
+    serving, following = await together(side_of(lab, move.serving), side_of(lab, move.following))
+    return serving, following
+
+
+async def broken(move: Move, publisher: Side, subscriber: Side) -> str:
+    """Return why the copy can't go on, in words; empty if it can.
+
+    A replication slot doesn't come along to another primary, and a new primary of the subscriber may lack what the
+    old one had confirmed. So a copy is between two primaries, and ends with either.
+    """
+    for side in (publisher, subscriber):
+        if side.timeline != move.timelines.get(side.name):
+            return f"{side.name} has had another primary since" if side.name in move.timelines else "not begun yet"
+    wanted = {sql.slot(database, subscriber.name) for database in move.databases}
+    lines = (await psql(publisher.machine, publisher.port, SLOTS)).stdout.splitlines()
+    return (
+        "" if wanted <= set(lines) else f"{publisher.name} no longer has all of the WAL that {subscriber.name} lacks"
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """How a move stands. ``wrong`` says why the copy can't go on; ``behind`` is in bytes of log.
+
+    ``delay_s`` is after how many seconds a commit was there, which is most of what a cut takes; None where not all is
+    copied, or where it took longer than ``DELAY_S``.
+    """
+
+    move: Move
+    wrong: str
+    left: int
+    tables: int
+    behind: int
+    delay_s: float | None = None
+
+
+async def standing(lab: Deployment, move: Move) -> Standing:
+    """Look at both sides."""
+    publisher, subscriber = await sides(lab, move)
+    wrong = await broken(move, publisher, subscriber)
+    if wrong:
+        return Standing(move, wrong, 0, 0, 0)
+    copied = await tables(subscriber, move.databases)
+    behind = await psql(publisher.machine, publisher.port, BEHIND)
+    delay_s = await _delay(publisher, subscriber, move.databases[0]) if copied.whole else None
+    return Standing(move, "", copied.left, copied.tables, int(behind.stdout), delay_s)
+
+
+async def _delay(publisher: Side, subscriber: Side, database: str) -> float | None:
+    async with (
+        session(publisher.machine, publisher.port, database) as there,
+        session(subscriber.machine, subscriber.port, database) as here,
+    ):
+        await together(there.ask(sql.OURS), here.ask(f"set statement_timeout = {DELAY_S * 1000:.0f};"))
+        began = time.monotonic()
+        (mark,) = await there.ask(sql.MARK)
+        try:
+            await here.ask(sql.wait_for_mark(int(mark)))
+        except CommandFailed:
+            return None
+        return round(time.monotonic() - began, 3)
+
+
+async def follow(lab: Deployment, move: Move, progress: Progress) -> Move:
+    """Wait until the other side has everything and follows; copies anew where there is no other way.
+
+    Raises:
+        DeadlineExceeded, CommandFailed: nothing moves, or the structure can't be made.
+    """
+    failing = 0.0
+    with progress.step("copy", f"→ {move.following}") as note:
+        while True:
+            began, before = time.monotonic(), await _timelines(lab, move)
+            try:
+                return await _follow(lab, move, note)
+            except TuchankaError as error:
+                # A failover is under way, or was just now: then the primaries are others, and the copy begins anew.
+                failing = 0.0 if time.monotonic() - began > paced(FAILOVER_S) else failing or began
+                if failing and time.monotonic() - failing > paced(FAILOVER_S):
+                    raise
+                if not await _disturbed(lab, record.find(lab.path, move.name), before):
+                    raise
+                note(error.what)
+                await asyncio.sleep(RETRY_S)
+            move = record.find(lab.path, move.name)
+
+
+async def _timelines(lab: Deployment, move: Move) -> tuple[int, ...] | None:
+    try:
+        return tuple(one.timeline for one in await sides(lab, move))
+    except TuchankaError:
+        return None
+
+
+async def _disturbed(lab: Deployment, move: Move, before: tuple[int, ...] | None) -> bool:
+    """Say whether a copy that failed may do better now. One that couldn't begin between the same servers won't."""
+    now = await _timelines(lab, move)
+    if now is None or now != before:
+        return True
+    try:
+        return bool(move.timelines and await broken(move, *await sides(lab, move)))
+    except TuchankaError:
+        return True
+
+
+async def _follow(lab: Deployment, move: Move, note: Note) -> Move:
+    publisher, subscriber = await sides(lab, move)
+    why = await broken(move, publisher, subscriber)
+    if why:
+        note(f"starts again: {why}")
+        move = replace(move, state="copying", timelines={})
+        record.write(lab.path, move)
+        await must_serve(publisher, move)
+        known = await copy_anew(lab, move, publisher, subscriber, note)
+        move = _begun(lab, replace(move, known=known), publisher, subscriber)
+    try:
+        why_not = partial(broken, move, publisher, subscriber)
+        await wait_copied(publisher, subscriber, move.databases, note, why_not)
+    except DeadlineExceeded:
+        record.write(lab.path, replace(move, timelines={}))  # the next call begins anew
+        raise
+    if why := await broken(move, *await sides(lab, move)):
+        raise LabError(why, where=move.name)
+    move = replace(move, state="following")
+    record.write(lab.path, move)
+    return move
+
+
+async def begun(lab: Deployment, move: Move) -> Move:
+    """Keep that a copy was begun between the two primaries that there are now, and return the move so."""
+    return _begun(lab, move, *await sides(lab, move))
+
+
+def _begun(lab: Deployment, move: Move, publisher: Side, subscriber: Side) -> Move:
+    move = replace(move, timelines={one.name: one.timeline for one in (publisher, subscriber)})
+    record.write(lab.path, move)
+    return move
+
+
+async def settle(lab: Deployment, move: Move) -> Move:
+    """Bring a hand-over to its end that was interrupted: the side whose databases were opened has them."""
+    if move.state == "handing over":
+        old, new = await sides(lab, move)
+        if await opened(new, move):
+            return await turn_round(lab, move, old, new)
+        await take_back(lab, move)
+        move = replace(move, state="following", turned=None)
+        record.write(lab.path, move)
+    return await with_marks(lab, move)
+
+
+async def with_marks(lab: Deployment, move: Move) -> Move:
+    """Return the move as today's version keeps it; what an older one has begun gets what it lacks."""
+    if move.known is not None:
+        return move
+    following = await side_of(lab, move.following)
+    there = (await psql(following.machine, following.port, "select datname from pg_database;\n")).stdout.splitlines()
+    marks = let_follow([one for one in move.databases if one in there])
+    await psql(following.machine, following.port, marks)
+    move = replace(move, known=Known())
+    record.write(lab.path, move)
+    return move
+
+
+async def take_back(lab: Deployment, move: Move) -> None:
+    """Open the databases again where they were before a hand-over that came to nothing."""
+    old = await side_of(lab, move.serving)
+    await psql(old.machine, old.port, sql.limit(move.limits.items()))
+    await wake_jobs(old, move.jobs)
+    # Where the server has gone, its slots have too, or the next hand-over drops them.
+    with suppress(TuchankaError):
+        new = await side_of(lab, move.following)
+        await psql(new.machine, new.port, let_follow(move.databases))
+        await forget_slots(new, move.databases)
+        for database in move.databases:
+            await silence(new, database)
+
+
+async def ready(lab: Deployment, move: Move) -> tuple[Side, Side]:
+    """Return the side that serves, and the one that can take over from it.
+
+    Raises:
+        LabError: it can't: it doesn't follow.
+    """
+    old, new = await sides(lab, move)
+    why = await broken(move, old, new)
+    if not why:
+        copied = await tables(new, move.databases)
+        if move.state == "copying" or not copied.whole:
+            why = f"{copied.left} tables are not copied yet" if copied.left else "the copy isn't complete yet"
+    if why:
+        raise LabError(why, where=move.name, hint=f"'tuchanka move start {move.name}' copies what is missing")
+    return old, new
+
+
+async def prepare(lab: Deployment, move: Move, old: Side, new: Side, progress: Progress) -> Move:
+    """Do what a hand-over needs and can be done while the old side serves; return the move as it is then.
+
+    Raises:
+        LabError: the new side could not serve.
+    """
+    with progress.step("prepare", new.name) as note:
+        limits = await databases_of(old)
+        if gone := sorted({*move.databases} - limits.keys()):
+            raise LabError(f"{old.name} no longer has it, or allows no connections", where=gone[0])
+        if move.upgrades:
+            async with session(old.machine, old.port, "postgres") as admin:
+                await must_have_no_more(admin, move)
+        # Who may connect may have changed since the copy began.
+        await psql(old.machine, old.port, "".join(map(let_replicate, move.databases)))
+        await make_slots_back(old, new, move.databases, note)
+        _, done = await make_alike(old, new, move)
+        for database in move.databases:
+            # What was filled or emptied since the copy began. Nobody has to wait for it here.
+            await fill_views(old, new, database, note)
+    return replace(
+        move,
+        jobs=await active_jobs(old, move.databases),
+        limits={name: limits[name] for name in move.databases},
+        known=done.known,
+        turned=done.turned,
+    )
+
+
+async def hand(lab: Deployment, move: Move, budget_s: float, progress: Progress) -> tuple[Move, Handed]:
+    """Have the side that follows take over, and the other one follow it; compare what both had at that moment.
+
+    Raises:
+        DeadlineExceeded: over budget; nothing has happened.
+        LabError: the other side doesn't follow.
+    """
+    old, new = await ready(lab, move)
+    move = await prepare(lab, move, old, new, progress)
+    async with sessions_with(old, move.databases) as there, sessions_with(new, move.databases) as here:
+        record.write(lab.path, replace(move, state="handing over"))
+        with progress.step("hand over", f"→ {new.name}"):
+            try:
+                gap, done = await hand_over(there, here, move, budget_s)
+            except TuchankaError:
+                await settle(lab, replace(move, state="handing over"))
+                raise
+        with progress.step("turn round", f"→ {old.name}"):
+            move = await turn_round(lab, replace(move, turned=done.turned, kept=done.kept), old, new)
+        with progress.step("compare", move.name) as note:
+            rows, differences = await compare_all(there, here, note)
+    return move, Handed(gap, rows, differences)
+
+
+async def turn_round(lab: Deployment, move: Move, old: Side, new: Side) -> Move:
+    """Let what served follow what serves now, from the slot that the hand-over has made; safe to repeat."""
+    await psql(old.machine, old.port, let_follow(move.databases))
+    for database in move.databases:
+        await psql(new.machine, new.port, sql.OURS + sql.UNSUBSCRIBE, database=database)
+    await forget_slots(old, move.databases)
+    for database in move.databases:
+        await silence(old, database)
+        slot, connection = sql.slot(database, old.name), new.connection(database)
+        back = sql.UNSUBSCRIBE + sql.subscribe(slot, connection, copy=False)
+        await psql(old.machine, old.port, sql.OURS + back, database=database)
+    await wake_jobs(new, move.jobs)
+    timelines = {one.name: one.timeline for one in (old, new)}
+    known = move.turned or Known()
+    move = replace(move, serving=new.name, state="following", timelines=timelines, known=known, turned=None)
+    move = replace(move, handed_at=time.time())
+    record.write(lab.path, move)
+    return move
+
+
+async def compare_all(old: Sessions, new: Sessions, note: Note) -> tuple[int, tuple[Difference, ...]]:
+    """Compare every database in the snapshots of its sessions; return how many rows, and what differs."""
+    rows, differences = 0, list[Difference]()
+    for database in old.databases:
+        note(database)
+        sessions = {talking.side.name: talking.databases[database] for talking in (old, new)}
+        counted, found = await compare_rows(database, sessions)
+        rows += counted
+        differences += found
+    return rows, tuple(differences)
+
+
+async def compare_served(lab: Deployment, move: Move, progress: Progress) -> tuple[int, tuple[Difference, ...]]:
+    """Compare both sides while one serves; its writers wait for a moment, until both show the same one."""
+    serving, following = await sides(lab, move)
+    with progress.step("compare", move.name) as note:
+        async with sessions_with(serving, move.databases) as there, sessions_with(following, move.databases) as here:
+            for database in move.databases:
+                await pin_together(serving, database, there.databases[database], here.databases[database])
+            return await compare_all(there, here, note)
+
+
+async def finish(lab: Deployment, move: Move, note: Note = lambda _: None) -> None:
+    """End the move: the databases of the side that follows are removed, and all that the move has made.
+
+    Raises:
+        LabError: that side has clients of its own, or the only copy.
+    """
+    serving, following = await sides(lab, move)
+    await must_serve(serving, move)
+    await remove_followers(following, move.databases)
+    await strip(lab, move, note)
+    record.forget(lab.path, move)
+
+
+async def strip(lab: Deployment, move: Move, note: Note = lambda _: None) -> None:
+    """Remove what the move has made on the side that serves; ``note`` is told what it waits for."""
+    serving = await side_of(lab, move.serving)
+    await forget_slots(serving, move.databases)
+    for database in move.databases:
+        await strip_database(serving, database, note)
+
+
+async def end_revived(lab: Deployment, instance: str) -> tuple[str, ...]:
+    """End the moves that were finished, and that a restore has brought back; return what there is to say of them.
+
+    A database that served then would refuse every change of its structure. One that followed stays closed.
+    """
+    side = await side_of(lab, instance)
+    moving = {name for move in record.read_all(lab.path) if instance in move.instances for name in move.databases}
+    databases = sorted({*(await psql(side.machine, side.port, OPEN)).stdout.splitlines()} - moving)
+    copies = (await psql(side.machine, side.port, marked_as_following(databases))).stdout.splitlines()
+    for database in databases:
+        await psql(side.machine, side.port, sql.OURS + sql.UNSUBSCRIBE, database=database)
+        await strip_database(side, database, lambda _: None)
+    return tuple(f"{name} was only a move's copy at that time: it is closed, and may lack rows" for name in copies)

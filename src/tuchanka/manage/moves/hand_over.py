@@ -1,0 +1,362 @@
+"""The jobs of pg_cron: they go along with their databases, and rest during the cut, for they would write on."""
+
+import asyncio
+import contextlib
+import json
+import time
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, TuchankaError
+from tuchanka.manage.moves import statements as sql
+from tuchanka.manage.moves.copying import SECURE
+from tuchanka.manage.moves.global_objects import (
+    HOLD_ROLES,
+    READ,
+    Alike,
+    Known,
+    alike,
+    carry_out,
+    failures,
+    following,
+    open_databases,
+    parse,
+)
+from tuchanka.manage.moves.guards import must_have_no_more
+from tuchanka.manage.moves.record import Job, Move
+from tuchanka.manage.moves.side import Side, patiently
+from tuchanka.manage.moves.statements import MARK, PIN, USER_TABLES, wait_for_mark
+from tuchanka.postgres.psql import psql
+from tuchanka.postgres.session import Session, session
+from tuchanka.quoting import literal
+from tuchanka.waiting import together
+
+# --- The jobs of pg_cron: they go along with their databases, and rest during the cut, for they would write on
+
+FIELDS = ("name", "schedule", "command", "database", "username")
+
+_IF_THERE = "select {what} where to_regclass('cron.job') is not null \\gexec\n"
+_ROW = (
+    "select json_build_object('id', jobid, 'name', coalesce(jobname, 'job ' || jobid), 'schedule', schedule,"
+    " 'command', command, 'database', database, 'username', username) from cron.job"
+)
+
+
+async def active_jobs(side: Side, databases: Collection[str]) -> tuple[Job, ...]:
+    """Return the jobs that run in these databases."""
+    found = await _jobs(side, f"{_ROW} where active and {_in(databases)}")
+    return tuple({name: job[name] for name in FIELDS} for job in found)
+
+
+async def _jobs(side: Side, query: str) -> list[Job]:
+    found = await psql(side.machine, side.port, _IF_THERE.format(what=literal(query)))
+    return [json.loads(line) for line in found.stdout.splitlines()]
+
+
+def let_jobs_rest(databases: Collection[str]) -> str:
+    """Return the statement that lets no job of these databases begin."""
+    query = f"select cron.alter_job(jobid, active := false) from cron.job where active and {_in(databases)}"
+    return _IF_THERE.format(what=literal(query))
+
+
+async def wake_jobs(side: Side, jobs: Sequence[Job]) -> None:
+    """Let the jobs run there, where there is a pg_cron; safe to repeat.
+
+    An older one may not know a job's schedule: that one is left out, and the others run.
+    """
+    if jobs:
+        made = "".join(_IF_THERE.format(what=literal(one)) for one in scheduled_jobs(jobs, await _jobs(side, _ROW)))
+        await psql(side.machine, side.port, f"\\set ON_ERROR_STOP off\n{made}")
+
+
+def scheduled_jobs(jobs: Sequence[Job], there: Sequence[Job]) -> list[str]:
+    """Return the statements that let the jobs run where there are others. Pure.
+
+    pg_cron takes a name and a user for one job, whatever its database is: making another would replace it. So one
+    whose name is taken gets that of its database, too, and the one that rests at home is found by either.
+    """
+    known = {(job["name"], job["username"]): job for job in there}
+    made = []
+    for job in jobs:
+        database, user = job["database"], job["username"]
+        plain = job["name"].removesuffix(f" of {database}")
+        names = (plain, job["name"], f"{plain} of {database}")
+        found = [known[name, user] for name in names if (name, user) in known]
+        if mine := next((one for one in found if one["database"] == database), None):
+            words = f"{mine['id']}, schedule := {literal(job['schedule'])}, command := {literal(job['command'])}"
+            made.append(f"select cron.alter_job({words}, active := true)")
+        else:
+            free = (one for one in (job["name"], names[2]) if (one, user) not in known)
+            name = next(free, f"{names[2]}, job {len(known) + 1}")
+            words = ", ".join(literal(one) for one in (name, job["schedule"], job["command"], database, user))
+            made.append(f"select cron.schedule_in_database({words})")
+    return made
+
+
+def _in(databases: Iterable[str]) -> str:
+    return f"database in ({', '.join(map(literal, databases))})"
+
+
+# --- Whether two databases have the same rows, in the snapshots that their sessions hold
+
+COMPARE_S = 6 * 3600.0
+BUCKETS = 4096
+SHOWN = 3
+
+# A row is compared as text, so both sides have to write it in the same way.
+SAME_TEXT = """
+set timezone = 'UTC'; set datestyle = 'ISO, YMD'; set intervalstyle = 'postgres'; set bytea_output = 'hex';
+set extra_float_digits = 1; set lc_monetary = 'C'; set xmloption = 'content'; set search_path = '';
+set statement_timeout = 0;
+"""
+# Writers queue behind a lock that is waited for. An autovacuum makes way for it after deadlock_timeout, so that has
+# to be the shorter one.
+LOCK = "set lock_timeout = '500ms'; set deadlock_timeout = '100ms'; begin;"
+TRIES = 20
+
+
+@dataclass(frozen=True, slots=True)
+class Difference:
+    """A table whose rows differ; ``rows`` are the first ones that only one side has, with its name before them."""
+
+    database: str
+    table: str
+    rows: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"{self.database}: {self.table} differs: {'; '.join(self.rows)}"
+
+
+async def pin_together(publisher: Side, database: str, there: Session, here: Session) -> None:
+    """Let both sessions see the same moment of a database that serves (``there``), and is followed (``here``).
+
+    Writers wait until both do, for as long as a row takes from there to here.
+
+    Raises:
+        CommandFailed: the tables were never free for so short a time.
+    """
+    tables = await there.ask(USER_TABLES)
+    for left in reversed(range(TRIES)):
+        try:
+            async with session(publisher.machine, publisher.port, database) as locking:
+                await locking.ask(f"{LOCK} lock table {', '.join(tables)} in share mode;" if tables else "select 1;")
+                (mark,) = await there.ask(MARK)
+                await here.ask(wait_for_mark(int(mark)))
+                await together(there.ask(PIN), here.ask(PIN))
+                return
+        except CommandFailed:
+            if not left:
+                raise
+
+
+async def compare_rows(database: str, sides: Mapping[str, Session]) -> tuple[int, tuple[Difference, ...]]:
+    """Return how many rows were compared, and the tables that differ; ``sides`` maps an instance to its session."""
+    names, sessions = tuple(sides), tuple(sides.values())
+    await together(*(one.ask(SAME_TEXT) for one in sessions))
+    lists = await together(*(one.ask(USER_TABLES) for one in sessions))
+    both = set(lists[0]) & set(lists[1])
+    found = [
+        Difference(database, table, (f"only {name} has the table",))
+        for name, tables in zip(names, lists, strict=True)
+        for table in sorted(set(tables) - both)
+    ]
+    rows = 0
+    for table in sorted(both):
+        question = f"select count(*), sum(hashtextextended(whole_row::text, 0)) from only {table} whole_row;"
+        answers = await _both(question, sessions)
+        rows += int(answers[0][0].partition("|")[0])
+        if answers[0] != answers[1]:
+            differing = await _rows(table, names, sessions)
+            if not any(map(any, await _both(_emptied(table), sessions))):
+                found.append(Difference(database, table, differing))
+    return rows, tuple(found)
+
+
+async def _both(question: str, sessions: tuple[Session, ...]) -> list[list[str]]:
+    """Ask both sides, and keep no lock on a table: a client that empties it would wait for the end of all."""
+    alone = f"savepoint one; {question} rollback to one;"
+    return await together(*(session.ask(alone, timeout=COMPARE_S) for session in sessions))
+
+
+def _emptied(table: str) -> str:
+    """Return the question whether a client has emptied the table since the snapshot: then it is empty there, too.
+
+    Source: PostgreSQL, "Caveats" of concurrency. A query sees the file of the snapshot, the function that of today.
+    """
+    name = literal(table)
+    return (
+        f"select 'emptied' from pg_class where oid = {name}::regclass and relfilenode <> pg_relation_filenode(oid);"
+    )
+
+
+async def _rows(table: str, names: tuple[str, ...], sessions: tuple[Session, ...]) -> tuple[str, ...]:
+    """Return the first rows that differ, by the hashes of parts of the table, then of the rows in one part."""
+    part = f"(hashtextextended(whole_row::text, 0) & {BUCKETS - 1})"
+    parts = (
+        f"select {part}, count(*), sum(hashtextextended(whole_row::text, 1)) from only {table} whole_row group by 1;"
+    )
+    sums = await _both(parts, sessions)
+    differing = sorted({line.partition("|")[0] for line in set(sums[0]) ^ set(sums[1])}, key=int)[:SHOWN]
+    text = f"select whole_row::text from only {table} whole_row where {part} in ({', '.join(differing) or 'null'});"
+    texts = [set(lines) for lines in await _both(text, sessions)]
+    only = [
+        f"only {name} has {row}"
+        for name, mine, others in zip(names, texts, reversed(texts), strict=True)
+        for row in sorted(mine - others)
+    ]
+    return tuple(only[: 2 * SHOWN])
+
+
+# --- The moment when another instance takes over the writes: within a budget, or nothing has happened
+#
+# 1. The databases are closed, and their clients are ended. They stay closed over a failover, for the limit is in the
+# catalogue. 2. A mark is written there. When the other side has it, it has every commit. 3. The sequences follow, and
+# a slot keeps what will be written here from now on, for the way back. Making one waits for every writer of the
+# server, so that is done before, and in the gap it is only set to now. 4. Roles, privileges and settings are read,
+# while nobody can change them, and what has changed since the copy began is done here, too. 5. Both sides pin a
+# snapshot: they are compared afterwards, at no cost to the gap. 6. The databases open here, and lose in the same
+# transaction the mark of those that follow: that decides who serves. Until then all can be taken back by opening them
+# there.
+
+
+@dataclass(frozen=True, slots=True)
+class Sessions:
+    """The open sessions with one side: one as its administrator, one that holds its roles, one in each database."""
+
+    side: Side
+    admin: Session
+    roles: Session
+    databases: Mapping[str, Session]
+
+    @property
+    def pids(self) -> tuple[int, ...]:
+        """The server's processes that serve these sessions."""
+        return tuple(one.pid for one in (self.admin, self.roles, *self.databases.values()))
+
+
+@contextlib.asynccontextmanager
+async def sessions_with(side: Side, databases: Sequence[str]) -> AsyncIterator[Sessions]:
+    """Open the sessions with one side."""
+    async with contextlib.AsyncExitStack() as stack:
+
+        async def enter(database: str) -> Session:
+            opened = await stack.enter_async_context(session(side.machine, side.port, database))
+            await opened.ask(sql.OURS)
+            return opened
+
+        admin, roles = await enter("postgres"), await enter("postgres")
+        yield Sessions(side, admin, roles, {name: await enter(name) for name in databases})
+
+
+async def make_slots_back(old: Side, new: Side, databases: Sequence[str], note: Note) -> None:
+    """Make the slots for the way back; ``note`` is told whom that waits for."""
+    await psql(new.machine, new.port, sql.drop_slots(databases))
+    for database in databases:
+        await patiently(new, database, sql.OURS + sql.make_slot(sql.slot(database, old.name)), note)
+
+
+async def hand_over(old: Sessions, new: Sessions, move: Move, budget_s: float) -> tuple[float, Alike]:
+    """Have ``new`` serve the databases in place of ``old``; return for how long nobody did, in seconds.
+
+    Returns also what became of roles, privileges and settings.
+
+    Raises:
+        DeadlineExceeded: see ``take``.
+        TuchankaError: a server has gone. ``opened`` says what became of it.
+    """
+    began = time.monotonic()
+    try:
+        done = await take(old, new, move, budget_s)
+        await new.admin.ask(open_databases(move.limits))
+        gap = time.monotonic() - began
+    finally:
+        # Where the server has gone, its locks have, too.
+        with contextlib.suppress(TuchankaError):
+            await asyncio.shield(old.roles.ask("commit;"))
+    return gap, done
+
+
+async def take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Alike:
+    """Close the databases of ``old`` and wait until ``new`` has everything; afterwards both are closed.
+
+    The move's ``limits`` map a database to its limit of connections while it serves.
+
+    Raises:
+        DeadlineExceeded: it would have taken longer than ``budget_s`` seconds; ``old`` serves again.
+        TuchankaError: a server has gone; ``old`` serves again where it could be told so.
+    """
+    taken = False
+    try:
+        async with asyncio.timeout(budget_s):
+            done = await _take(old, new, move, budget_s)
+        taken = True
+    except TimeoutError as error:
+        raise DeadlineExceeded(
+            f"the hand-over would have taken longer than {budget_s:g} s, so {old.side.name} serves on",
+            where=", ".join(move.limits),
+            hint="try again when less is written, or with a bigger --budget",
+        ) from error
+    finally:
+        if not taken:
+            await asyncio.shield(old.admin.ask(sql.limit(move.limits.items())))
+    return done
+
+
+async def _take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Alike:
+    # What is still waited for when the budget is used up must not go on in the server.
+    bounds = f"set statement_timeout = {int((budget_s + 1) * 1000)};"
+    bounded = (old.roles, *old.databases.values(), *new.databases.values())
+    await together(*(one.ask(bounds) for one in bounded))
+    await old.admin.ask(let_jobs_rest(old.databases) + sql.close(old.databases))
+    # A client that was connecting is there a moment later.
+    while await old.admin.ask(sql.end_clients(old.databases, old.pids) + sql.A_MOMENT):
+        pass
+    left = await together(*(one.ask(sql.LEFT_BEHIND) for one in old.databases.values()))
+    for name, found in zip(old.databases, left, strict=True):
+        if found:
+            what = f"has {', '.join(found)}, which would be lost: {old.side.name} serves on"
+            raise LabError(what, where=name, hint="see 'What can't move' in the manual, and try again")
+    if move.upgrades:
+        await must_have_no_more(old.admin, move)
+    done = await _alike(old, new, move)
+    await together(*(_follow(old, new, name) for name in old.databases))
+    if await old.admin.ask(sql.end_clients(old.databases, old.pids)):
+        await together(*(_follow(old, new, name) for name in old.databases))
+    await together(*(one.ask(sql.PIN) for one in (*old.databases.values(), *new.databases.values())))
+    return done
+
+
+async def _alike(old: Sessions, new: Sessions, move: Move) -> Alike:
+    """Bring along what has changed of roles, privileges and settings, and keep others from changing it there."""
+    await old.roles.ask(HOLD_ROLES)
+    theirs, ours = await together(old.roles.ask(READ), new.admin.ask(READ))
+    known = move.known or Known()
+    found = alike(parse("\n".join(theirs)), parse("\n".join(ours)), known, move.databases, whole=move.upgrades)
+    if found.steps:
+        (told,) = await new.admin.ask(carry_out(found.steps))
+        found = replace(found, kept=(*found.kept, *failures(told)))
+    return found
+
+
+async def _follow(old: Sessions, new: Sessions, database: str) -> None:
+    there, here, slot = old.databases[database], new.databases[database], sql.slot(database, old.side.name)
+    (mark,) = await there.ask(sql.MARK)
+    sequences = await there.ask(sql.SEQUENCES)
+    await here.ask(sql.wait_for_mark(int(mark)))
+    await here.ask("\n".join(sequences) + SECURE)
+    await here.ask(sql.keep_from_now(slot))
+
+
+async def opened(side: Side, move: Move) -> bool:
+    """Say whether the databases of the side that followed have been opened by a hand-over.
+
+    Raises:
+        TuchankaError: the server can't be asked.
+    """
+    if move.known is None:
+        # An older version of tuchanka marked none, and only a limit that its owner had set differently tells.
+        names = ", ".join(literal(name) for name, limit in move.limits.items() if limit) or "null"
+        question = f"select datname from pg_database where datconnlimit <> 0 and datname in ({names});\n"
+        return bool((await psql(side.machine, side.port, question)).stdout)
+    return not (await psql(side.machine, side.port, following(move.databases))).stdout

@@ -1,0 +1,430 @@
+"""What is to move and where it goes, what both servers say of themselves, and what follows from that for the move."""
+
+import json
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import InputError, LabError, UnknownName
+from tuchanka.manage.moves import record
+from tuchanka.manage.moves.copying import COMPARABLE, GENERATED_SINCE, poor, read_globals
+from tuchanka.manage.moves.global_objects import Globals, Known, alike
+from tuchanka.manage.moves.guards import OWN_DATABASES, rival
+from tuchanka.manage.moves.record import Move
+from tuchanka.manage.moves.side import Side, databases_of, side_of
+from tuchanka.manage.moves.statements import NAME, OURS, TABLES_OF_USERS
+from tuchanka.postgres.psql import psql
+from tuchanka.sizes import size
+from tuchanka.topology.remarks import counted
+from tuchanka.waiting import together
+
+# --- What a plan has to know of both servers
+
+LOOK_S = 300.0
+SAMPLE = 64 << 20
+"""Of so many bytes of its largest table it is measured how fast a database can be read."""
+LEAST_SAMPLE = 8 << 20
+
+# Of one database, as JSON. Tables of extensions and of PostgreSQL itself are no business of a move.
+# The function for it is one that an owner's event triggers could note, so all is taken back.
+OF_DATABASE = f"""{OURS}
+begin;
+do $$ declare one name; begin
+ for one in select evtname from pg_event_trigger where evtenabled in ('A', 'R') loop
+  execute format('alter event trigger %I disable', one);
+ end loop;
+end $$;
+{COMPARABLE}
+with own as (
+ select c.* from pg_class c
+  where c.relnamespace not in ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)
+  and c.relnamespace::regnamespace::text !~ '^(pg_toast|pg_temp|{NAME})'
+), poor as materialized ({poor(generated=True)})
+select json_build_object(
+ 'bytes', pg_database_size(current_database()),
+ 'tables', (select count(*) from own where relkind = 'r'),
+ 'largest', (select json_build_array(oid::regclass::text, pg_relation_size(oid)) from own where relkind = 'r'
+   order by pg_relation_size(oid) desc limit 1),
+ 'keyless', (select coalesce(json_agg(name order by name), '[]') from poor where key is null),
+ 'incomparable', (select coalesce(json_agg(name order by name), '[]') from poor where key is null and not comparable),
+ 'generated', (select coalesce(json_agg(name order by name), '[]') from poor where key is null and generated),
+ 'readonly', (select coalesce(json_agg(oid::regclass::text), '[]') from own
+   where relkind = 'r' and relpersistence = 'p' and exists (select from unnest(array['select', 'insert', 'update',
+     'delete', 'truncate']) privilege where not has_table_privilege(relowner, oid, privilege))),
+ 'enum_hashes', (select coalesce(json_agg(distinct partrelid::regclass::text), '[]') from pg_partitioned_table
+   where partstrat = 'h' and exists (select from pg_opclass where oid = any (partclass) and opcname = 'enum_ops')),
+ 'unlogged', (select coalesce(json_agg(oid::regclass::text), '[]') from own
+   where relkind = 'r' and relpersistence = 'u' and pg_relation_size(oid) > 0),
+ 'tablespaces', (select coalesce(json_agg(distinct spcname), '[]') from pg_tablespace t
+   where t.oid in (select reltablespace from own union select dattablespace from pg_database
+    where datname = current_database())),
+ 'login', (select coalesce(json_agg(evtname), '[]') from pg_event_trigger
+   where evtevent = 'login' and evtenabled <> 'D'),
+ 'views', (select coalesce(json_agg(oid::regclass::text), '[]') from own where relkind = 'm'),
+ 'sequences', (select count(*) from own where relkind = 'S'),
+ 'large_objects', (select count(*) from pg_largeobject_metadata),
+ 'extensions', (select json_object_agg(extname, extversion) from pg_extension),
+ 'subscriptions', (select count(*) from pg_subscription s join pg_database d on d.oid = subdbid
+   where datname = current_database() and subname <> '{NAME}'),
+ 'publications', (select coalesce(json_agg(pubname), '[]') from pg_publication where pubname <> '{NAME}'),
+ 'foreign_servers', (select coalesce(json_agg(srvname), '[]') from pg_foreign_server),
+ 'prepared', (select count(*) from pg_prepared_xacts where database = current_database()),
+ 'slots', (select coalesce(json_agg(slot_name), '[]') from pg_replication_slots
+   where database = current_database() and slot_name !~ '^tuchanka_'),
+ 'superusers', (select coalesce(json_agg(distinct usename), '[]') from pg_stat_activity join pg_user using (usename)
+   where datname = current_database() and usesuper and pid <> pg_backend_pid() and backend_type = 'client backend'),
+ 'oldest_s', (select coalesce(extract(epoch from max(now() - xact_start)), 0)::int from pg_stat_activity
+   where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()),
+ 'settings', (select coalesce(sum(cardinality(setconfig)), 0) from pg_db_role_setting s join pg_database d
+   on d.oid = setdatabase where datname = current_database()),
+ 'locale', (select datcollate from pg_database where datname = current_database()),
+ 'encoding', (select pg_encoding_to_char(encoding) from pg_database where datname = current_database()));
+rollback;
+"""
+OF_SERVER = f"""
+select json_build_object(
+ 'wal_level', current_setting('wal_level'),
+ 'free_slots', current_setting('max_replication_slots')::int - (select count(*) from pg_replication_slots),
+ 'free_senders', current_setting('max_wal_senders')::int - (select count(*) from pg_stat_replication),
+ 'free_origins', coalesce(current_setting('max_active_replication_origins', true),
+   current_setting('max_replication_slots'))::int - (select count(*) from pg_replication_origin),
+ 'workers', least(current_setting('max_logical_replication_workers')::int,
+   current_setting('max_worker_processes')::int - 1),
+ 'copiers', current_setting('max_sync_workers_per_subscription')::int,
+ 'extensions', (select json_object_agg(name, default_version) from pg_available_extensions),
+ 'tablespaces', (select json_agg(spcname) from pg_tablespace),
+ 'shelved', (select coalesce(json_agg(datname), '[]') from pg_database where not datallowconn),
+ 'locales', (select json_agg(distinct collcollate) from pg_collation),
+ 'left_behind', (select coalesce(json_agg(name order by name), '[]') from ({TABLES_OF_USERS}) tables),
+ 'templates', (select coalesce(json_agg(datname), '[]') from pg_database
+   where datistemplate and datname not in ('template0', 'template1')),
+ 'cron', (select count(*) from pg_extension where extname = 'pg_cron'));
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """What one server says of itself, and of each of the databases that are asked about; ``free`` is in bytes.
+
+    ``rates`` maps a database to the bytes a second that it can be read with, where it is large enough to tell.
+    ``shelved`` are those that allow no connections, and tell nothing.
+    """
+
+    name: str
+    version: int
+    free: int
+    server: dict[str, Any]
+    databases: dict[str, dict[str, Any]]
+    beside: Globals
+    rates: Mapping[str, float] = field(default_factory=dict)
+    shelved: tuple[str, ...] = ()
+
+
+async def ask_server(side: Side, databases: tuple[str, ...]) -> Facts:
+    """Ask the server of one side."""
+    room = ["df", "--output=avail", "--block-size=1", side.paths.data]
+    free, server = await together(side.machine.run(room), psql(side.machine, side.port, OF_SERVER, timeout=LOOK_S))
+    beside = await read_globals(side)
+    said = json.loads(server.stdout)
+    shelved = tuple(name for name in databases if name in said["shelved"])
+    asked = [name for name in databases if name not in shelved]
+    found = await together(
+        *(psql(side.machine, side.port, OF_DATABASE, database=one, timeout=LOOK_S) for one in asked)
+    )
+    seen = {name: json.loads(answer.stdout) for name, answer in zip(asked, found, strict=True)}
+    rates = {}
+    for name, facts in seen.items():
+        facts["orphans"] = await _orphans(side, name)
+        if facts["largest"] and facts["largest"][1] >= LEAST_SAMPLE:
+            rates[name] = await _rate(side, name, *facts["largest"])
+    return Facts(side.name, side.paths.version, int(free.stdout.split()[-1]), said, seen, beside, rates, shelved)
+
+
+ORPHANS_S = 60
+# Gives a query for each foreign key that is validated: whether there is a row without a parent, by the key's own
+# operators. Those that there is no time for any more say so with a question mark.
+ORPHANS = f"""{OURS}
+\\set ON_ERROR_STOP off
+set statement_timeout = '{ORPHANS_S // 2}s';
+select format('select case when clock_timestamp() > %L then %L when exists (select from %s %s f where %s'
+  ' and not exists (select from %s %s p where %s)) then %L end', clock_timestamp() + '{ORPHANS_S}s', '?' || name,
+  case when f.relkind = 'r' then 'only' end, c.conrelid::regclass, filled, case when p.relkind = 'r' then 'only' end,
+  c.confrelid::regclass, same, name)
+ from pg_constraint c join pg_class f on f.oid = conrelid join pg_class p on p.oid = confrelid
+ cross join lateral (select format('%I of %s', conname, conrelid::regclass)) n (name)
+ cross join lateral (
+  select string_agg(format('f.%I is not null', a.attname), ' and '),
+   string_agg(format('p.%I operator(%s.%s) f.%I', b.attname, oprnamespace::regnamespace, oprname, a.attname), ' and ')
+   from unnest(conkey, confkey, conpfeqop) k (one, other, op) join pg_operator o on o.oid = op
+   join pg_attribute a on a.attrelid = conrelid and a.attnum = one
+   join pg_attribute b on b.attrelid = confrelid and b.attnum = other) k (filled, same)
+ where contype = 'f' and conparentid = 0 and convalidated and coalesce(to_jsonb(c) ->> 'conperiod', 'false') = 'false'
+ order by f.relpages \\gexec
+"""
+
+
+async def _orphans(side: Side, database: str) -> list[str]:
+    """Return the foreign keys that have rows without parents; those that take too long are left out."""
+    told = await psql(side.machine, side.port, ORPHANS, database=database, timeout=LOOK_S)
+    return [line for line in told.stdout.splitlines() if line and not line.startswith("?")]
+
+
+async def _rate(side: Side, database: str, table: str, size: int) -> float:
+    """Return how many bytes of a table the server gives in a second, as the copy will ask for them."""
+    part = min(1.0, SAMPLE / size)
+    sample = f"\\copy (select * from {table} tablesample system ({100 * part:.6f})) to /dev/null\n"
+    began = time.monotonic()
+    await psql(side.machine, side.port, sample, database=database, timeout=LOOK_S)
+    return size * part / (time.monotonic() - began)
+
+
+# --- What stands in the way of a move, and what its owner should know: from what both servers say. Pure
+
+# The copy, its indexes, and the log that both leave.
+ROOM = 1.5
+LONG_S = 60
+KEY = "give them a primary key, or a unique index of columns that are never null"
+SHOWN = 5
+OWNER_SINCE = 16
+"""From this version on a subscriber writes with the rights of a table's owner."""
+UPGRADE = "@"
+"""In the name of a target that is the source in another version."""
+ORIGINS_SINCE = 18
+"""Before this version max_replication_slots was the limit of replication origins, too."""
+
+
+@dataclass(frozen=True, slots=True)
+class Point:
+    """One thing about a move. ``no``: it can't be done without a loss; ``mind``: it can; ``note``: how it is done."""
+
+    weight: Literal["no", "mind", "note"]
+    where: str
+    what: str
+    todo: str = ""
+
+
+def plan(source: Facts, target: Facts) -> tuple[Point, ...]:
+    """Return every point, what forbids the move first."""
+    order = ("no", "mind", "note")
+    found = [*_servers(source, target)]
+    for name, database in source.databases.items():
+        found += _database(name, database, source, target)
+    return tuple(sorted(found, key=lambda point: order.index(point.weight)))
+
+
+def _servers(source: Facts, target: Facts) -> Iterator[Point]:
+    count, content = len(source.databases), sum(one["bytes"] for one in source.databases.values())
+    for facts in (source, target):
+        if facts.server["wal_level"] != "logical":
+            yield Point("no", facts.name, "wal_level isn't logical", "take it out of the instance's settings")
+        yield from _room(facts, count)
+    if content * ROOM > target.free:
+        what = f"has {size(target.free)} free, and the copy takes up to {size(round(content * ROOM))}"
+        yield Point("no", target.name, what, "make room")
+    if source.server["cron"] and target.server["cron"]:
+        yield Point("note", source.name, "has pg_cron: jobs go along, and rest during the cut")
+    elif source.server["cron"]:
+        yield Point(
+            "mind", source.name, "has pg_cron, and the target hasn't", "install it there, or jobs end with the cut"
+        )
+    for name in source.shelved:
+        todo = "alter database … allow_connections true, or drop it"
+        yield Point("no", name, "allows no connections, so nobody can read it", todo)
+    yield from _roles(source, target)
+    if target.version < source.version:
+        what = f"is of version {target.version}, older than {source.version}"
+        yield Point("mind", target.name, what, "what only the newer one can do doesn't come along, and is refused")
+    if UPGRADE in target.name:
+        yield from _left_behind(source)
+    yield Point("note", target.name, f"copies {size(content)}; clients go on meanwhile, but can't change tables")
+    if source.rates:
+        seconds = sum(source.databases[name]["bytes"] / rate for name, rate in source.rates.items())
+        rate = size(round(min(source.rates.values())))
+        what = f"can be read in {seconds:.0f} s ({rate}/s): the copy takes that or more"
+        yield Point("note", source.name, what, "'tuchanka move status' says then how long a cut would take")
+
+
+def _roles(source: Facts, target: Facts) -> Iterator[Point]:
+    done = alike(source.beside, target.beside, Known(), whole=UPGRADE in target.name)
+    if done.known.made:
+        yield Point("note", target.name, f"gets the roles {_some(done.known.made)}, with their passwords")
+    if given := [key for key in done.given if source.beside.grants[key].role not in done.known.made]:
+        yield Point("mind", target.name, f"has roles that get more there: {_some(given)}", "see whether they may")
+    if done.kept:
+        what = f"has roles of the same name: {_some(done.kept)}"
+        yield Point("mind", target.name, what, "see whether clients can log in there")
+
+
+def _left_behind(source: Facts) -> Iterator[Point]:
+    """Say what is in an instance beside the databases that go along, and would go with its old version."""
+    if source.server["left_behind"]:
+        what = f"has tables in the database postgres, which stays behind: {_some(source.server['left_behind'])}"
+        yield Point("no", source.name, what, "put them into a database of their own, or upgrade with --method link")
+    if source.server["templates"]:
+        what = f"has templates, which stay behind: {_some(source.server['templates'])}"
+        yield Point("no", source.name, what, "alter database … is_template false, or upgrade with --method link")
+
+
+def _room(facts: Facts, count: int) -> Iterator[Point]:
+    """Compare what a server has left with what it needs to publish and to follow: a table's copy takes one more."""
+    origins = "max_active_replication_origins" if facts.version >= ORIGINS_SINCE else "max_replication_slots"
+    for key, what, setting in (
+        ("free_slots", "replication slots", "max_replication_slots"),
+        ("free_senders", "connections for replication", "max_wal_senders"),
+        ("free_origins", "replication origins", origins),
+        ("workers", "workers for replication", "max_logical_replication_workers"),
+    ):
+        if facts.server[key] <= count:
+            have = f"has {max(0, facts.server[key])} {what} left"
+            yield Point("no", facts.name, f"{have}, and the move takes {count + 1}", f"raise {setting}")
+
+
+def _database(name: str, facts: Mapping[str, Any], source: Facts, target: Facts) -> Iterator[Point]:
+    if facts["large_objects"]:
+        todo = "keep them in bytea columns, or upgrade with --method link"
+        yield Point("no", name, f"has {facts['large_objects']} large objects, which aren't replicated", todo)
+    if facts["unlogged"]:
+        what = f"has unlogged tables with rows, which aren't replicated: {_some(facts['unlogged'])}"
+        yield Point("no", name, what, "alter table … set logged, or empty them")
+    if facts["subscriptions"]:
+        yield Point("no", name, "follows another server itself", "drop its subscriptions")
+    if facts["login"]:
+        what = f"has event triggers for logins, which would fire for the move: {_some(facts['login'])}"
+        yield Point("no", name, what, "alter event trigger … disable, until the move is finished")
+    if facts["orphans"]:
+        what = f"has rows without parents, which its foreign keys forbid: {_some(facts['orphans'])}"
+        yield Point("no", name, what, "correct the rows, or make the foreign keys anew as NOT VALID")
+    if facts["prepared"]:
+        yield Point("no", name, "has prepared transactions", "commit them, or roll them back")
+    if _plain(facts["locale"]) not in map(_plain, (*target.server["locales"], "C", "POSIX")):
+        yield Point("no", name, f"has the locale {facts['locale']}", f"{target.name} lacks it: generate it there")
+    for extension, version in facts["extensions"].items():
+        there = target.server["extensions"].get(extension)
+        if there is None:
+            todo = f"install it on the nodes of {target.name}"
+            yield Point("no", name, f"has the extension {extension}, which isn't there", todo)
+        elif there != version:
+            yield Point("note", name, f"gets {extension} {there} instead of {version}")
+    if lacking := sorted({*facts["tablespaces"]} - {*target.server["tablespaces"]}):
+        todo = "upgrade with --method link" if UPGRADE in target.name else f"make them on {target.name}"
+        yield Point("no", name, f"uses the tablespaces {_some(lacking)}", todo)
+    yield from _tables(name, facts, max(source.version, target.version))
+    yield from _to_mind(name, facts)
+
+
+def _tables(name: str, facts: Mapping[str, Any], newest: int) -> Iterator[Point]:
+    if facts["incomparable"]:
+        what = f"has tables without a key whose rows can't be told apart: {_some(facts['incomparable'])}"
+        yield Point("no", name, what, KEY)
+    if facts["generated"] and newest >= GENERATED_SINCE:
+        what = f"has tables without a key, but with a generated column: {_some(facts['generated'])}"
+        yield Point("no", name, f"{what}; PostgreSQL {GENERATED_SINCE} refuses their updates", KEY)
+    if facts["readonly"] and newest >= OWNER_SINCE:
+        what = f"has tables that their owner may not write to: {_some(facts['readonly'])}"
+        yield Point("no", name, what, "grant all on them to their owner: what is replicated is written in that name")
+    if facts["enum_hashes"]:
+        what = f"has partitions by the hash of an enum, which is another one there: {_some(facts['enum_hashes'])}"
+        yield Point("no", name, what, "upgrade with --method link")
+
+
+def _to_mind(name: str, facts: Mapping[str, Any]) -> Iterator[Point]:
+    if facts["keyless"]:
+        what = f"has {counted(len(facts['keyless']), 'table')} without a key: {_some(facts['keyless'])}"
+        todo = "until the move is finished they log whole rows, and each change reads the whole table there: add keys"
+        yield Point("mind", name, what, todo)
+    if facts["superusers"]:
+        what = f"has clients that are superusers: {_some(facts['superusers'])}"
+        yield Point("mind", name, what, "they can connect in spite of the cut: end them before")
+    if facts["slots"]:
+        yield Point("mind", name, f"feeds others: {_some(facts['slots'])}", "they have to start again after the cut")
+    if facts["publications"]:
+        yield Point("mind", name, f"publishes {_some(facts['publications'])}", "its subscribers have to follow")
+    if facts["foreign_servers"]:
+        yield Point("mind", name, f"uses {_some(facts['foreign_servers'])}", "they must be reached from there, too")
+    if facts["oldest_s"] > LONG_S:
+        what = f"has a transaction that is open for {facts['oldest_s']} s"
+        yield Point("mind", name, what, "the copy begins when it ends")
+    if facts["views"]:
+        yield Point("note", name, f"has materialized views, refreshed before the cut: {_some(facts['views'])}")
+    parts = ", ".join(counted(facts[f"{noun}s"], noun) for noun in ("table", "sequence", "setting")) + " of its own"
+    yield Point("note", name, f"{size(facts['bytes'])}: {parts}, {facts['encoding']}, {facts['locale']}")
+
+
+def _plain(locale: str) -> str:
+    """Return a locale's name as all spellings of it have it: C.UTF-8 is C.utf8."""
+    return locale.lower().replace("-", "")
+
+
+def _some(names: Sequence[str]) -> str:
+    more = len(names) - SHOWN
+    return ", ".join(names[:SHOWN]) + (f" and {more} more" if more > 0 else "")
+
+
+# --- What is to move: an instance, or one database of it, and where it goes
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """What is to move, from where to where. ``limits`` maps each database to its limit of connections."""
+
+    name: str
+    source: Side
+    target: Side
+    limits: Mapping[str, int]
+
+    @property
+    def move(self) -> Move:
+        """The move as it begins."""
+        source, target = self.source.name, self.target.name
+        return Move(self.name, source, target, tuple(self.limits), serving=source, limits=self.limits)
+
+
+async def find_request(lab: Deployment, what: str, to: str) -> Request:
+    """Look up what is meant by ``what``: ``INSTANCE.DATABASE``, or ``INSTANCE`` with all its databases.
+
+    Raises:
+        UnknownName, InputError: there is nothing of that name, or it can't go there.
+    """
+    name, _, wanted = what.partition(".")
+    if name == to:
+        raise InputError("is there already", where=what, hint="name another instance with --to")
+    source, target = await together(side_of(lab, name), side_of(lab, to))
+    limits, there = await together(databases_of(source), databases_of(target))
+    if wanted and wanted not in limits:
+        raise UnknownName("database", wanted, sorted(limits.keys() - {*OWN_DATABASES}))
+    chosen = [wanted] if wanted else [one for one in limits if one not in OWN_DATABASES]
+    if not chosen:
+        raise InputError("has no database of a user", where=what, hint="make one")
+    if taken := sorted({*chosen} & there.keys()):
+        raise InputError(f"{to} has a database {taken[0]!r} already", where=what, hint="remove or rename it")
+    wish = Request(what, source, target, {one: limits[one] for one in chosen})
+    _must_have_no_rival(lab, wish)
+    return wish
+
+
+def _must_have_no_rival(lab: Deployment, wish: Request) -> None:
+    if other := rival(record.read_all(lab.path), wish.move):
+        what = f"{other.name} is still being moved from {other.source} to {other.target}"
+        raise InputError(what, where=wish.name, hint=f"end that first: 'tuchanka move finish {other.name}'")
+
+
+async def examine(wish: Request) -> tuple[Point, ...]:
+    """Return everything that there is to say about the move."""
+    names = tuple(wish.limits)
+    return plan(*await together(ask_server(wish.source, names), ask_server(wish.target, ())))
+
+
+async def begin_move(lab: Deployment, wish: Request) -> Move:
+    """Keep the move from now on.
+
+    Raises:
+        LabError: it can't be done without a loss.
+    """
+    _must_have_no_rival(lab, wish)
+    for point in await examine(wish):
+        if point.weight == "no":
+            raise LabError(f"{point.where} {point.what}", where=wish.name, hint=point.todo)
+    record.write(lab.path, wish.move)
+    return wish.move

@@ -1,0 +1,173 @@
+"""One side of a move: the server that is its instance's primary now."""
+
+import asyncio
+import contextlib
+from dataclasses import dataclass, replace
+
+from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.files import File
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Node
+from tuchanka.manage.moves.global_objects import carry_out, failures
+from tuchanka.postgres.psql import psql
+from tuchanka.postgres.session import session
+from tuchanka.topology.types import Instance
+
+PASSWORD_FILE = "/var/lib/postgresql/.tuchanka-move"  # noqa: S105 - where it is
+TIMELINE = "select ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int;\n"
+CONNECT_S = 3
+DISTANCE = 10_000
+
+
+@dataclass(frozen=True, slots=True)
+class Side:
+    """An instance, where its primary is, the addresses of all nodes that keep it, and its timeline.
+
+    ``name`` is its name in the move.
+    """
+
+    name: str
+    instance: Instance
+    machine: Node
+    others: tuple[Node, ...]
+    addresses: tuple[str, ...]
+    timeline: int
+
+    @property
+    def paths(self) -> InstancePaths:
+        """Where it is on its nodes."""
+        return self.instance.paths
+
+    @property
+    def port(self) -> int:
+        """The server's port."""
+        return self.instance.port
+
+    def connection(self, database: str) -> str:
+        """Return how a subscriber reaches the database, on whichever node the primary is.
+
+        Source: libpq, "Parameter Key Words" and "Specifying Multiple Hosts".
+        """
+        quoted = "'" + database.replace("\\", "\\\\").replace("'", "\\'") + "'"
+        return (
+            f"host={','.join(self.addresses)} port={self.port} dbname={quoted} user=replicator"
+            f" passfile={PASSWORD_FILE} target_session_attrs=primary connect_timeout={CONNECT_S}"
+        )
+
+
+def in_other_version(instance: Instance, version: int) -> Instance:
+    """Return the instance in another version, which runs on the same nodes, on a port of its own."""
+    away = DISTANCE if instance.port + DISTANCE < 65536 else -DISTANCE
+    return replace(instance, postgresql=version, port=instance.port + away)
+
+
+async def side_of(lab: Deployment, name: str) -> Side:
+    """Look for the instance's primary; ``INSTANCE@VERSION`` is the one of that version, which may run beside it.
+
+    Raises:
+        LabError: it has none.
+    """
+    plain, _, version = name.partition("@")
+    cluster = lab.topology.cluster_with_instance(plain)
+    instance = cluster.instance(plain)
+    if version and int(version) != instance.postgresql:
+        instance = in_other_version(instance, int(version))
+        node = await _writable(lab, instance)
+    else:
+        node = primary_of(await lab.stack_of(cluster).roles(lab, cluster, instance))
+    if node is None:
+        raise LabError("has no primary", where=name, hint="'tuchanka status' shows why")
+    machine = lab.machine(node)
+    timeline = await psql(machine, instance.port, TIMELINE)
+    return Side(
+        name,
+        instance,
+        machine,
+        tuple(lab.machine(other) for other in instance.nodes if other != node),
+        tuple(str(cluster.node(one).address) for one in instance.nodes),
+        int(timeline.stdout),
+    )
+
+
+async def _writable(lab: Deployment, instance: Instance) -> str | None:
+    for name in instance.nodes:
+        with contextlib.suppress(MachineError, DeadlineExceeded):
+            if (await psql(lab.machine(name), instance.port, "select pg_is_in_recovery();\n")).stdout == "f\n":
+                return name
+    return None
+
+
+# What a database has for its clients would end the copy of a table that takes longer. A role's own settings win.
+TIMEOUTS = ("statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout", "transaction_timeout")
+TRANSACTIONS_SINCE = 17
+"""From this version on there is the last one."""
+
+DATABASES = "select datconnlimit, datname from pg_database where not datistemplate order by datname;\n"
+
+
+async def databases_of(side: Side) -> dict[str, int]:
+    """Return the side's databases and their limits of connections, without templates."""
+    lines = (await psql(side.machine, side.port, DATABASES)).stdout.splitlines()
+    return {name: int(limit) for limit, _, name in (line.partition("|") for line in lines)}
+
+
+async def let_in(lab: Deployment, publisher: Side, subscriber: Side) -> None:
+    """Let the subscriber's nodes read everything of the publisher, by the role that its standbys have."""
+    password = lab.secrets().replication
+    line = f"*:*:*:replicator:{password}\n"
+    file = File(line, mode=0o600, owner="postgres", group="postgres")
+    await subscriber.machine.put({PASSWORD_FILE: file})
+    for machine in subscriber.others:
+        # One that is off is no primary before the copy begins anew, and that comes by here.
+        with contextlib.suppress(MachineError):
+            await machine.put({PASSWORD_FILE: file})
+    limits = TIMEOUTS if publisher.paths.version >= TRANSACTIONS_SINCE else TIMEOUTS[:-1]
+    rights = ["grant pg_read_all_data to replicator", "alter role replicator bypassrls"]
+    rights += [f"alter role replicator set {limit} to 0" for limit in limits]
+    told = (await psql(publisher.machine, publisher.port, carry_out([("rights", one) for one in rights]))).stdout
+    if failed := failures(told):
+        raise LabError(f"can't be read by replicator: {failed[0]}", where=publisher.name, hint="look at that role")
+
+
+# --- Statements that wait for others' transactions, however long those take; it is told whom they wait for
+
+PATIENCE_S = 24 * 3600.0
+ASK_S = 1.0
+# When a command that waits is killed, the server should not go on waiting for it.
+NOTICED = "set client_connection_check_interval = '2s';\n"
+
+# Those that these processes wait for, and that copy tables for a subscriber. A prepared transaction has no process.
+BLOCKERS = """
+select distinct coalesce(format('%s in %s, whose transaction is open for %s s (pid %s)', a.usename, a.datname,
+  extract(epoch from now() - a.xact_start)::int, a.pid), 'a prepared transaction')
+ from pg_stat_activity w cross join lateral unnest(pg_blocking_pids(w.pid)) b (pid)
+ left join pg_stat_activity a on a.pid = b.pid
+ where w.pid in ({pids}) or w.backend_type = 'walsender' and w.application_name ~ '_sync_';
+"""
+
+
+async def blockers(side: Side, *pids: int) -> str:
+    """Return in words whom these processes of the server wait for, and the copies of tables; empty if for nobody."""
+    question = BLOCKERS.format(pids=", ".join(map(str, (0, *pids))))
+    return "; ".join((await psql(side.machine, side.port, question)).stdout.splitlines())
+
+
+async def patiently(side: Side, database: str, statements: str, note: Note) -> list[str]:
+    """Run statements in a session of their own, and tell ``note`` whom they wait for; return the lines they give.
+
+    Raises:
+        DeadlineExceeded: nobody has let them through for a day.
+        CommandFailed: one failed, or the server has gone.
+    """
+    async with session(side.machine, side.port, database) as waiting:
+        work = asyncio.ensure_future(waiting.ask(NOTICED + statements, timeout=PATIENCE_S))
+        try:
+            while not (await asyncio.wait({work}, timeout=ASK_S))[0]:
+                if found := await blockers(side, waiting.pid):
+                    note(f"waits for {found}")
+            return work.result()
+        finally:
+            work.cancel()

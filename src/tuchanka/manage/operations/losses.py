@@ -1,0 +1,55 @@
+"""What failovers have lost, as soon as the former primary's node can be reached again."""
+
+from dataclasses import replace
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.state import ClusterState, Copy, InstanceState
+from tuchanka.postgres.discarded_wal import find_discarded
+from tuchanka.postgres.lost_commits import Loss, count_loss, count_saved_losses
+from tuchanka.postgres.readiness import Reason
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import apart
+
+
+def _reachable(state: ClusterState, instance: Instance) -> list[str]:
+    return [node for node in instance.nodes if state.node(node).power == "on" and not state.node(node).silent]
+
+
+async def find_unrestored(lab: Deployment, state: ClusterState, instance: Instance) -> list[Loss]:
+    """Return the commits that stopped copies have and the primary has not; a node that fails to answer has none."""
+    seen = state.instance(instance.name)
+    primary = seen.copy(seen.primary or "")
+    if primary is None or primary.in_recovery is not False or instance.found:
+        return []
+
+    async def look(node: str) -> Loss | None:
+        machine, paths = lab.machine(node), instance.paths
+        wal = await find_discarded(machine, paths, lab.machine(primary.node), instance.port)
+        return await count_loss(machine, paths, f"{paths.data}/pg_wal", wal.timeline, wal.begin) if wal else None
+
+    stopped = {copy.node for copy in seen.copies if copy.role == "stopped"}
+    found, _ = await apart(*(look(node) for node in _reachable(state, instance) if node in stopped))
+    return [loss for loss in found if loss]
+
+
+async def find_losses(lab: Deployment, state: ClusterState, instance: Instance, since: float) -> list[Loss]:
+    """Return those commits, and the commits that restores have discarded since a time, in seconds since 1970."""
+    nodes = [] if instance.found else _reachable(state, instance)
+    saved, _ = await apart(*(count_saved_losses(lab.machine(node), instance.paths, since) for node in nodes))
+    return [*(loss for of_node in saved for loss in of_node), *await find_unrestored(lab, state, instance)]
+
+
+async def with_losses(lab: Deployment, cluster: Cluster, state: ClusterState) -> ClusterState:
+    """Return the state with a finding for each stopped copy that has commits which the primary has not."""
+
+    def with_finding(copy: Copy, losses: list[Loss]) -> Copy:
+        todo = f"'tuchanka restore {copy.node}' saves that WAL, and then discards it"
+        own = (loss for loss in losses if loss.node == copy.node)
+        found = (Reason("lost", f"has what the failover has lost, {loss.amount}", todo) for loss in own)
+        return replace(copy, found=(*copy.found, *found))
+
+    instances: list[InstanceState] = []
+    for seen in state.instances:
+        losses = await find_unrestored(lab, state, cluster.instance(seen.name))
+        instances.append(replace(seen, copies=tuple(with_finding(copy, losses) for copy in seen.copies)))
+    return replace(state, instances=tuple(instances))

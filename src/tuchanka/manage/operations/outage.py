@@ -1,0 +1,231 @@
+"""Follows the heartbeat: is the service there, has it stayed there, and what did a planned operation cost?"""
+
+import time
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.errors import LabError, NoWay
+from tuchanka.machines.base import Node
+from tuchanka.manage.heartbeat import configure, recording
+from tuchanka.measure.analysis.outages import FRESH_S, longest_without, outages
+from tuchanka.measure.events import CommitsCounted, Event, Read, Write
+from tuchanka.measure.heartbeat.config import ranges_query
+from tuchanka.postgres.psql import psql
+from tuchanka.services.heartbeat import DATABASE
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import wait_until
+
+STABLE_S = 3.0
+STEADY_BEATS = 20
+
+
+class ServiceWatch:
+    """Fed with events, it knows how long writes and fresh reads have been good without a break."""
+
+    def __init__(self, instance: str, vips: tuple[str, ...]) -> None:
+        self.instance = instance
+        self.good_since: dict[str, float | None] = dict.fromkeys(("", *vips))
+        self.good_beats = 0
+        self.resolved_up_to = 0
+        self._resolved_beyond: set[int] = set()
+
+    def feed(self, event: Event) -> None:
+        """Take in one event."""
+        match event:
+            case Write(instance=self.instance):
+                good = event.outcome == "acknowledged"
+                self.good_beats = self.good_beats + 1 if good else 0
+                self._resolve(event.seq)
+                self._set("", good, event.t)
+            case Read(instance=self.instance):
+                self._set(event.vip, event.ok and event.age <= FRESH_S, event.t)
+
+    def _resolve(self, seq: int) -> None:
+        """Move ``resolved_up_to``: the outcome of every beat up to it is known (beats overlap, and number from 1)."""
+        self._resolved_beyond.add(seq)
+        while self.resolved_up_to + 1 in self._resolved_beyond:
+            self.resolved_up_to += 1
+            self._resolved_beyond.remove(self.resolved_up_to)
+
+    def _set(self, stream: str, good: bool, t: float) -> None:
+        if not good:
+            self.good_since[stream] = None
+        elif self.good_since.get(stream) is None:
+            self.good_since[stream] = t
+
+    @property
+    def steady(self) -> bool:
+        """Whether the heartbeat has started well: enough beats in a row, and every reader reads."""
+        return self.good_beats >= STEADY_BEATS and all(since is not None for since in self.good_since.values())
+
+    def stable(self, now: float) -> bool:
+        """Whether writes and fresh reads have all been good for STABLE_S."""
+        return all(since is not None and now - since >= STABLE_S for since in self.good_since.values())
+
+    def missing(self) -> str:
+        """Say in words what isn't good."""
+        bad = [name for name, since in self.good_since.items() if since is None]
+        names = [f"reads through {name}" if name else "writes" for name in bad]
+        return f"no {' and no '.join(names)}" if names else "not stable yet"
+
+
+def steady(watches: Iterable[ServiceWatch]) -> bool:
+    """Whether the heartbeat of every instance has started well."""
+    return all(watch.steady for watch in watches)
+
+
+def stable(watches: Iterable[ServiceWatch], now: float) -> bool:
+    """Whether the service of every instance is good and has stayed so."""
+    return all(watch.stable(now) for watch in watches)
+
+
+def missing(watches: Iterable[ServiceWatch]) -> str:
+    """Say in words what isn't good, instance by instance."""
+    bad = [watch for watch in watches if any(since is None for since in watch.good_since.values())]
+    return "; ".join(f"{watch.instance}: {watch.missing()}" for watch in bad) or "not stable yet"
+
+
+# The outage that a planned operation caused: the heartbeat runs from before its begin until the service is back.
+
+STEADY_S = 30.0
+BACK_S = 60.0
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """What the heartbeat saw. Seconds are exact to a beat, 0.05 s unless the topology has another rate.
+
+    ``write_s`` (0 where no write was refused) and ``read_s`` (of the standby VIP that had the longest) are from the
+    first beat due that failed to the first good answer after it, the longest if there were several; None where the
+    service did not come back.
+    ``lost``: acknowledged writes that the primary doesn't have afterwards. ``warned``: acknowledged with a warning.
+    """
+
+    write_s: float | None
+    read_s: float | None
+    acknowledged: int
+    lost: int
+    indeterminate: int
+    warned: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Watched(Generic[T]):
+    """What an act returned, when it ``began`` on the monotonic clock, and what it cost, if that was measured."""
+
+    result: T
+    began: float
+    gap: Gap | None
+
+
+async def watch_outage(
+    lab: Deployment,
+    cluster: Cluster,
+    instance: Instance,
+    act: Callable[[], Awaitable[T]],
+    progress: Progress,
+    *,
+    measure: bool = True,
+) -> Watched[T]:
+    """Do something to the cluster while the heartbeat of the instance runs, and return what it cost.
+
+    Without ``measure`` it is only done: a trial has its own heartbeat. So it is where no way leads to the servers.
+
+    Raises:
+        DeadlineExceeded: the service was not there before, or did not come back.
+    """
+    if not measure:
+        began = time.monotonic()
+        return Watched(await act(), began, None)
+    watch = ServiceWatch(instance.name, tuple(vip.name for vip in instance.standby_vips))
+    events: list[Event] = []
+
+    def sink(event: Event) -> None:
+        events.append(event)
+        watch.feed(event)
+
+    async def steady() -> bool:
+        return watch.steady
+
+    async def back() -> bool:
+        return watch.stable(time.monotonic())
+
+    def why_not() -> str:
+        error = next((event.error for event in reversed(events) if isinstance(event, Write)), "")
+        return watch.missing() + (f" ({error})" if error else "")
+
+    config = configure(lab, [(cluster, instance)], rate=2 * lab.topology.heartbeat.rate)
+    async with AsyncExitStack() as recorder:
+        try:
+            await recorder.enter_async_context(recording(lab, config, sink))
+        except NoWay as why:
+            with progress.step("heartbeat", instance.name) as note:
+                note(f"not measured: {why}")
+            return await watch_outage(lab, cluster, instance, act, progress, measure=False)
+        with progress.step("heartbeat", instance.name):
+            await wait_until(steady, deadline_s=STEADY_S, what="a steady heartbeat", why_not=why_not)
+        since = time.monotonic()
+        result = await act()
+        with progress.step("service", instance.name):
+            await wait_until(back, deadline_s=BACK_S, what="the service's return", why_not=why_not)
+    primary = primary_of(await lab.stack_of(cluster).roles(lab, cluster, instance))
+    if primary is None:
+        raise LabError(f"{instance.name} has no primary to count commits on", where=cluster.name)
+    counted = await count_commits(
+        lab, cluster, instance, primary=primary, run=config.run, trial=0, up_to=watch.resolved_up_to
+    )
+    return Watched(result, since, gap_of(events, since, counted))
+
+
+def gap_of(events: Iterable[Event], since: float, counted: CommitsCounted) -> Gap:
+    """Return the gap in a heartbeat of one instance, of what was known after ``since`` (monotonic seconds). Pure."""
+    every = list(events)
+    writes = tuple(sorted((event for event in every if isinstance(event, Write)), key=lambda write: write.seq))
+    away = [outage for outage in outages(writes) if outage.known >= since]
+    reads = sorted(
+        (event for event in every if isinstance(event, Read) and event.t >= since), key=lambda read: read.due
+    )
+    found = {number for first, last in counted.ranges for number in range(first, last + 1)}
+    acknowledged = [write.seq for write in writes if write.outcome == "acknowledged"]
+    return Gap(
+        write_s=_longest([None if outage.over is None else outage.over - outage.began for outage in away]),
+        read_s=_longest(
+            [_unread([read for read in reads if read.vip == vip]) for vip in {read.vip for read in reads}]
+        ),
+        acknowledged=len(acknowledged),
+        lost=sum(1 for seq in acknowledged if seq not in found),
+        indeterminate=sum(1 for write in writes if write.outcome == "indeterminate"),
+        warned=sum(1 for write in writes if write.outcome == "warned"),
+    )
+
+
+def _longest(gaps: list[float | None]) -> float | None:
+    """Return the longest; None, an outage that did not end, is longer than any."""
+    known = [gap for gap in gaps if gap is not None]
+    return None if len(known) < len(gaps) else round(max(known, default=0.0), 3)
+
+
+def _unread(reads: list[Read]) -> float | None:
+    return longest_without(reads, lambda read: read.ok and read.age <= FRESH_S)
+
+
+async def count_commits(
+    lab: Deployment, cluster: Cluster, instance: Instance, *, primary: str, run: str, trial: int, up_to: int
+) -> CommitsCounted:
+    """Ask the primary which beats of the run it has."""
+    machine = lab.machine(cluster.node(primary).name)
+    ranges = await found_ranges(machine, instance.port, ranges_query(run) + ";\n", DATABASE)
+    return CommitsCounted(time.monotonic(), trial, instance.name, primary, up_to, ranges)
+
+
+async def found_ranges(machine: Node, port: int, query: str, database: str) -> list[list[int]]:
+    """Return the closed ranges that a query finds, one a row."""
+    found = await psql(machine, port, query, database=database)
+    return [[int(number) for number in row.split("|")] for row in found.stdout.split()]

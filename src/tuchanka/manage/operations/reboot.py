@@ -1,0 +1,85 @@
+"""Reboots a lab's machine or a server, and says whether the clusters can do without the witness meanwhile."""
+
+from tuchanka.cluster.deployment.model import Deployment, needed_by
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.cluster.health import problems
+from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.machines.base import Node, Power, make_ready
+from tuchanka.manage.operations import up
+from tuchanka.topology.types import Cluster
+from tuchanka.waiting import wait_until
+
+BOOT_ID = "/proc/sys/kernel/random/boot_id"
+BOOT_MINUTES = 20
+"""A server with much memory tests it for minutes."""
+# Debian marks a new kernel only where unattended-upgrades is installed. A container has no kernel of its own.
+NEEDS_REBOOT = """\
+[ ! -e /run/reboot-required ] || exit 0
+newest=$(ls /boot/vmlinuz-* 2> /dev/null | sort -V | tail -n 1)
+[ -n "$newest" ] && [ "$newest" != "/boot/vmlinuz-$(uname -r)" ] && ! systemd-detect-virt --quiet --container
+"""
+
+
+async def needs_reboot(machine: Node) -> bool:
+    """Say whether a package has asked for a reboot, or a newer kernel is installed than the one that runs."""
+    return not (await machine.run(["sh", "-c", NEEDS_REBOOT, "reboot-required"], check=False)).status
+
+
+async def reboot_machine(machine: Node, progress: Progress) -> None:
+    """Reboot a machine that no cluster needs now, and wait until it takes commands again.
+
+    Raises:
+        DeadlineExceeded: the machine has not come back.
+    """
+    with progress.step("reboot", machine.name) as note:
+        if isinstance(machine, Power):
+            await machine.shut_down()
+            await make_ready(machine)
+            return
+        before = (await machine.run(["cat", BOOT_ID])).stdout
+        # With a delay, so that this command still gets its answer.
+        await machine.run(["systemd-run", "--quiet", "--on-active=1", "--timer-property=AccuracySec=1", "reboot"])
+        await wait_for_boot(machine, before, note, then="'tuchanka unstandby' brings a node back")
+
+
+async def wait_for_boot(machine: Node, old_boot: str, note: Note, *, then: str) -> None:
+    """Wait until the machine has another boot ID, and takes commands; ``then`` is the advice for a late boot."""
+    why = "it is still running"
+
+    async def has_booted() -> bool:
+        nonlocal why
+        try:
+            return (await machine.run(["cat", BOOT_ID])).stdout != old_boot
+        except (MachineError, DeadlineExceeded) as error:
+            note(why := error.what)
+            return False
+
+    note("waiting for its boot")
+    await wait_until(
+        has_booted,
+        deadline_s=60 * BOOT_MINUTES,
+        interval_s=2,
+        what=f"the boot of {machine.name}",
+        why_not=lambda: why,
+        hint=f"look at its console; when it runs, {then}",
+    )
+    await machine.wait_ready()
+
+
+def clusters_needing(lab: Deployment, machine: str) -> tuple[Cluster, ...]:
+    """Return the clusters that are made, and need the machine."""
+    made = (cluster for cluster in lab.topology.clusters if lab.made(cluster.nodes[0].name))
+    return tuple(cluster for cluster in made if machine in needed_by(lab.topology, [cluster]))
+
+
+async def refuse_without_spare_vote(lab: Deployment, witness: str) -> None:
+    """Raise ``LabError`` unless each cluster of the witness is healthy, and so keeps its quorum without it."""
+    for cluster in clusters_needing(lab, witness):
+        if wrong := problems(await lab.stack_of(cluster).observe(lab, cluster), cluster):
+            raise LabError(f"{cluster.name} may need its vote: {wrong[0]}", where=witness, hint="correct that first")
+
+
+async def wait_for_clusters(lab: Deployment, machine: str, progress: Progress) -> None:
+    """Wait until the clusters that use the machine are healthy."""
+    for cluster in clusters_needing(lab, machine):
+        await up.wait_healthy(lab, cluster, progress)

@@ -1,0 +1,37 @@
+"""An instance's servers are restarted by their stack."""
+
+from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.manage.operations.outage import Gap
+from tuchanka.manage.operations.switchover import switch_over
+from tuchanka.manage.operations.up import wait_healthy
+from tuchanka.topology.types import Cluster, Instance
+
+
+async def restart(
+    lab: Deployment, cluster: Cluster, instance: Instance, progress: Progress, *, node: str | None = None
+) -> None:
+    """Restart the server on one node, or on all; after a kill ``standby.take_back`` removes what that has left."""
+    with progress.step("restart", node or instance.name):
+        await lab.stack_of(cluster).restart(lab, cluster, instance, node)
+
+
+async def restart_rolling(
+    lab: Deployment, cluster: Cluster, instance: Instance, progress: Progress, *, measure: bool = True
+) -> Gap | None:
+    """Restart the standbys one by one, switch over, and restart the old primary; return the switchover's outage."""
+
+    async def restart_on(node: str) -> None:
+        await restart(lab, cluster, instance, progress, node=node)
+        await wait_healthy(lab, cluster, progress)
+
+    primary = primary_of(await lab.stack_of(cluster).roles(lab, cluster, instance))
+    for node in instance.nodes:
+        if node != primary:
+            await restart_on(node)
+    if primary is None:
+        return None
+    switchover = await switch_over(lab, cluster, instance, progress, measure=measure)
+    await restart_on(primary)
+    return switchover.gap

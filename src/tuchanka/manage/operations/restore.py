@@ -1,0 +1,120 @@
+"""Failed nodes become standbys again; a cluster of which no copy serves gets its primaries first."""
+
+from dataclasses import dataclass
+
+from tuchanka.cluster.contract.stack import ColdStart, PlannedStep, Restore, require
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.errors import InputError, UnknownName
+from tuchanka.machines.base import make_ready
+from tuchanka.manage.install import renewal
+from tuchanka.manage.operations.up import prepare_boot
+from tuchanka.postgres import storage
+from tuchanka.postgres.discarded_wal import find_discarded, save_wal
+from tuchanka.postgres.identity import refuse_other_server
+from tuchanka.topology.types import Cluster, Instance
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreWish:
+    """What to restore: an instance on a node, all on a node, or all nodes that need it.
+
+    ``force``: also over data that may be the only copy.
+    """
+
+    cluster: Cluster
+    node: str | None = None
+    instance: str | None = None
+    force: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePlan:
+    """What is known before a restore. Somebody has to agree to ``cold``; nodes can be planned for only after it."""
+
+    wish: RestoreWish
+    cold: ColdStart | None = None
+    of_node: Restore | None = None
+
+
+async def plan_restore(lab: Deployment, wish: RestoreWish, progress: Progress) -> RestorePlan:
+    """Look at the cluster; no data is changed, but machines are switched on, and get passwords that they owe.
+
+    Raises:
+        InputError: the node hasn't the instance, or the stack leaves no such choice.
+        RestoreRefused, LabError: the restore could lose data, or would not help.
+    """
+    woken = [node.name for node in wish.cluster.nodes if wish.node in {None, node.name}]
+    await renewal.catch_up(lab, wish.cluster, progress, woken)
+    return await _plan(lab, wish, progress)
+
+
+async def _plan(lab: Deployment, wish: RestoreWish, progress: Progress) -> RestorePlan:
+    cluster, stack = wish.cluster, lab.stack_of(wish.cluster)
+    if wish.force or wish.instance:
+        _must_plan_restores(lab, wish)
+    kept = [instance.name for instance in cluster.instances if wish.node in instance.nodes]
+    if wish.instance is not None and wish.instance not in kept:
+        raise UnknownName("instance", wish.instance, kept)
+    await prepare_boot(lab, cluster, progress)
+    cold = await stack.plan_cold_start(lab, cluster, "restore", progress)
+    if cold is not None or wish.node is None:
+        return RestorePlan(wish, cold)
+    return RestorePlan(wish, None, await stack.plan_restore(lab, cluster, wish.node, wish.instance, force=wish.force))
+
+
+async def preview(lab: Deployment, wish: RestoreWish, progress: Progress) -> tuple[PlannedStep, ...]:
+    """Return the steps of a restore, as far as they can be known; refuses like ``plan_restore``."""
+    _must_plan_restores(lab, wish)
+    plan = await _plan(lab, wish, progress)
+    if first := plan.cold or plan.of_node:
+        return first.steps
+    return await lab.stack_of(wish.cluster).plan_restore_all(lab, wish.cluster, force=wish.force)
+
+
+async def restore(lab: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
+    """Do what was planned, and return the steps that the nodes needed."""
+    wish, stack = plan.wish, lab.stack_of(plan.wish.cluster)
+    if plan.cold is not None:
+        await plan.cold.carry_out(progress)
+        await renewal.catch_up(lab, wish.cluster, progress)
+    saved = () if stack.plans_restores else await _save_discarded_wal(lab, wish, progress)
+    if wish.node is None:
+        away = plan.cold.away if plan.cold else ()
+        return (*saved, *await stack.restore_all(lab, wish.cluster, progress, force=wish.force, away=away))
+    of_node = plan.of_node or await stack.plan_restore(lab, wish.cluster, wish.node, wish.instance, force=wish.force)
+    await of_node.carry_out(progress)
+    return (*saved, *of_node.steps)
+
+
+async def _save_discarded_wal(lab: Deployment, wish: RestoreWish, progress: Progress) -> tuple[PlannedStep, ...]:
+    """Save the WAL of former primaries before they are started under a stack that rewinds them by itself."""
+    state, steps = await lab.stack_of(wish.cluster).observe(lab, wish.cluster), []
+    for instance in wish.cluster.instances:
+        primary = state.instance(instance.name).copy(state.instance(instance.name).primary or "")
+        for node in (node for node in instance.nodes if wish.node in {None, node} and not state.node(node).silent):
+            machine = lab.machine(node)
+            await make_ready(machine)
+            await storage.run_as_root(machine, "mount", instance.paths.storage)
+            await refuse_other_server(machine, instance.paths, instance.port)
+            if primary is None or primary.in_recovery is not False:
+                continue
+            if wal := await find_discarded(machine, instance.paths, lab.machine(primary.node), instance.port):
+                steps.append(PlannedStep("save-wal", instance.name, f"{instance.name}: {wal.description}"))
+                with progress.step("restore", node) as note:
+                    note(steps[-1].text)
+                    await save_wal(machine, instance.paths, wal)
+    return tuple(steps)
+
+
+async def reinitialise(lab: Deployment, cluster: Cluster, instance: Instance, node: str, progress: Progress) -> None:
+    """Have the stack delete a standby's data, and copy it anew."""
+    with progress.step("base backup", node):
+        await require(lab.stack_of(cluster).reinitialise, cluster)(lab, cluster, instance, node)
+
+
+def _must_plan_restores(lab: Deployment, wish: RestoreWish) -> None:
+    if not lab.stack_of(wish.cluster).plans_restores:
+        name = wish.node or wish.cluster.name
+        what = f"{wish.cluster.stack.capitalize()} itself chooses how it restores a copy"
+        raise InputError(what, where=name, hint=f"tuchanka restore {name}")

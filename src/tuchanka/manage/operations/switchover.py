@@ -1,0 +1,51 @@
+"""An instance's primary goes to a standby, without the loss of a commit."""
+
+import time
+
+from tuchanka.cluster.contract.stack import Switch
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.machines.base import Runner
+from tuchanka.manage.operations.outage import Watched, watch_outage
+from tuchanka.topology.types import Cluster, Instance
+
+
+async def switch_over(
+    lab: Deployment,
+    cluster: Cluster,
+    instance: Instance,
+    progress: Progress,
+    *,
+    to: str | None = None,
+    measure: bool = True,
+) -> Watched[Switch]:
+    """Move the primary to the node ``to``, or to the best standby, once that has caught up.
+
+    The old primary need not be a standby yet at the end: ``up.wait_healthy`` waits for that.
+
+    Raises:
+        UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.
+    """
+    stack = lab.stack_of(cluster)
+    switch = await stack.plan_switchover(lab, cluster, instance, to)
+    if switch.done:
+        return Watched(switch, time.monotonic(), None)
+    if await _has_unlogged(lab.machine(switch.source), instance):
+        with progress.step("unlogged", instance.name) as note:
+            note("has unlogged tables or sequences, which are empty after the switchover")
+    with progress.step("catch up", switch.target) as note:
+        await stack.catch_up(lab, cluster, switch, note)
+
+    async def act() -> Switch:
+        with progress.step("switchover", f"→ {switch.target}") as note:
+            await stack.switch_over(lab, cluster, switch, note)
+        return switch
+
+    return await watch_outage(lab, cluster, instance, act, progress, measure=measure)
+
+
+async def _has_unlogged(primary: Runner, instance: Instance) -> bool:
+    """Each unlogged relation has a file of its "init" fork, so no database has to be asked."""
+    folders = (f"{instance.paths.data}/{name}" for name in ("base", "pg_tblspc"))
+    found = await primary.run(["find", "-L", *folders, "-name", "*_init", "-print", "-quit"], check=False)
+    return bool(found.stdout)

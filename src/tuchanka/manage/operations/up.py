@@ -1,0 +1,92 @@
+"""Clusters are brought up from wherever they are, started, and stopped."""
+
+from collections.abc import Awaitable, Callable, Sequence
+
+from tuchanka.cluster.contract.stack import ColdStart
+from tuchanka.cluster.deployment import service_health
+from tuchanka.cluster.deployment.model import Deployment, Lab, needed_by
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.recording import record_shared
+from tuchanka.cluster.state import ClusterState
+from tuchanka.machines.base import Node, Power
+from tuchanka.manage.install import pipeline, renewal
+from tuchanka.topology.types import Cluster
+from tuchanka.waiting import together
+
+
+async def up(
+    lab: Lab,
+    clusters: tuple[Cluster, ...],
+    progress: Progress,
+    *,
+    heal: Callable[[Lab, tuple[Cluster, ...]], Awaitable[None]] | None = None,
+) -> None:
+    """Do all stages, have ``heal`` take back what a killed command has injected, start, and wait until healthy.
+
+    The services come last: they boot beside the clusters, and no cluster waits for them.
+    """
+    new = [cluster for cluster in clusters if "setup" not in lab.stages(cluster.nodes[0].name)]
+    await pipeline.setup(lab, clusters, progress)
+    await lab.provider.prepare()
+    if heal is not None:
+        await heal(lab, clusters)
+    await together(*(bring_up(lab, cluster, progress) for cluster in clusters))
+    await together(*(record_shared(lab, cluster) for cluster in new))
+    await together(*(serve(lab, machine.name, progress) for machine in lab.topology.services))
+
+
+async def serve(lab: Lab, machine: str, progress: Progress) -> None:
+    """Bring a machine for services up."""
+    with progress.step("healthy", machine) as note:
+        await service_health.serve(lab, machine, note)
+
+
+async def bring_up(lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+    """Make a cluster that is set up healthy, whatever state it is in.
+
+    Raises:
+        RestoreRefused: that might lose data; ``restore`` asks.
+    """
+    machines = needed_by(lab.topology, [cluster])
+    await renewal.catch_up(lab, cluster, progress, machines)
+    await lab.stack_of(cluster).bring_up(lab, cluster, progress)
+    await renewal.complete(lab, cluster, progress, machines)
+
+
+async def wait_healthy(lab: Deployment, cluster: Cluster, progress: Progress) -> ClusterState:
+    """Wait until the cluster is healthy by itself."""
+    with progress.step("healthy", cluster.name) as note:
+        return await lab.stack_of(cluster).wait_healthy(lab, cluster, note)
+
+
+async def prepare_boot(lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+    """Make the image and the network that a lab's machines need to be switched on."""
+    if isinstance(lab, Lab):
+        await pipeline.must_boot(lab, lab.machines_of((cluster,)), progress)
+        await lab.provider.prepare()
+
+
+async def plan_start(lab: Deployment, cluster: Cluster, progress: Progress) -> ColdStart | None:
+    """Return how to start where not every copy can simply be started: one is of an older timeline, or away."""
+    await prepare_boot(lab, cluster, progress)
+    return await lab.stack_of(cluster).plan_cold_start(lab, cluster, "start", progress)
+
+
+async def start(lab: Deployment, cluster: Cluster, cold: ColdStart | None, progress: Progress) -> None:
+    """Start the cluster as ``plan_start`` has said, and wait until its standbys stream."""
+    stack = lab.stack_of(cluster)
+    if cold is None:
+        with progress.step("start", cluster.name) as note:
+            await stack.start(lab, cluster, note)
+    else:
+        await cold.carry_out(progress)
+        await stack.restore_all(lab, cluster, progress, force=False, away=cold.away)
+    await renewal.catch_up(lab, cluster, progress)
+
+
+async def stop(lab: Deployment, cluster: Cluster, progress: Progress, nodes: Sequence[Node] | None = None) -> None:
+    """Stop the cluster on these nodes, or on all, as far as they are on; the machines stay on."""
+    with progress.step("stop", cluster.name):
+        meant = lab.nodes(cluster) if nodes is None else nodes
+        on = [node for node in meant if not isinstance(node, Power) or await node.power_state() == "on"]
+        await lab.stack_of(cluster).stop(lab, cluster, on)

@@ -1,0 +1,214 @@
+"""A rolling update of packages: node by node, the one with the most primaries last, each primary by a switchover.
+
+A node is in standby and without the cluster stack while its packages change. A file in the lab's folder names it, so
+that a run that was killed can be gone on with: that node comes first then.
+"""
+
+import json
+import math
+import shutil
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from functools import partial
+from pathlib import Path
+
+from tuchanka.cluster.contract.stack import Absence
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.health import problems
+from tuchanka.cluster.state import ClusterState
+from tuchanka.files import write_atomically
+from tuchanka.machines.base import Node, Power
+from tuchanka.machines.systems.debian import AptState, Change, OwnApt, install_packages
+from tuchanka.manage.operations.outage import Gap, watch_outage
+from tuchanka.manage.operations.reboot import (
+    needs_reboot,
+    reboot_machine,
+    refuse_without_spare_vote,
+    wait_for_clusters,
+)
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import together
+
+
+def order(state: ClusterState, begun: str | None = None) -> tuple[str, ...]:
+    """Return the nodes in the order in which they are updated. Pure."""
+    primaries = [instance.primary for instance in state.instances]
+    return tuple(sorted((node.name for node in state.nodes), key=lambda name: (name != begun, primaries.count(name))))
+
+
+async def plan_update(
+    lab: Deployment, cluster: Cluster, progress: Progress, *, reboot: bool = False
+) -> dict[str, tuple[Change, ...]]:
+    """Return node → what would change there, in the order of the update; nothing is changed.
+
+    Nodes without a change are left out, unless their update was begun, or they need the ``reboot`` that is asked for.
+
+    Raises:
+        HostError: no mirror can be asked.
+    """
+    begun = node_under_way(lab, cluster)
+
+    async def ask_mirror(name: str) -> tuple[Change, ...]:
+        with progress.step("packages", name):
+            return await _apt_state(lab, name).changes(lab.machine(name))
+
+    names = order(await lab.stack_of(cluster).observe(lab, cluster), begun)
+    found = dict(zip(names, await together(*map(ask_mirror, names)), strict=True))
+    due = await find_reboots_due(lab, names) if reboot else []
+    return {name: changes for name, changes in found.items() if changes or name in {begun, *due}}
+
+
+async def update(
+    lab: Deployment,
+    cluster: Cluster,
+    planned: Collection[str] | None,
+    progress: Progress,
+    *,
+    measure: bool = True,
+    reboot: bool = False,
+) -> dict[str, Gap]:
+    """Update the nodes that ``plan_update`` has named, and return what that cost each instance.
+
+    Without a plan every node goes through the same with the packages that it has. A cluster that isn't healthy,
+    because a run was killed, is updated to its end without a measurement. With ``reboot`` each of the nodes is
+    rebooted; a lab's is also where a package asks for that.
+
+    Raises:
+        SwitchoverRefused: no standby could take over what a node has.
+        CommandFailed: apt failed; its node is in standby, and the next run goes on there.
+    """
+    names = order(await lab.stack_of(cluster).observe(lab, cluster)) if planned is None else planned
+    gaps: dict[str, Gap] = {}
+
+    async def update_nodes(leave: Callable[[Absence], Awaitable[object]]) -> None:
+        for name in names:
+            await _update_node(lab, cluster, name, leave, progress, fetch=planned is not None, reboot=reboot)
+
+    async def leave_measured(absence: Absence) -> None:
+        for name, gap in (await _measured(lab, cluster, partial(absence.leave, progress), progress)).items():
+            gaps[name] = max(gap, gaps.get(name, gap), key=lambda one: (one.lost, one.write_s or math.inf))
+
+    unmeasured = partial(update_nodes, lambda absence: absence.leave(progress))
+    if not measure:
+        await unmeasured()
+    elif reboot:  # on servers the heartbeat goes through a node, so only the hand-overs can be measured
+        await update_nodes(leave_measured)
+    else:
+        gaps = await _measured(lab, cluster, unmeasured, progress)
+    return gaps
+
+
+async def reboot_node(lab: Deployment, cluster: Cluster, name: str, progress: Progress) -> dict[str, Gap]:
+    """Reboot a node while the others serve, and return what its hand-over cost each instance.
+
+    Raises:
+        SwitchoverRefused: no standby could take over what the node has.
+    """
+    absence = await lab.stack_of(cluster).plan_absence(lab, cluster, name)
+    gaps = await _measured(lab, cluster, partial(absence.leave, progress), progress)
+    await reboot_machine(lab.machine(name), progress)
+    with progress.step("healthy", cluster.name) as note:
+        await absence.rejoin(note)
+    return gaps
+
+
+async def _measured(
+    lab: Deployment, cluster: Cluster, work: Callable[[], Awaitable[object]], progress: Progress
+) -> dict[str, Gap]:
+    """Do the work while the heartbeat writes to each instance, if the cluster is healthy."""
+    state = await lab.stack_of(cluster).observe(lab, cluster)
+    gaps: dict[str, Gap] = {}
+
+    async def watch(instances: Sequence[Instance]) -> None:
+        if instances:
+            *others, last = instances
+            if gap := (await watch_outage(lab, cluster, last, partial(watch, others), progress)).gap:
+                gaps[last.name] = gap
+        else:
+            await work()
+
+    await watch(() if problems(state, cluster) else cluster.instances)
+    return gaps
+
+
+async def _update_node(
+    lab: Deployment,
+    cluster: Cluster,
+    name: str,
+    leave: Callable[[Absence], Awaitable[object]],
+    progress: Progress,
+    *,
+    fetch: bool,
+    reboot: bool,
+) -> None:
+    """Install a node's packages while others serve, and wait until the cluster is healthy with it again."""
+    machine = lab.machine(name)
+    if fetch:
+        with progress.step("fetch", name):
+            await _apt_state(lab, name).give(machine)
+    absence = await lab.stack_of(cluster).plan_absence(lab, cluster, name)
+    write_atomically(_memory(lab, cluster), json.dumps(name))
+    await leave(absence)
+    await _install(machine, progress, reboot=reboot)
+    with progress.step("healthy", cluster.name) as note:
+        await absence.rejoin(note)
+    _memory(lab, cluster).unlink(missing_ok=True)
+    if fetch:
+        _drop_apt_state(lab, name)
+
+
+async def _install(machine: Node, progress: Progress, *, reboot: bool) -> None:
+    with progress.step("install", machine.name):
+        await install_packages(machine)
+    if reboot or (isinstance(machine, Power) and await needs_reboot(machine)):
+        await reboot_machine(machine, progress)
+
+
+async def plan_witness(lab: Deployment, name: str, progress: Progress) -> tuple[Change, ...]:
+    """Return what would change on the witness; nothing is changed."""
+    with progress.step("packages", name):
+        return await _apt_state(lab, name).changes(lab.machine(name))
+
+
+async def update_witness(lab: Deployment, name: str, progress: Progress, *, reboot: bool) -> None:
+    """Install what ``plan_witness`` has named, while every cluster of the witness can do without its vote."""
+    machine = lab.machine(name)
+    with progress.step("fetch", name):
+        await _apt_state(lab, name).give(machine)
+    await refuse_without_spare_vote(lab, name)
+    await _install(machine, progress, reboot=reboot)
+    await machine.run(["systemctl", "try-restart", "corosync-qnetd*"])  # the installation leaves it running
+    await wait_for_clusters(lab, name, progress)
+    _drop_apt_state(lab, name)
+
+
+async def reboot_witness(lab: Deployment, name: str, progress: Progress) -> None:
+    """Reboot the witness, if every cluster that uses it can do without its vote."""
+    await refuse_without_spare_vote(lab, name)
+    await reboot_machine(lab.machine(name), progress)
+    await wait_for_clusters(lab, name, progress)
+
+
+async def find_reboots_due(lab: Deployment, names: Sequence[str]) -> list[str]:
+    """Return those of the machines that need a reboot."""
+    due = await together(*(needs_reboot(lab.machine(name)) for name in names))
+    return [name for name, needs in zip(names, due, strict=True) if needs]
+
+
+def _drop_apt_state(lab: Deployment, name: str) -> None:
+    if isinstance(apt := _apt_state(lab, name), AptState):
+        shutil.rmtree(apt.root)
+
+
+def _apt_state(lab: Deployment, node: str) -> AptState | OwnApt:
+    return OwnApt() if lab.topology.on_servers else AptState(lab.path / "packages" / node)
+
+
+def node_under_way(lab: Deployment, cluster: Cluster) -> str | None:
+    """Return the node whose update was begun, and not ended."""
+    file = _memory(lab, cluster)
+    return str(json.loads(file.read_text())) if file.exists() else None
+
+
+def _memory(lab: Deployment, cluster: Cluster) -> Path:
+    return lab.path / f"update-{cluster.name}.json"

@@ -1,0 +1,142 @@
+"""An instance goes to a newer major version: while it serves, or by ``pg_upgrade --link``."""
+
+import time
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Literal
+
+from tuchanka.cluster.deployment.folder import keep_topology, with_version
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.recorded import as_applied
+from tuchanka.cluster.deployment.recording import record_nodes
+from tuchanka.errors import InputError
+from tuchanka.manage.moves import engine, record
+from tuchanka.manage.moves.engine import Handed
+from tuchanka.manage.moves.record import Move
+from tuchanka.manage.operations.archive import back_up
+from tuchanka.manage.operations.outage import Gap, Watched, watch_outage
+from tuchanka.manage.upgrade import in_place, link, logical
+from tuchanka.manage.upgrade.by_hand import ByHand, set_by_hand
+from tuchanka.manage.upgrade.link import Upgrade
+from tuchanka.topology.load import parse
+from tuchanka.topology.types import Cluster, Instance
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeWish:
+    """Which instance goes ``to`` which version, how, and how long its cutover may take."""
+
+    cluster: Cluster
+    instance: Instance
+    to: int
+    method: Literal["logical", "physical", "link"] = "logical"
+    budget_s: float = 2.0
+
+
+async def find_set_by_hand(lab: Deployment, wish: UpgradeWish) -> ByHand:
+    """Return what was set by hand, and whether the new version has it, too."""
+    _move_under_way(lab, wish)
+    if wish.to <= wish.instance.postgresql:
+        return ByHand((), ())
+    return await set_by_hand(lab, wish.instance, replace(wish.instance, postgresql=wish.to).paths)
+
+
+def _move_under_way(lab: Deployment, wish: UpgradeWish) -> Move | None:
+    """Return the move of this upgrade, if it was begun.
+
+    Raises:
+        InputError: the instance is in another one.
+    """
+    name = wish.instance.name
+    move = record.known(lab.path, name)
+    if move and (wish.method == "link" or move.target != f"{name}@{wish.to}"):
+        what = f"is being moved from {move.source} to {move.target}"
+        raise InputError(what, where=name, hint=f"end that first: 'tuchanka move finish {name}'")
+    return move
+
+
+def _new_topology(lab: Deployment, wish: UpgradeWish) -> str:
+    """Return the text that the lab keeps afterwards; asked first, as what can't be written down isn't begun."""
+    text = lab.folder.topology_file.read_text(encoding="utf-8")
+    return with_version(text, wish.cluster.name, replace(wish.instance, postgresql=wish.to))
+
+
+async def _begin(lab: Deployment, wish: UpgradeWish, progress: Progress) -> Move:
+    if wish.method == "physical":
+        await logical.check_data_files(lab, wish.instance, wish.to)
+    await link.plan(lab, wish.cluster, wish.instance, wish.to)
+    _new_topology(lab, wish)
+    return await logical.begin_upgrade(lab, wish.instance, wish.to, progress)
+
+
+async def check_online(lab: Deployment, wish: UpgradeWish, progress: Progress) -> None:
+    """Refuse what ``upgrade_online`` would refuse, and leave nothing of that."""
+    if _move_under_way(lab, wish) is None:
+        await logical.finish(lab, await _begin(lab, wish, progress))
+
+
+async def upgrade_online(
+    lab: Deployment, wish: UpgradeWish, progress: Progress, *, measure: bool = True
+) -> Watched[tuple[Move, Handed]]:
+    """Copy everything into the new version while the old one serves, let it take the place, and compare both.
+
+    The old version follows then; ``move`` has the way back, and the end.
+    """
+    move = _move_under_way(lab, wish) or await _begin(lab, wish, progress)
+    lab, move = await in_place.settle(lab, move, logical.versions(lab, move), progress)
+    if move.serving == move.target:
+        cutover = Watched((lab, move, 0.0), time.monotonic(), None)
+    else:
+        move = await logical.ensure(lab, move, progress)
+        if wish.method == "physical" and not move.timelines:
+            move = await logical.copy_data_files(lab, move, progress)
+        move = await engine.follow(lab, move, progress)
+        cluster = lab.topology.cluster_with_instance(move.name)
+        act = partial(in_place.hand, lab, move, logical.versions(lab, move), wish.budget_s, progress)
+        cutover = await watch_outage(lab, cluster, cluster.instance(move.name), act, progress, measure=measure)
+    lab, move, gap_s = cutover.result
+    await record_nodes(lab, lab.topology.cluster_with_instance(move.name))
+    handed = Handed(gap_s, *await engine.compare_served(lab, move, progress))
+    return Watched((move, handed), cutover.began, cutover.gap)
+
+
+@dataclass(frozen=True, slots=True)
+class LinkPlan:
+    """An upgrade that pg_upgrade has checked, or that was begun; ``lost`` is what it doesn't bring along."""
+
+    wish: UpgradeWish
+    upgrade: Upgrade
+    lost: tuple[str, ...]
+
+
+async def plan_link(lab: Deployment, wish: UpgradeWish, progress: Progress) -> LinkPlan:
+    """Have pg_upgrade check the running server; ``upgrade_by_link`` or ``drop_link`` has to follow."""
+    _move_under_way(lab, wish)
+    upgrade = await link.plan(lab, wish.cluster, wish.instance, wish.to)
+    _new_topology(lab, wish)
+    if upgrade.begun:
+        return LinkPlan(wish, upgrade, ())
+    await link.check(lab, wish.cluster, wish.instance, upgrade, progress)
+    return LinkPlan(wish, upgrade, await link.find_losses(lab, wish.instance, upgrade))
+
+
+async def drop_link(lab: Deployment, plan: LinkPlan) -> None:
+    """Remove what the check has left; an upgrade that was begun stays."""
+    if not plan.upgrade.begun:
+        await link.forget(lab, plan.wish.instance, plan.upgrade)
+
+
+async def upgrade_by_link(lab: Deployment, plan: LinkPlan, progress: Progress) -> Gap | None:
+    """Make a backup, and upgrade without a way back; return the outage, unless an earlier call had begun it."""
+    cluster, instance, upgrade = plan.wish.cluster, plan.wish.instance, plan.upgrade
+    text = _new_topology(lab, plan.wish)
+    if not upgrade.begun and lab.topology.archive is not None and instance.archive:
+        await back_up(lab, instance, upgrade.node, "diff", progress)
+    act = partial(link.carry_out, lab, cluster, instance, upgrade, progress)
+    done = await watch_outage(lab, cluster, instance, act, progress, measure=not upgrade.begun)
+    keep_topology(lab.folder, text, lab.snapshots())
+    upgraded = parse(text, lab.topology.source, lab.folder.topology_folder, existing=True)
+    await record_nodes(lab.at(replace(as_applied(lab.folder, upgraded), ssh=lab.topology.ssh)), cluster)
+    await link.clean(lab, instance, upgrade, progress)
+    return done.gap

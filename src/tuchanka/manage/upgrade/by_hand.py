@@ -1,0 +1,145 @@
+"""What people have set on an instance's nodes goes along when its files are made anew, as for its next version.
+
+That is what differs from the files as they were rendered: lines of ``postgresql.conf`` and ``pg_hba.conf``, and what
+``ALTER SYSTEM`` has written. A setting that the server doesn't know or take is left out, and named before.
+"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from difflib import SequenceMatcher
+
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.files import File
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Node, Runner
+from tuchanka.topology.types import Instance
+from tuchanka.waiting import together
+
+SETTINGS = "postgresql.conf"
+SYSTEM = "postgresql.auto.conf"
+# The cluster itself says whom a server follows, and until when.
+OF_CLUSTER = re.compile(r"\s*(primary_conninfo|primary_slot_name|restore_command|recovery_\w+)\b")
+# Arguments: the server's program and a line. Says what is wrong with that.
+TRY = """\
+file=$(mktemp) && printf "%s = '/dev/null'\\n" data_directory hba_file ident_file > "$file" || exit 0
+printf '%s\\n' "$1" >> "$file"
+"$0" -C port --config-file="$file" 2>&1 > /dev/null; status=$?; rm -f "$file"; exit $status
+"""
+
+
+# --- Pure
+
+
+def merged(rendered: str, found: str, now: str) -> str:
+    """Return the text of ``now`` with all that was changed by hand in ``found``, which was ``rendered`` once."""
+    was, there, lines = (text.splitlines() for text in (rendered, found, now))
+    for kind, begin, end, first, last in reversed(SequenceMatcher(None, was, there, autojunk=False).get_opcodes()):
+        if kind == "equal":
+            continue
+        gone = [line for line in was[begin:end] if line.strip() and line in lines]
+        before = (lines.index(line) + 1 for line in reversed(was[:begin]) if line.strip() and line in lines)
+        place = lines.index(gone[0]) if gone else next(before, 0)
+        lines[place:place] = there[first:last]
+        for line in gone:
+            lines.remove(line)
+    return "".join(f"{line}\n" for line in lines)
+
+
+def added(rendered: str, found: str) -> list[str]:
+    """Return the lines that say something, and were written by hand."""
+    known = {*map(str.strip, rendered.splitlines())}
+    lines = [line.strip() for line in found.splitlines()]
+    return [line for line in lines if line and not line.startswith("#") and line not in known]
+
+
+# --- On the nodes
+
+
+@dataclass(frozen=True, slots=True)
+class ByHand:
+    """What was set by hand, in words, and goes along; and what the new version doesn't take."""
+
+    kept: tuple[str, ...]
+    left: tuple[str, ...]
+
+
+async def set_by_hand(lab: Deployment, instance: Instance, new: InstancePaths) -> ByHand:
+    """Return what was set by hand for the instance, on any of its nodes.
+
+    What ``ALTER SYSTEM`` wrote is a node's own: the new version gets that of the primary.
+    """
+
+    async def one(name: str) -> ByHand:
+        node, rendered, old = lab.machine(name), machine_files(lab.topology, name), instance.paths
+        kept, left = list[str](), list[str]()
+        for path, file in rendered.items():
+            if not path.startswith(f"{old.config}/"):
+                continue
+            lines = added(file.content, await _read(node, path) or file.content)
+            wrong = await _wrong(node, new, lines) if path.endswith(f"/{SETTINGS}") else {}
+            kept += [f"{path.rpartition('/')[2]}: {line}" for line in lines if line not in wrong]
+            left += [f"{line}: {why}" for line, why in wrong.items()]
+        lines = _system(await _read(node, f"{old.data}/{SYSTEM}"))
+        wrong = await _wrong(node, new, lines)
+        standby = (await node.run(["test", "-e", f"{old.data}/standby.signal"], check=False)).status == 0
+        wrong |= {line: f"{name} is a standby" for line in lines if standby}
+        kept += [f"ALTER SYSTEM: {line}" for line in lines if line not in wrong]
+        left += [f"ALTER SYSTEM: {line}: {why}" for line, why in wrong.items()]
+        return ByHand(tuple(kept), tuple(left))
+
+    found = await together(*map(one, instance.nodes))
+    kept = dict.fromkeys(line for each in found for line in each.kept)
+    left = dict.fromkeys(line for each in found for line in each.left if line.rpartition(": ")[0] not in kept)
+    return ByHand(tuple(kept), tuple(left))
+
+
+async def with_changes(
+    node: Node, old: Instance, new: Instance, before: Mapping[str, File], files: Mapping[str, File]
+) -> dict[str, File]:
+    """Return the files with all that was changed by hand in those of ``before``, as far as the version takes it."""
+    found = dict(files)
+    for path, file in files.items():
+        folder, _, name = path.rpartition("/")
+        was = before.get(f"{old.paths.config}/{name}")
+        if folder != new.paths.config or was is None:
+            continue
+        there = await _read(node, f"{old.paths.config}/{name}")
+        if there is None or there == was.content:
+            continue
+        if name == SETTINGS:
+            wrong = await _wrong(node, new.paths, added(was.content, there))
+            there = "".join(f"{line}\n" for line in there.splitlines() if line.strip() not in wrong)
+        found[path] = File(merged(was.content, there, file.content), file.mode, file.owner, file.group)
+    return found
+
+
+async def take_system_settings(machine: Node, old: InstancePaths, new: InstancePaths) -> None:
+    """Let the empty data directory of the new version have what ``ALTER SYSTEM`` has set in the old one."""
+    lines = _system(await _read(machine, f"{old.data}/{SYSTEM}"))
+    wrong = await _wrong(machine, new, lines)
+    text = "".join(f"{line}\n" for line in lines if line not in wrong)
+    if text:
+        await machine.run(["sh", "-c", 'cat >> "$0"', f"{new.data}/{SYSTEM}"], stdin=text.encode(), user="postgres")
+
+
+def _system(text: str | None) -> list[str]:
+    return [line for line in added("", text or "") if not OF_CLUSTER.match(line)]
+
+
+async def _read(node: Runner, path: str) -> str | None:
+    done = await node.run(["cat", "--", path], user="postgres", check=False)
+    return done.stdout if done.status == 0 else None
+
+
+async def _wrong(node: Runner, paths: InstancePaths, lines: list[str]) -> dict[str, str]:
+    """Return the lines that the version's server doesn't take, and why."""
+    wrong = {}
+    for line in lines:
+        trying = ["sh", "-c", TRY, f"{paths.programs}/postgres", line]
+        done = await node.run(trying, user="postgres", check=False)
+        if done.status != 0:
+            told = re.search(r"LOG:  (?!skipping)(.*?)(?: in file .*)?$", done.stdout, re.MULTILINE)
+            wrong[line] = told[1] if told else "it is refused"
+    return wrong

@@ -1,0 +1,263 @@
+"""Upgrades an instance while it serves: a move to servers of the new version on the same nodes, which take its place.
+
+The new servers run beside the old ones and follow them (``moves``). At the cut the old ones stop, and the new ones
+start again on the instance's port. The node, the VIP and the port stay, so clients only connect again. Then the old
+version runs beside the new one and follows it: the way back is the same, and loses nothing either.
+
+The first copy can be made of the data files, which is quicker where there is much: a base backup of the primary
+becomes a subscriber by pg_createsubscriber, and then of the new version by pg_upgrade, which keeps subscriptions
+since PostgreSQL 17. From then on it follows like any other copy. Source: pg_createsubscriber(1); pg_upgrade(1),
+"Prepare for subscriber upgrades".
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+
+from tuchanka.cluster.deployment.folder import keep_topology, with_version
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.errors import InputError, LabError, TuchankaError
+from tuchanka.files import File
+from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
+from tuchanka.machines.base import Node
+from tuchanka.manage.moves import engine, hand_over, record
+from tuchanka.manage.moves import statements as sql
+from tuchanka.manage.moves.copying import GENERATED_SINCE, forget_slots, let_follow, silence
+from tuchanka.manage.moves.global_objects import let_follow as let_follow_others
+from tuchanka.manage.moves.guards import must_serve
+from tuchanka.manage.moves.plan import Request, begin_move
+from tuchanka.manage.moves.record import Move
+from tuchanka.manage.moves.side import Side, databases_of, in_other_version, let_in, side_of
+from tuchanka.manage.upgrade import new_version as servers
+from tuchanka.manage.upgrade.new_version import adopt, put_files, with_instance
+from tuchanka.postgres import pg_ctl, pg_upgrade, storage
+from tuchanka.postgres.base_backup import base_backup
+from tuchanka.postgres.psql import psql
+from tuchanka.postgres.recover import RECOVER_S
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import together
+
+
+@dataclass(frozen=True, slots=True)
+class SamePort:
+    """An instance in the version that serves, and in the one that follows, both on the instance's own port.
+
+    An ``Endpoint``: that port, on the same nodes, behind the same VIP.
+    """
+
+    cluster: Cluster
+    serving: Instance
+    following: Instance
+
+    @property
+    def clusters(self) -> tuple[Cluster, ...]:
+        """The instance's."""
+        return (self.cluster,)
+
+    @property
+    def port(self) -> int:
+        """The instance's."""
+        return self.following.port
+
+    async def prepare(self, lab: Deployment, old: Side, new: Side) -> None:
+        """Both versions run already."""
+
+    async def take_back(self, lab: Deployment) -> None:
+        """See ``prepare``."""
+
+    async def home(self, lab: Deployment) -> str:
+        """Return the node whose data is a primary's."""
+        for name in self.following.nodes:
+            signal = f"{self.following.paths.data}/standby.signal"
+            if (await lab.machine(name).run(["test", "-e", signal], check=False)).status != 0:
+                return name
+        what = f"has no primary of PostgreSQL {self.following.postgresql}"
+        raise LabError(what, where=self.following.name, hint="restore one")
+
+    async def swap(self, lab: Deployment, home: str) -> None:
+        """Let the following version's server run on the instance's port of a node."""
+        machine = lab.machine(home)
+        if await pg_ctl.port(machine, self.following.paths) != self.port:
+            await together(servers.stop_server(machine, self.serving), servers.stop_server(machine, self.following))
+            await pg_ctl.start_to_stay(machine, self.following.paths)
+
+    async def adopt(self, lab: Deployment, home: str, progress: Progress) -> Deployment:
+        """Let the standbys follow, and the stack and the lab know the version; what served runs beside it then."""
+        with progress.step("swap", self.cluster.name):
+            await together(*(self.swap(lab, name) for name in self.following.nodes if name != home))
+        with progress.step("adopt", self.cluster.name) as note:
+            await adopt(lab, self.cluster, self.serving, self.following, note)
+        text = lab.folder.topology_file.read_text(encoding="utf-8")
+        keep_topology(lab.folder, with_version(text, self.cluster.name, self.following), lab.snapshots())
+        left = in_other_version(self.following, self.serving.postgresql)
+        await servers.start_servers(lab, left, home, left.nodes)
+        return lab.at(with_instance(lab.topology, self.following))
+
+
+def versions(lab: Deployment, move: Move) -> SamePort:
+    """Return the instance in both versions."""
+    cluster = lab.topology.cluster_with_instance(move.name)
+    instance = cluster.instance(move.name)
+    serving, following = (int(name.partition("@")[2]) for name in (move.serving, move.following))
+    return SamePort(cluster, replace(instance, postgresql=serving), replace(instance, postgresql=following))
+
+
+async def begin_upgrade(lab: Deployment, instance: Instance, to: int, progress: Progress) -> Move:
+    """Make servers of the new version, and return the move to them; ``engine.follow`` copies.
+
+    Raises:
+        LabError: it can't be done without a loss.
+    """
+    source = await side_of(lab, f"{instance.name}@{instance.postgresql}")
+    await _make(lab, replace(instance, postgresql=to), source.machine.name, progress)
+    target = await side_of(lab, f"{instance.name}@{to}")
+    limits = await databases_of(source)
+    del limits["postgres"]
+    try:
+        return await begin_move(lab, Request(instance.name, source, target, limits))
+    except TuchankaError:
+        await servers.remove_servers(lab, in_other_version(instance, to))
+        raise
+
+
+async def _make(lab: Deployment, new: Instance, primary: str, progress: Progress) -> None:
+    cluster = lab.topology.cluster_with_instance(new.name)
+    with progress.step("prepare", f"PostgreSQL {new.postgresql}"):
+        await put_files(lab, cluster, with_instance(lab.topology, new), below=new.paths.config)
+        publisher = await side_of(lab, new.name)
+        await let_in(lab, publisher, publisher)
+        await servers.make_servers(lab, in_other_version(new, new.postgresql), primary)
+
+
+async def ensure(lab: Deployment, move: Move, progress: Progress) -> Move:
+    """Make the servers that follow anew where they are gone, as after a node's reset; the copy begins anew then."""
+    try:
+        await side_of(lab, move.following)
+    except LabError:
+        serving = await side_of(lab, move.serving)
+        await _make(lab, versions(lab, move).following, serving.machine.name, progress)
+        move = replace(move, state="copying", timelines={})
+        record.write(lab.path, move)
+    return move
+
+
+async def finish(lab: Deployment, move: Move, note: Note = lambda _: None) -> None:
+    """End the upgrade: the version that follows is removed, and all that the move has made.
+
+    In that order: while it runs, it makes its slots anew.
+    """
+    both = versions(lab, move)
+    await must_serve(await side_of(lab, move.serving), move)
+    await servers.remove_servers(lab, in_other_version(both.serving, both.following.postgresql))
+    await engine.strip(lab, move, note)
+    record.forget(lab.path, move)
+
+
+SINCE = 17
+TABLESPACES = "select spcname from pg_tablespace where pg_tablespace_location(oid) <> '' limit 1"
+# The publisher's own user, by its socket; what a move holds there holds not us.
+PUBLISHER = f"host={PG_SOCKETS} port={{port}} user=postgres options='-c session_replication_role=replica'"
+CONF = """\
+# A copy of {instance} on its way to a newer version.
+include '{config}/postgresql.conf'
+data_directory = '{data}'
+external_pid_file = ''
+primary_conninfo = 'host={sockets} port={port} user=postgres'
+synchronous_standby_names = ''
+archive_mode = off
+# Neither jobs nor triggers of the copy may do anything.
+shared_preload_libraries = ''
+session_replication_role = replica
+"""
+
+
+async def check_data_files(lab: Deployment, instance: Instance, to: int) -> None:
+    """Refuse what can't be done with data files.
+
+    Raises:
+        InputError: the instance's version has no pg_createsubscriber, or it has tablespaces.
+        LabError: the new version can't read its catalogue.
+    """
+    if instance.postgresql < SINCE:
+        what = f"has PostgreSQL {instance.postgresql}, whose data files can't become a subscriber's"
+        raise InputError(what, where=instance.name, hint="take --method logical, or link")
+    old = await side_of(lab, instance.name)
+    if (await psql(old.machine, old.port, TABLESPACES)).stdout.strip():
+        # A copy on the same node would need the same locations.
+        what = "has tablespaces outside of its data directory, of which no second copy fits on a node"
+        raise InputError(what, where=instance.name, hint="take --method logical, or link")
+    await pg_upgrade.check_release(old.machine, old.paths, old.port, replace(instance, postgresql=to).paths)
+
+
+async def copy_data_files(lab: Deployment, move: Move, progress: Progress) -> Move:
+    """Replace the servers that follow by copies of the data files that do, too; return the move as it is kept.
+
+    Raises:
+        LabError: pg_upgrade refuses.
+        CommandFailed, DeadlineExceeded: another step failed; the next call begins anew.
+    """
+    old, new = await engine.sides(lab, move)
+    machine, home = old.machine, old.machine.name
+    half = old.paths.beside(".copy")
+    with progress.step("base backup", home) as note:
+        await _remove_copy(machine, half)
+        for database in move.databases:
+            await let_follow(old, database, note, generated=new.paths.version >= GENERATED_SINCE)
+            await psql(machine, old.port, sql.OURS + sql.forget_copies(), database=database)
+        await forget_slots(old, move.databases)
+        await base_backup(machine, half, PG_SOCKETS, old.port, user="postgres")
+        await _configure_copy(machine, old, half)
+    with progress.step("pg_createsubscriber", home):
+        await machine.run(
+            createsubscriber_command(old, half, new.name, move.databases), user="postgres", timeout=RECOVER_S
+        )
+    with progress.step("pg_upgrade", home):
+        await pg_upgrade.make_work_folder(machine, new.paths)
+        await servers.make_empty(lab, new.instance, home)
+        await pg_upgrade.link(machine, half, new.paths)
+        await servers.start_servers(lab, new.instance, home, (home,))
+        await _remove_copy(machine, half)
+        await storage.remove(machine, pg_upgrade.work_folder(new.paths))
+    with progress.step("follow", home):
+        await psql(machine, new.port, hand_over.let_jobs_rest(move.databases) + let_follow_others(move.databases))
+        for database in move.databases:
+            await silence(new, database)
+            await psql(machine, new.port, sql.OURS + sql.adopt(old.connection(database)), database=database)
+            await psql(machine, old.port, sql.OURS + sql.forget_copies(), database=database)
+        await servers.make_standbys(lab, new.instance, home)
+    return await engine.begun(lab, move)
+
+
+def createsubscriber_command(old: Side, half: InstancePaths, follower: str, databases: Iterable[str]) -> list[str]:
+    """Return the command that makes subscribers of the databases of the copy ``half``. Pure.
+
+    Each gets a publication and a subscription of its own name, because one name is not taken twice.
+    """
+    each = [
+        (
+            f"--database={database}",
+            f"--publication={sql.copy_name(number)}",
+            f"--subscription={sql.copy_name(number)}",
+            f"--replication-slot={sql.slot(database, follower)}",
+        )
+        for number, database in enumerate(databases)
+    ]
+    return [
+        *(f"{half.programs}/pg_createsubscriber", f"--pgdata={half.data}"),
+        f"--config-file={half.config}/postgresql.conf",
+        f"--publisher-server={PUBLISHER.format(port=old.port)}",
+        f"--socketdir={PG_SOCKETS}",
+        *(word for words in each for word in words),
+    ]
+
+
+async def _configure_copy(machine: Node, old: Side, half: InstancePaths) -> None:
+    config, name = old.paths.config, old.instance.name
+    text = CONF.format(instance=name, config=config, data=half.data, sockets=PG_SOCKETS, port=old.port)
+    file = File(text, mode=0o640, owner="postgres", group="postgres")
+    await machine.put({f"{half.config}/postgresql.conf": file})
+
+
+async def _remove_copy(machine: Node, half: InstancePaths) -> None:
+    await storage.remove(machine, half.data)
+    await storage.remove_config(machine, half)

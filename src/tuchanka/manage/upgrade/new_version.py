@@ -1,0 +1,188 @@
+"""Servers of another major version on an instance's nodes: beside the old ones, and then in their place."""
+
+from dataclasses import replace
+
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.cluster.state import ClusterState
+from tuchanka.directories import parent_of
+from tuchanka.errors import InputError
+from tuchanka.instance_paths import overlap
+from tuchanka.machines.base import Node
+from tuchanka.manage.moves.side import PASSWORD_FILE
+from tuchanka.manage.upgrade.by_hand import take_system_settings, with_changes
+from tuchanka.manage.upgrade.maintenance import reconfigurer_of, set_maintenance
+from tuchanka.postgres import pg_ctl, storage
+from tuchanka.postgres.base_backup import base_backup
+from tuchanka.postgres.psql import psql
+from tuchanka.postgres.replicator import tls_options
+from tuchanka.services.archive.service import SERVER
+from tuchanka.services.extensions import created
+from tuchanka.stacks.common.instance import initdb, replicator_sql
+from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.waiting import together
+
+
+async def adopt(
+    lab: Deployment, cluster: Cluster, instance: Instance, upgraded: Instance, note: Note = lambda _: None
+) -> ClusterState:
+    """Make the stack and every file of the nodes know ``upgraded``, and wait until the cluster is healthy with it.
+
+    Each node of the instance has a data directory of the new version; the new servers run on the old one's port, or
+    all are stopped. None that runs is stopped or restarted. The old version's folders are left where they are. The
+    topology that the lab keeps is the caller's business (``lab.folder``).
+
+    Safe to repeat; killed, it may leave the cluster in maintenance.
+
+    Raises:
+        DeadlineExceeded: the cluster wasn't healthy in time; the message says why not.
+    """
+    await set_maintenance(lab, cluster, "on", note)
+    note("files")
+    await put_files(lab, cluster, with_instance(lab.topology, upgraded))
+    # Or ``plan`` would say that its files are newer than what it has read; a server that is stopped reads them later.
+    reload = [f"{upgraded.paths.programs}/pg_ctl", "reload", "--pgdata", upgraded.paths.data]
+    if_it_runs = ["sh", "-c", f'! {pg_ctl.runs(upgraded.paths.data)} || exec "$@"', "reload", *reload]
+    await together(*(lab.machine(node).run(if_it_runs, user="postgres") for node in upgraded.nodes))
+    note("parameters")
+    await reconfigurer_of(lab, cluster).adopt_version(lab, cluster, upgraded)
+    # To the topology as it was, the new version's servers are strangers on the instance's port.
+    adopted = lab.at(with_instance(lab.topology, upgraded))
+    return await set_maintenance(adopted, adopted.topology.cluster(cluster.name), "off", note)
+
+
+async def put_files(lab: Deployment, cluster: Cluster, now: Topology, *, below: str = "/") -> None:
+    """Put every file (below a folder) on the nodes that is another one with the topology ``now``.
+
+    What was changed by hand in the instances' files goes along.
+    """
+
+    async def on_machine(node: Node) -> None:
+        before, after = machine_files(lab.topology, node.name), machine_files(now, node.name)
+        files = {path: file for path, file in after.items() if before.get(path) != file and path.startswith(below)}
+        for instance in now.cluster(cluster.name).instances:
+            if node.name in instance.nodes:
+                await own_folders(node, instance)
+                old = lab.topology.cluster(cluster.name).instance(instance.name)
+                files = await with_changes(node, old, instance, before, files)
+        await node.put(files)
+        # The units of services name folders of the data; the archive's server reads its configuration when it starts.
+        await node.run(["systemctl", "daemon-reload"])
+        if lab.topology.archive is not None:
+            await node.run(["systemctl", "try-restart", SERVER])
+
+    await together(*(on_machine(node) for node in lab.nodes(cluster)))
+
+
+async def own_folders(node: Node, instance: Instance) -> None:
+    """Make the folders that the instance's version has its own in, as Debian's packages do."""
+    await storage.run_as_root(node, "give", (parent_of(instance.paths.config),))
+    await storage.make_parents(node, instance.paths)
+
+
+def refuse_shared_directories(topology: Topology, new: Instance) -> None:
+    """Go on only where another version of an instance has directories of its own. Pure.
+
+    Raises:
+        InputError: one is in use by the version in the topology, or by another instance.
+    """
+    for key, path in zip(("data_directory", "wal_directory"), new.paths.storage, strict=False):
+        for other in topology.cluster_with_instance(new.name).instances:
+            is_itself = (other.name, other.postgresql) == (new.name, new.postgresql)
+            if is_itself or not set(other.nodes) & set(new.nodes):
+                continue
+            if any(overlap(path, taken) for taken in other.paths.storage):
+                table = f'{other.postgresql} = "{path}", {new.postgresql} = "{path}-{new.postgresql}"'
+                hint = f"set {key} = {{ {table} }}" if other.name == new.name else f"change {key}"
+                what = f"PostgreSQL {new.postgresql} needs a directory of its own, and {path} is in use"
+                raise InputError(what, where=new.name, hint=f"{hint}, and run 'tuchanka apply'")
+
+
+def with_instance(topology: Topology, upgraded: Instance) -> Topology:
+    """Return the topology with this instance in place of the one of its name. Pure."""
+    return replace(
+        topology,
+        clusters=tuple(
+            replace(
+                cluster,
+                instances=tuple(
+                    upgraded if instance.name == upgraded.name else instance for instance in cluster.instances
+                ),
+            )
+            for cluster in topology.clusters
+        ),
+    )
+
+
+# The archive is the other version's, and so are the standbys that a commit waits for.
+ALONE = "-c archive_mode=off -c synchronous_standby_names="
+STOP_S = 60.0
+
+
+async def make_servers(lab: Deployment, new: Instance, primary: str) -> None:
+    """Make empty servers of the version on every node, whatever an earlier call has left; ``primary`` is a node."""
+    machine = lab.machine(primary)
+    await make_empty(lab, new, primary)
+    await start_servers(lab, new, primary, (primary,))
+    await psql(machine, new.port, replicator_sql(lab.secrets().replication))
+    # Its jobs come with the databases.
+    for extension in created(new):
+        await psql(machine, new.port, extension.statements, database=extension.database)
+    await make_standbys(lab, new, primary)
+
+
+async def make_empty(lab: Deployment, new: Instance, primary: str) -> None:
+    """Stop the version's servers, remove their data, and make an empty data directory on ``primary``."""
+    refuse_shared_directories(lab.topology, new)
+    await together(*(_clear(lab.machine(name), new) for name in new.nodes))
+    await own_folders(lab.machine(primary), new)
+    await initdb(lab.machine(primary), new.paths, lab.topology.locale)
+    old = lab.topology.cluster_with_instance(new.name).instance(new.name)
+    await take_system_settings(lab.machine(primary), old.paths, new.paths)
+
+
+async def make_standbys(lab: Deployment, new: Instance, primary: str) -> None:
+    """Copy the running server on ``primary`` to the instance's other nodes, and start its standbys there."""
+    address = str(lab.topology.machine(primary).address)
+
+    async def standby(name: str) -> None:
+        node = lab.machine(name)
+        await own_folders(node, new)
+        await base_backup(node, new.paths, address, new.port)
+        await start_servers(lab, new, primary, (name,))
+
+    await together(*(standby(name) for name in new.nodes if name != primary))
+
+
+async def start_servers(lab: Deployment, new: Instance, primary: str, names: tuple[str, ...]) -> None:
+    """Start the servers on these nodes; all but that on ``primary`` are its standbys."""
+    source = f"host={lab.topology.machine(primary).address} port={new.port} user=replicator passfile={PASSWORD_FILE}"
+
+    async def on_machine(name: str) -> None:
+        tls = await tls_options(lab.machine(name), new.paths)
+        follows = f"-c primary_conninfo='{source} application_name={name}{tls}'"
+        await pg_ctl.start_to_stay(lab.machine(name), new.paths, settings=f"-p {new.port} {ALONE} {follows}")
+
+    await together(*map(on_machine, names))
+
+
+async def stop_server(machine: Node, instance: Instance) -> None:
+    """Stop the version's server on a node, if one runs."""
+    await pg_ctl.stop(machine, instance.paths, timeout=STOP_S, check=False)
+
+
+async def _clear(machine: Node, new: Instance) -> None:
+    await stop_server(machine, new)
+    await storage.remove(machine, *new.paths.storage)
+
+
+async def remove_servers(lab: Deployment, new: Instance) -> None:
+    """Stop the servers, and remove their data and configuration."""
+    refuse_shared_directories(lab.topology, new)
+
+    async def on_machine(machine: Node) -> None:
+        await _clear(machine, new)
+        await storage.remove_config(machine, new.paths)
+
+    await together(*(on_machine(lab.machine(name)) for name in new.nodes))

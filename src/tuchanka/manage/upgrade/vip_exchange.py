@@ -1,0 +1,177 @@
+"""Lets the VIPs of two instances change places, so that clients go along with a move and only connect again."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from ipaddress import IPv4Address
+from typing import Literal
+
+from tuchanka.cluster.deployment.folder import keep_topology, with_vips
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.errors import InputError
+from tuchanka.machines.base import Node
+from tuchanka.manage.moves.guards import OWN_DATABASES
+from tuchanka.manage.moves.record import Move
+from tuchanka.manage.moves.side import Side, databases_of, side_of
+from tuchanka.manage.upgrade.maintenance import reconfigurer_of, set_maintenance
+from tuchanka.manage.upgrade.new_version import put_files, with_instance
+from tuchanka.postgres.psql import psql
+from tuchanka.postgres.tls import listens_everywhere
+from tuchanka.topology.types import Cluster, Instance, Topology, Vip
+from tuchanka.waiting import together, wait_until
+
+STREAM_S = 30.0
+
+# A standby finds its primary by the VIP, which is about to be another instance's.
+LEAN = """
+select format('alter system set primary_conninfo = %L',
+  regexp_replace(current_setting('primary_conninfo'), '(^| )host=[^ ]*', '\\1host={address}')) \\gexec
+select pg_reload_conf();
+"""
+LEAN_NO_MORE = "alter system reset primary_conninfo;\nselect pg_reload_conf();\n"
+STREAMS = "select count(*) from pg_stat_wal_receiver where status = 'streaming' and sender_host = '{address}';\n"
+
+
+async def vip_pairs(lab: Deployment, move: Move) -> dict[str, str]:
+    """Return which VIPs of the source and of the target can change places, by their names.
+
+    Raises:
+        InputError: clients would not find what they want behind them.
+    """
+    source, target = (lab.topology.cluster_with_instance(name).instance(name) for name in (move.source, move.target))
+    if source.port != target.port:
+        what = f"listens on port {source.port}, and {target.name} on {target.port}"
+        raise InputError(what, where=source.name, hint="clients have to be told: cut without --take-vip")
+    for instance in (source, target):
+        if not listens_everywhere(instance):
+            hint = 'apply listen_addresses = ["*"] first, or cut without --take-vip'
+            raise InputError("does not listen on the VIPs of the other instance", where=instance.name, hint=hint)
+        there = await databases_of(await side_of(lab, instance.name))
+        if others := sorted(there.keys() - {*OWN_DATABASES, *move.databases}):
+            what = f"serves {others[0]!r} behind the same VIP, which does not move"
+            raise InputError(what, where=instance.name, hint="move the whole instance, or cut without --take-vip")
+    return {vip.name: other.name for vip, other in zip(source.vips, target.vips, strict=False)}
+
+
+def vip_changes(topology: Topology, move: Move) -> dict[IPv4Address, Vip]:
+    """Return address → the VIP that has to take its place, for the side that follows to have the clients'. Pure.
+
+    Empty where that is so already.
+    """
+    vips = {vip.name: vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips}
+    at_source = {vip.name for vip in topology.cluster_with_instance(move.source).instance(move.source).vips}
+    wanted = move.vips.values() if move.following == move.target else move.vips.keys()
+    found = dict[IPv4Address, Vip]()
+    for (vip, other), name in zip(move.vips.items(), wanted, strict=True):
+        if name not in at_source:
+            found |= {vips[vip].address: vips[other], vips[other].address: vips[vip]}
+    return found
+
+
+def with_changes(topology: Topology, found: Mapping[IPv4Address, Vip]) -> Topology:
+    """Return the topology with these VIPs in place of those with the addresses. Pure."""
+    for cluster in topology.clusters:
+        for instance in cluster.instances:
+            primary, *standbys = (found.get(vip.address, vip) for vip in instance.vips)
+            topology = with_instance(topology, replace(instance, primary_vip=primary, standby_vips=tuple(standbys)))
+    return topology
+
+
+@dataclass(frozen=True, slots=True)
+class VipExchange:
+    """The VIPs of both instances, as they were when the hand-over began, and as they are to be.
+
+    An ``Endpoint``: the addresses that clients know.
+    """
+
+    move: Move
+    topology: Topology
+
+    @property
+    def found(self) -> dict[IPv4Address, Vip]:
+        """See ``changes``."""
+        return vip_changes(self.topology, self.move)
+
+    @property
+    def clusters(self) -> tuple[Cluster, ...]:
+        """One for each side, or the same for both."""
+        found = (self.topology.cluster_with_instance(name) for name in (self.move.serving, self.move.following))
+        return tuple({cluster.name: cluster for cluster in found}.values())
+
+    @property
+    def port(self) -> int:
+        """The same for both sides."""
+        return self._instance(self.move.following).port
+
+    def _instance(self, name: str) -> Instance:
+        return self.topology.cluster_with_instance(name).instance(name)
+
+    async def prepare(self, lab: Deployment, old: Side, new: Side) -> None:
+        """Let the standbys of both sides follow their primaries by the nodes' own addresses."""
+        with_vips(lab.folder.topology_file.read_text(encoding="utf-8"), self.found)  # or it isn't begun
+        await together(*(self._lean(side, node) for side in (old, new) for node in side.others))
+
+    async def _lean(self, side: Side, node: Node) -> None:
+        address = str(self.topology.machine(side.machine.name).address)
+        await psql(node, side.port, LEAN.format(address=address))
+
+        async def streams() -> bool:
+            return (await psql(node, side.port, STREAMS.format(address=address))).stdout == "1\n"
+
+        await wait_until(streams, deadline_s=STREAM_S, interval_s=0.1, what=f"the replication to {node.name}")
+
+    async def take_back(self, lab: Deployment) -> None:
+        """Let the standbys follow their primaries by the VIPs."""
+        instances = [self._instance(name) for name in (self.move.serving, self.move.following)]
+        nodes = [(lab.machine(name), instance.port) for instance in instances for name in instance.nodes]
+        await together(*(psql(node, port, LEAN_NO_MORE) for node, port in nodes))
+
+    async def home(self, lab: Deployment) -> str:
+        """Return the node of the primary."""
+        return (await side_of(lab, self.move.following)).machine.name
+
+    async def swap(self, lab: Deployment, home: str) -> None:
+        """Take every address from its node to that of its counterpart.
+
+        For a moment both have it. That is safe, for neither lets clients in; and those who still ask the old node
+        are sent away at once.
+        """
+        states = [await lab.stack_of(cluster).observe(lab, cluster) for cluster in self.clusters]
+        holders = {vip.name: vip.nodes for state in states for vip in state.vips}
+        named = {
+            vip.address: vip.name
+            for cluster in self.clusters
+            for instance in cluster.instances
+            for vip in instance.vips
+        }
+        moves = [
+            (str(vip.address), lab.machine(old), lab.machine(new))
+            for address, vip in self.found.items()
+            for old in holders[vip.name]
+            for new in holders[named[address]]
+        ]
+        await together(*(_set_vip(lab, new, "start", address) for address, _, new in moves))
+        await together(*(_set_vip(lab, old, "stop", address) for address, old, _ in moves))
+
+    async def adopt(self, lab: Deployment, home: str, progress: Progress) -> Deployment:
+        """Let the stack, the standbys and the lab know which VIPs are whose."""
+        now = with_changes(self.topology, self.found)
+        adopted = lab.at(now)
+        for cluster in self.clusters:
+            with progress.step("adopt", cluster.name) as note:
+                await set_maintenance(lab, cluster, "on", note)
+                await put_files(lab, cluster, now)
+                await reconfigurer_of(lab, cluster).adopt_vips(lab, cluster, now.cluster(cluster.name))
+        await self.take_back(lab)
+        for cluster in self.clusters:
+            with progress.step("healthy", cluster.name) as note:
+                after = now.cluster(cluster.name)
+                await set_maintenance(adopted, after, "off", note)
+        text = lab.folder.topology_file.read_text(encoding="utf-8")
+        keep_topology(lab.folder, with_vips(text, self.found), lab.snapshots())
+        return adopted
+
+
+async def _set_vip(lab: Deployment, node: Node, action: Literal["start", "stop"], address: str) -> None:
+    stack = reconfigurer_of(lab, lab.topology.cluster_of(node.name))
+    await stack.set_vip(node, action, address, lab.topology.network.subnet.prefixlen)

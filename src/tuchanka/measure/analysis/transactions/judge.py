@@ -1,0 +1,135 @@
+"""Which anomalies break which promise of a database, what each means in its users' words, and the verdict. Pure."""
+
+from collections import Counter
+from dataclasses import dataclass
+from functools import cached_property
+
+from tuchanka.measure.analysis.transactions.cycles import ALL, READS, WRITES, cycles
+from tuchanka.measure.analysis.transactions.dependencies import (
+    Anomaly,
+    Dependencies,
+    Kind,
+    dependencies,
+    plain_anomalies,
+)
+from tuchanka.measure.analysis.transactions.failover import lost_appends, two_primaries
+from tuchanka.measure.analysis.transactions.history import History
+from tuchanka.measure.analysis.transactions.reasons import shorten
+
+ANOMALIES = {
+    "two-primaries": "two primaries: the old one took commits after the new one had, and those of one are gone",
+    "lost-append": "acknowledged commits are gone",
+    "wrong-total": "money has appeared or vanished: the accounts had another total",
+    "unwritten-element": "something was read that nobody wrote",
+    "duplicate-elements": "one write was done twice",
+    "G0": "dirty write: transactions overwrote each other, one here and the other there",
+    "G1a": "dirty read: a transaction saw what was then rolled back",
+    "G1b": "half a transaction was seen",
+    "G1c": "transactions saw each other's writes, so that none of them was first",
+    "incompatible-order": "two clients saw the same writes in orders that exclude each other",
+    "future-read": "a transaction saw its own write before it made it",
+    "internal": "a transaction didn't see its own write, or a value that changed while it ran",
+    "lost-update": "lost update: two transactions changed the same value, and neither knew of the other",
+    "G-single-item": "read skew: a transaction saw one of two changes that belong together, not the other",
+    "G-nonadjacent-item": "long fork: two clients saw two writes in opposite orders",
+    "G2-item": "write skew: each transaction decided by what the other one was changing",
+}
+"""Name → what it is in the words of those who use the database; the worst first."""
+LATE = {
+    "G0": "a write came after one that had begun when it was done",
+    "G1c": "a transaction saw what had not begun when it ended",
+    "G-single-item": "stale read: a transaction didn't see what had been committed before it began",
+    "G-nonadjacent-item": "stale read: clients didn't see what had been committed before they began",
+    "G2-item": "stale read: transactions decided by what had been changed before they began",
+}
+"""The same for cycles that need the clock: what was acknowledged is lost or late."""
+
+DIRTY = frozenset(
+    {
+        *("wrong-total", "unwritten-element", "duplicate-elements", "incompatible-order", "future-read"),
+        *("two-primaries", "G0", "G1a", "G1b", "G1c"),
+    }
+)
+SINGLE = DIRTY | {"lost-update", "G-single-item", "G-nonadjacent-item"}
+
+
+@dataclass(frozen=True, slots=True)
+class Model:
+    """What a database promises: the anomalies that it excludes, and the orders that may have no cycle.
+
+    ``strong``: nothing that was acknowledged is lost or late, either.
+    """
+
+    forbids: frozenset[str]
+    kinds: frozenset[Kind]
+    strong: bool = False
+
+
+PLAIN = {
+    "read-uncommitted": Model(frozenset({"unwritten-element", "duplicate-elements", "G0"}), WRITES),
+    "read-committed": Model(DIRTY, READS),
+    "snapshot-isolation": Model(SINGLE | {"internal"}, ALL),
+    "repeatable-read": Model(SINGLE | {"G2-item"}, ALL),
+    "serializable": Model(SINGLE | {"G2-item", "internal"}, ALL),
+}
+STRONG = {
+    "strong-read-committed": "read-committed",
+    "strong-snapshot-isolation": "snapshot-isolation",
+    "strict-serializable": "serializable",
+}
+MODELS = PLAIN | {
+    name: Model(PLAIN[plain].forbids | {"lost-append"}, PLAIN[plain].kinds | {Kind.LATER}, strong=True)
+    for name, plain in STRONG.items()
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """An anomaly that a model excludes: how often it was seen, and the example with the fewest transactions."""
+
+    times: int
+    example: Anomaly
+
+    @property
+    def name(self) -> str:
+        """Its name in the literature."""
+        return self.example.name
+
+    @property
+    def words(self) -> str:
+        """What it means."""
+        plain = self.name.removesuffix("-realtime")
+        return ANOMALIES[plain] if plain == self.name else LATE[plain]
+
+
+class Judge:
+    """A history, and what was found in it; each model is a question of its own."""
+
+    def __init__(self, history: History) -> None:
+        """Take a history that isn't added to any more."""
+        self.history = history
+
+    @cached_property
+    def graph(self) -> Dependencies:
+        """What has to come before what."""
+        return dependencies(self.history)
+
+    @cached_property
+    def plain(self) -> list[Anomaly]:
+        """What is wrong without looking at any order."""
+        lost = list(lost_appends(self.history))
+        split = two_primaries(self.history, {anomaly.cast[0] for anomaly in lost})
+        return [*plain_anomalies(self.history), *lost, *split]
+
+    def check(self, model: str) -> list[Found]:
+        """Return what breaks the model's promise."""
+        promise = MODELS[model]
+        found = [*self.plain, *cycles(self.graph, len(self.history.transactions), promise.kinds)]
+        broken = [one for one in found if one.name.removesuffix("-realtime") in promise.forbids]
+        times = Counter(one.name for one in broken)
+        examples = {
+            one.name: one for one in sorted(broken, key=lambda one: (bool(one.cast), -len(one.cast)))
+        }  # the last one of each name stays
+        worst = list(ANOMALIES)
+        names = sorted(times, key=lambda name: (worst.index(name.removesuffix("-realtime")), name))
+        return [Found(times[name], shorten(self.history, examples[name])) for name in names]

@@ -1,0 +1,395 @@
+"""The verdict on each trial: a pure function of the history.
+
+``docs/reference/measuring.md`` says in words what each figure means and what it doesn't show.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from statistics import median
+
+from tuchanka.measure.analysis.checks import CheckResult
+from tuchanka.measure.analysis.checks.catalogue import EXAMINERS, Examiner, examine
+from tuchanka.measure.analysis.checks.safety import times_back
+from tuchanka.measure.analysis.checks.service import blind_s
+from tuchanka.measure.analysis.commits import LoadFigures, commits, load_figures, seqs
+from tuchanka.measure.analysis.outages import Outage, Reads, away, caused, later_reads, outages, reads, waits
+from tuchanka.measure.analysis.phases import PHASES, POINTS, Anatomy, anatomy
+from tuchanka.measure.analysis.roles import Redundancy, dual_primary_s, handovers, redundancy, shared_s
+from tuchanka.measure.analysis.trial_record import TrialRecord, Watched, trial_records
+from tuchanka.measure.events import Event
+from tuchanka.measure.events.journal import Fencing, JournalRule, fencings
+from tuchanka.ranges import Range, length, to_ranges
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """What was tried: the trial's number, the fault and where. ``target_role`` is the instance's role there."""
+
+    trial: int
+    cluster: str
+    instance: str
+    fault: str
+    target: str
+    target_role: str
+
+
+LATE_S = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceFigures:
+    """How clients of the trial's instance fared. ``later_outages`` began after the service was stable.
+
+    ``reads_lost``: fresh reads through a standby VIP never came back. ``read_reactions`` has each VIP's, the worst is
+    ``read_reaction_s``. ``reads_back`` is how often a read showed an older row than the one before it. ``away_s``
+    is the time from the first write that failed to the first that was acknowledged again for good.
+
+    ``later_…`` is about the time after the service was stable: the longest write outage, how many reads failed or
+    were stale, and the longest time without a fresh one through the same VIP (None: it didn't end).
+    """
+
+    reaction_s: float | None
+    read_reaction_s: float | None
+    outages: int
+    later_outages: int
+    refused_s: float | None
+    hanging_s: float | None
+    reads_lost: bool
+    failed_reads: int
+    stale_reads: int
+    oldest_read_s: float | None
+    reads_back: int
+    read_reactions: dict[str, float | None]
+    away_s: float | None = None
+    later_away_s: float | None = 0.0
+    later_failed_reads: int = 0
+    later_stale_reads: int = 0
+    later_reads_away_s: float | None = 0.0
+
+    @property
+    def noticed_late(self) -> str:
+        """Return how long writes were away by themselves, in words, where clients wrote on long after the fault."""
+        if self.reaction_s is None or self.away_s is None or self.reaction_s - self.away_s < LATE_S:
+            return ""
+        return f"{self.away_s:.1f} s from the first failed write"
+
+
+@dataclass(frozen=True, slots=True)
+class CommitFigures:
+    """The commits of the trial's instance by their outcome, and what became of them (None: nobody counted)."""
+
+    acknowledged: int
+    lost: int | None
+    lost_ranges: tuple[Range, ...]
+    uncounted: int
+    warned: int
+    warned_survived: int | None
+    indeterminate: int
+    indeterminate_survived: int | None
+    refused: int
+    refused_survived: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Safety:
+    """How near two nodes came to each other, in seconds; the margin is the least of the trial's handovers."""
+
+    dual_primary_s: float | None
+    margin_s: float | None
+    margin_least_s: float | None
+    margin_most_s: float | None
+    vip_shared_s: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class Restoration:
+    """How long until all was as before; ``began``: there was a restore."""
+
+    began: bool
+    restored_s: float | None
+    redundancy_s: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class Recording:
+    """How well the recorder kept its rate: how often it was late, and its longest time without a beat."""
+
+    recorder_late: int
+    blind_s: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """What one trial showed. Seconds are floats; None where there was nothing to measure, or it couldn't be.
+
+    ``fencing`` has who was fenced after the fault, its times in seconds since then. ``predicted`` maps a phase to its
+    seconds. ``load`` is None where there was none. ``problems`` say in words why the trial isn't recovered.
+    """
+
+    subject: Subject
+    service: ServiceFigures
+    commits: CommitFigures
+    safety: Safety
+    restoration: Restoration
+    recording: Recording
+    anatomy: Anatomy
+    predicted: dict[str, float]
+    load: LoadFigures | None = None
+    fencing: tuple[Fencing, ...] = ()
+    checks: tuple[CheckResult, ...] = ()
+    problems: tuple[str, ...] = ()
+
+    @property
+    def recovered(self) -> bool:
+        """Whether the trial ended by itself, and every promise was kept."""
+        return not self.problems
+
+    @property
+    def problem(self) -> str:
+        """All problems in one line; empty where there is none."""
+        return "; ".join(self.problems)
+
+    @property
+    def predicted_s(self) -> float | None:
+        """The predicted reaction; None where nothing was predicted."""
+        return sum(self.predicted.values()) if self.predicted else None
+
+
+def judge(events: Iterable[Event], rules: Sequence[JournalRule] = ()) -> tuple[Verdict, ...]:
+    """Return the verdict on every trial of a history, in the order they started.
+
+    ``rules`` say what the journals' lines mean; without them no phase is known from a journal.
+    """
+    return tuple(judge_trial(trial, rules) for trial in trial_records(events))
+
+
+def judge_trial(
+    trial: TrialRecord, rules: Sequence[JournalRule] = (), examiners: Sequence[Examiner] = EXAMINERS
+) -> Verdict:
+    """Return the verdict on one trial."""
+    trial = replace(trial, fencings=_fencings(trial, rules) if rules else None)
+    started, injected, own = trial.started, trial.injected, trial.own
+    ours = caused(trial)
+    last = ours[-1] if ours else None
+    through = reads(trial, last)
+    again = None if injected is None else redundancy(own, injected)
+    checks = examine(trial, examiners)
+    return Verdict(
+        subject=Subject(
+            started.trial, started.cluster, started.instance, started.fault, started.target, started.target_role
+        ),
+        service=_service(trial, ours, through),
+        commits=_commits(own),
+        safety=_safety(trial),
+        restoration=_restoration(trial, again),
+        recording=Recording(len(trial.late), blind_s(trial)),
+        anatomy=anatomy(trial, rules, *away(trial, ours), _read_back(through), again.back if again else None),
+        predicted=dict(started.predicted),
+        load=load_figures(trial),
+        fencing=_since_fault(trial),
+        checks=checks,
+        problems=tuple(_problems(trial, checks)),
+    )
+
+
+def _fencings(trial: TrialRecord, rules: Sequence[JournalRule]) -> tuple[Fencing, ...]:
+    """Return who was fenced after the fault, as the journals of the trial's cluster tell."""
+    injected = trial.injected
+    if injected is None:
+        return ()
+    nodes = {node for one in trial.watched for node in one.nodes}
+    lines = [line for line in trial.journal if line.t >= injected and (not nodes or line.node in nodes)]
+    return fencings(lines, rules)
+
+
+def _since_fault(trial: TrialRecord) -> tuple[Fencing, ...]:
+    """Return the same with times in seconds since the fault."""
+    begin = trial.injected or 0.0
+    return tuple(
+        replace(one, requested=one.requested - begin, ended=_since(begin, one.ended)) for one in trial.fencings or ()
+    )
+
+
+def _service(trial: TrialRecord, ours: tuple[Outage, ...], through: tuple[Reads, ...]) -> ServiceFigures:
+    waited = waits(trial.writes, ours)
+    reads_away = {one.vip: _reads_away(trial, one) for one in through}
+    known = [seconds for seconds in reads_away.values() if seconds is not None]
+    after, later = _later(trial), later_reads(trial)
+    return ServiceFigures(
+        reaction_s=_since(*away(trial, ours)),
+        read_reaction_s=None if any(one.lost for one in through) else max(known, default=None),
+        outages=len(ours),
+        later_outages=len(after),
+        refused_s=waited.refused_s if ours else None,
+        hanging_s=waited.hanging_s if ours else None,
+        reads_lost=any(one.lost for one in through),
+        failed_reads=sum(one.failed for one in through),
+        stale_reads=sum(one.stale for one in through),
+        oldest_read_s=max((one.oldest_s for one in through), default=None),
+        reads_back=times_back(trial.reads),
+        read_reactions=reads_away,
+        away_s=ours[-1].over - ours[0].began if ours and ours[-1].over is not None else None,
+        later_away_s=_longest([_since(one.began, one.over) for one in after]),
+        later_failed_reads=sum(one.failed for one in later),
+        later_stale_reads=sum(one.stale for one in later),
+        later_reads_away_s=_longest([one.away_s for one in later]),
+    )
+
+
+def _reads_away(trial: TrialRecord, through: Reads) -> float | None:
+    """Return how long fresh reads through a VIP were away, counted as ``away`` does; None where they never were."""
+    return (through.away_s or None) if trial.started.planned else _since(trial.injected, through.back)
+
+
+def _commits(own: Watched) -> CommitFigures:
+    found = commits(own)
+    return CommitFigures(
+        acknowledged=len(seqs(own, "acknowledged")) + length((one.first, one.last) for one in own.served),
+        lost=None if found is None else len(found.lost),
+        lost_ranges=() if found is None else to_ranges(found.lost),
+        uncounted=0 if found is None else found.uncounted,
+        warned=len(seqs(own, "warned")),
+        warned_survived=None if found is None else len(found.warned_found),
+        indeterminate=len(seqs(own, "indeterminate")),
+        indeterminate_survived=None if found is None else len(found.indeterminate_found),
+        refused=len(seqs(own, "refused")),
+        refused_survived=None if found is None else len(found.refused_found),
+    )
+
+
+def _safety(trial: TrialRecord) -> Safety:
+    over = None
+    if trial.injected is not None:
+        moved = handovers(trial.probes, trial.stops, trial.injected)
+        over = min(moved, key=lambda one: one.margin_s, default=None)
+    shared = shared_s(tuple(holder for one in trial.watched for holder in one.holders))
+    return Safety(
+        dual_primary_s=dual_primary_s(trial.probes),
+        margin_s=over.margin_s if over else None,
+        margin_least_s=over.least_s if over else None,
+        margin_most_s=over.most_s if over else None,
+        vip_shared_s=max(shared.values(), default=None),
+    )
+
+
+def _restoration(trial: TrialRecord, again: Redundancy | None) -> Restoration:
+    restore = trial.restore
+    healthy = next((t for t in trial.healthy if restore and t >= restore.t), None)
+    return Restoration(
+        began=restore is not None,
+        restored_s=_since(restore.t if restore else None, healthy),
+        redundancy_s=_since(trial.injected, again.back if again else None),
+    )
+
+
+def _problems(trial: TrialRecord, checks: tuple[CheckResult, ...]) -> Iterator[str]:
+    """Yield why the trial isn't recovered. A check that couldn't be made is a problem, not a pass.
+
+    Of a trial that was interrupted that says nothing more.
+    """
+    interrupted = trial.ended is None or trial.ended.interrupted
+    if interrupted:
+        yield "the trial was interrupted"
+    elif trial.ended and trial.ended.problem:
+        yield trial.ended.problem
+    bad = {"violated"} if interrupted else {"violated", "not checked"}
+    yield from dict.fromkeys(check.detail for check in checks if check.outcome in bad)
+
+
+def _read_back(through: tuple[Reads, ...]) -> float | None:
+    """Return the worst over the VIPs; None where no read was bad, or one VIP never had a fresh read again."""
+    if any(one.lost for one in through):
+        return None
+    return max((one.back for one in through if one.back is not None), default=None)
+
+
+def _later(trial: TrialRecord) -> tuple[Outage, ...]:
+    """Return the outages that began after the service was stable, while the cluster was repaired."""
+    if trial.stable is None:
+        return ()
+    return tuple(one for one in outages(trial.writes) if one.began > trial.stable)
+
+
+def _longest(seconds: Sequence[float | None]) -> float | None:
+    """Return the longest of several times away; None where one of them didn't end."""
+    return None if None in seconds else max(filter(None, seconds), default=0.0)
+
+
+def _since(begin: float | None, end: float | None) -> float | None:
+    return None if begin is None or end is None else end - begin
+
+
+# The phases summed over trials, beside what was predicted.
+
+# A prediction that is off by more than this part of what was measured is shown as such.
+OFF = 0.25
+# Below this a phase is a matter of scheduling, and its part means nothing.
+OFF_LEAST_S = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class PhaseSum:
+    """One phase over trials: medians in seconds (None: never seen, or never predicted), and of how many trials."""
+
+    phase: str
+    measured_s: float | None
+    predicted_s: float | None
+    seen: int
+    off: bool
+
+
+@dataclass(frozen=True, slots=True)
+class AnatomySum:
+    """The trials of one fault on one role of a cluster; ``whole`` is the reaction, ``points_s`` medians of points."""
+
+    cluster: str
+    fault: str
+    target_role: str
+    trials: int
+    phases: tuple[PhaseSum, ...]
+    whole: PhaseSum
+    points_s: dict[str, float | None]
+
+
+def is_off(predicted_s: float | None, measured_s: float | None) -> bool:
+    """Whether a prediction is off by more than a quarter of what was measured (and by more than a trifle)."""
+    if predicted_s is None or measured_s is None:
+        return False
+    return abs(measured_s - predicted_s) > max(OFF * measured_s, OFF_LEAST_S)
+
+
+def sum_phases(verdicts: Iterable[Verdict]) -> tuple[AnatomySum, ...]:
+    """Return the anatomy of every cluster, fault and role, in the order of their first trials."""
+    groups: dict[tuple[str, str, str], list[Verdict]] = defaultdict(list)
+    for one in verdicts:
+        groups[one.subject.cluster, one.subject.fault, one.subject.target_role].append(one)
+    return tuple(_group(*key, own) for key, own in groups.items())
+
+
+def _group(cluster: str, fault: str, role: str, own: list[Verdict]) -> AnatomySum:
+    seen = {name for one in own for name in (*one.anatomy.seconds, *one.predicted)}
+    names = [*(phase for phase in PHASES if phase in seen), *sorted(seen.difference(PHASES))]
+    return AnatomySum(
+        cluster=cluster,
+        fault=fault,
+        target_role=role,
+        trials=len(own),
+        phases=tuple(
+            _phase_sum(name, [one.anatomy.seconds.get(name) for one in own], [one.predicted.get(name) for one in own])
+            for name in names
+        ),
+        whole=_phase_sum("reaction", [one.service.reaction_s for one in own], [one.predicted_s for one in own]),
+        points_s={point: _median([one.anatomy.points.get(point) for one in own]) for point in POINTS},
+    )
+
+
+def _phase_sum(name: str, measured: list[float | None], predicted: list[float | None]) -> PhaseSum:
+    middle, expected = _median(measured), _median(predicted)
+    seen = sum(1 for value in measured if value is not None)
+    return PhaseSum(name, middle, expected, seen, is_off(expected, middle))
+
+
+def _median(values: list[float | None]) -> float | None:
+    known = [value for value in values if value is not None]
+    return median(known) if known else None

@@ -1,0 +1,418 @@
+"""Connections by libpq itself: what psql understands works here, too; the deadlines are ours.
+
+libpq's own timeouts end in a cancel, or don't hold while it looks a name up. So names are looked up on threads that
+may be left behind, and everything else is asked for without waiting: where an answer is late, nothing is sent after
+it. A cancel could turn a commit that waits for its synchronous standby into one that is acknowledged without it.
+"""
+
+import asyncio
+import math
+import re
+import select
+import socket
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from ipaddress import ip_address
+from itertools import count
+from types import TracebackType
+from typing import Any
+
+from psycopg import OperationalError, pq
+from psycopg.conninfo import make_conninfo
+
+from tuchanka.measure.client.beat import of_commit, outcome_of, rolled_back
+from tuchanka.measure.client.target import Attempt, Target, host_and_port
+from tuchanka.measure.events import Outcome
+
+APPLICATION_NAME = "tuchanka-measure"
+WORDS = 200
+GOOD = (pq.ExecStatus.TUPLES_OK, pq.ExecStatus.COMMAND_OK)
+_PREFIX = re.compile(r'^connection to server (?:at|on socket) "[^"]*"(?: \([^)]*\))?(?:, port \d+)? failed: ')
+# A server's own words begin with their severity, in whatever language.
+_SERVER_SAID = re.compile(r"^[^\s:]+:  ")
+
+SLICE_S = 0.1
+# A login may take so long in all, unless connect_timeout says otherwise.
+LOGIN_S = 10.0
+
+
+class Deadline:
+    """So much time to be answered in. It may be entered again and again; what is left then goes on.
+
+    It counts only time in which we could have heard an answer: a busy or frozen computer of ours may not be taken for
+    a silent server. So it passes in slices, and one that took us longer counts as one.
+    """
+
+    def __init__(self, seconds: float) -> None:
+        self.left = seconds
+        self._timeout = asyncio.timeout(None)
+        self._slice: asyncio.TimerHandle | None = None
+        self._began = 0.0
+
+    async def __aenter__(self) -> None:
+        self._timeout = asyncio.timeout(None)
+        await self._timeout.__aenter__()
+        self._next()
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if self._slice:
+            self._slice.cancel()
+            self.left -= min(asyncio.get_running_loop().time() - self._began, SLICE_S)
+        await self._timeout.__aexit__(kind, error, trace)
+
+    def _next(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._began = loop.time()
+        if self.left <= 0:
+            self._slice = None
+            self._timeout.reschedule(self._began)
+        else:
+            self._slice = loop.call_later(min(SLICE_S, self.left), self._over)
+
+    def _over(self) -> None:
+        self.left -= SLICE_S
+        self._next()
+
+
+Rows = Sequence[Sequence[str | None]]
+
+
+class Unreachable(Exception):
+    """No connection could be made; ``closed``: because somebody there said so, ``by_server``: a server."""
+
+    def __init__(self, where: str, what: str, *, closed: bool = False, by_server: bool = False) -> None:
+        super().__init__(f"{where}: {what}"[:WORDS])
+        self.where, self.what, self.closed, self.by_server = where, what, closed, by_server
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """What came of one statement.
+
+    ``rows`` is None where no answer came or the server said no (``said_no``: and rolled back). ``sent`` is when the
+    statement was handed to the socket (seconds of CLOCK_MONOTONIC), None where it never was. ``warning`` is what the
+    server said against a commit that it acknowledged. ``state`` is the SQLSTATE of an error. ``late``: the answer may
+    still come. ``closed``: there was no connection, because a kernel or a server answered that it gives none.
+    """
+
+    rows: Rows | None
+    sent: float | None = None
+    said_no: bool = False
+    error: str = ""
+    warning: str = ""
+    state: str = ""
+    late: bool = False
+    closed: bool = False
+
+    @property
+    def outcome(self) -> Outcome:
+        """What became of a commit that got this answer."""
+        return outcome_of(answered=self.rows is not None, warning=self.warning, sent=self.sent, said_no=self.said_no)
+
+
+_LOOKUPS: dict[tuple[asyncio.AbstractEventLoop, str, str], asyncio.Future[list[str]]] = {}
+
+
+async def addresses_of(attempt: Attempt) -> list[str]:
+    """Return where a host is now. It is asked anew each time, or a failover by DNS would never be seen."""
+    if attempt.address or not attempt.host or attempt.host.startswith(("/", "@")):
+        return [attempt.address]
+    try:
+        return [str(ip_address(attempt.host))]
+    except ValueError:
+        pass
+    key = asyncio.get_running_loop(), attempt.host, attempt.port
+    if key not in _LOOKUPS:  # those who ask while an answer is awaited, share it
+        _LOOKUPS[key] = _on_thread(lambda: _look_up(attempt))
+        _LOOKUPS[key].add_done_callback(lambda _: _LOOKUPS.pop(key))
+    return await asyncio.shield(_LOOKUPS[key])
+
+
+def _look_up(attempt: Attempt) -> list[str]:
+    found = socket.getaddrinfo(attempt.host, None, type=socket.SOCK_STREAM)
+    return list(dict.fromkeys(str(one[4][0]) for one in found))
+
+
+def _on_thread(work: Callable[[], Any]) -> asyncio.Future[Any]:
+    """Do the work on a thread that nobody waits for at the program's end."""
+    loop = asyncio.get_running_loop()
+    future: asyncio.Future[Any] = loop.create_future()
+
+    def settle(result: Any, error: BaseException | None) -> None:
+        if future.cancelled():
+            return
+        if error is None:
+            future.set_result(result)
+        else:
+            future.set_exception(error)
+            future.exception()  # nobody may wait for it any more
+
+    def run() -> None:
+        try:
+            outcome: tuple[Any, BaseException | None] = (work(), None)
+        except (OSError, UnicodeError) as error:
+            outcome = (None, error)
+        with suppress(RuntimeError):  # the loop has ended: nobody waits any more
+            loop.call_soon_threadsafe(settle, *outcome)
+
+    threading.Thread(target=run, name="look-up", daemon=True).start()
+    return future
+
+
+class Connection:
+    """One connection, a statement at a time; ``server`` is who committed something through it the last time.
+
+    ``used`` is when its last answer came.
+    """
+
+    _numbers = count(1)
+
+    def __init__(self, pg: pq.abc.PGconn, place: str) -> None:
+        self.pg, self.place = pg, place
+        self.number = next(self._numbers)
+        self.server = ""
+        self.used = 0.0
+        self._warnings: list[str] = []
+        self._last_words = ""
+        pg.nonblocking = 1
+        pg.notice_handler = self._heed
+
+    def _heed(self, notice: pq.abc.PGresult) -> None:
+        severity = notice.error_field(pq.DiagnosticField.SEVERITY_NONLOCALIZED)
+        if severity == b"FATAL":  # unasked, it comes as a notice
+            self._last_words = _text(notice.error_field(pq.DiagnosticField.MESSAGE_PRIMARY)) or ""
+        function = _text(notice.error_field(pq.DiagnosticField.SOURCE_FUNCTION))
+        if severity == b"WARNING" and of_commit(function):
+            parts = (
+                notice.error_field(key)
+                for key in (pq.DiagnosticField.MESSAGE_PRIMARY, pq.DiagnosticField.MESSAGE_DETAIL)
+            )
+            self._warnings.append(" ".join(part.decode(errors="replace") for part in parts if part))
+
+    async def ask(self, statement: str, deadline: Deadline) -> Answer:
+        """Send a statement and return what came in time.
+
+        Where the answer is late the connection stays as it is: ``late`` goes on waiting for it.
+        """
+        loop = asyncio.get_running_loop()
+        self._warnings.clear()
+        try:
+            self.pg.send_query(statement.encode())
+            sent = loop.time()
+        except OperationalError as error:
+            return Answer(None, error=_line(str(error)))
+        try:
+            async with deadline:
+                return await self._answer(sent)
+        except TimeoutError:
+            return Answer(None, sent, error="no answer within the deadline", late=True)
+
+    async def late(self) -> None:
+        """Wait for an answer that was late, or the connection's end."""
+        await self._answer(0.0)
+
+    async def _answer(self, sent: float) -> Answer:
+        result: pq.abc.PGresult | None = None
+        try:
+            while self.pg.flush():
+                await _ready(self.pg.socket, write=True)
+            while True:
+                while self.pg.is_busy():
+                    await _ready(self.pg.socket)
+                    self.pg.consume_input()
+                following = self.pg.get_result()
+                if following is None:
+                    break
+                result = following
+        except OperationalError as error:
+            # Its last words say why the connection ended, but not what became of the commit.
+            said = _text(result.error_field(pq.DiagnosticField.MESSAGE_PRIMARY)) if result else self._last_words
+            return Answer(None, sent, error=_line(said or str(error)))
+        return self._read(result, sent)
+
+    def _read(self, result: pq.abc.PGresult | None, sent: float) -> Answer:
+        warning = "; ".join(self._warnings)[:WORDS]
+        if result is not None and result.status in GOOD:
+            rows = [
+                [_text(result.get_value(row, column)) for column in range(result.nfields)]
+                for row in range(result.ntuples)
+            ]
+            return Answer(rows, sent, warning=warning)
+        state = _text(result.error_field(pq.DiagnosticField.SQLSTATE)) if result else ""
+        told = result.error_field(pq.DiagnosticField.MESSAGE_PRIMARY) if result else None
+        error = _text(told) or _line(self.pg.get_error_message())
+        return Answer(None, sent, said_no=rolled_back(state or ""), error=(error or "")[:WORDS], state=state or "")
+
+    def alive(self) -> bool:
+        """Whether nobody has ended it since its last answer; unasked, a server says only that it ends."""
+        if not self.usable:
+            return False
+        unread = select.poll()
+        unread.register(self.pg.socket, select.POLLIN)
+        return not unread.poll(0)
+
+    def farewell(self) -> str:
+        """Return what was said when somebody ended it."""
+        with suppress(OperationalError):
+            self.pg.consume_input()
+            self.pg.is_busy()  # reads what has come
+        return self._last_words or "the connection was ended"
+
+    @property
+    def usable(self) -> bool:
+        """Whether another statement can be sent."""
+        return self.pg.status == pq.ConnStatus.OK and self.pg.transaction_status == pq.TransactionStatus.IDLE
+
+    def close(self) -> None:
+        """Give it up without waiting."""
+        self.pg.finish()
+
+
+async def connect(target: Target) -> Connection:
+    """Connect to the first host that fits, as libpq chooses it.
+
+    A host that says nothing for a while isn't given up, for its login may be slow: the next one is tried beside it.
+    Where there is a ``connect_timeout``, each has that time, one after the other.
+
+    Raises:
+        Unreachable: no host was to be had.
+    """
+    error = Unreachable(target.place, "no host is named")
+    trying: list[asyncio.Task[Connection]] = []
+    try:
+        for attempt in target.attempts():
+            place = host_and_port(attempt.host or attempt.address or "localhost", attempt.port)
+            try:
+                addresses = await _found(target, attempt, place)
+            except Unreachable as problem:
+                error = problem
+                continue
+            for address in addresses:
+                silent = asyncio.Event()
+                trying.append(asyncio.create_task(_open(target, attempt, address, place, silent)))
+                connection, error = await _first(trying, error, trying[-1], silent)
+                if connection:
+                    return connection
+        while trying:
+            connection, error = await _first(trying, error)
+            if connection:
+                return connection
+    finally:
+        for task in trying:
+            task.cancel()
+        for one in await asyncio.gather(*trying, return_exceptions=True):
+            if isinstance(one, Connection):
+                one.close()
+    raise error
+
+
+async def _first(
+    trying: list[asyncio.Task[Connection]],
+    error: Unreachable,
+    newest: asyncio.Task[Connection] | None = None,
+    silent: asyncio.Event | None = None,
+) -> tuple[Connection | None, Unreachable]:
+    """Return the first connection that is made, or None once one of those who try has failed.
+
+    With a ``newest`` one it is None once that has failed, or is ``silent``. Who has failed is taken off the list.
+    """
+    hush = [asyncio.create_task(silent.wait())] if silent else []
+    try:
+        while True:
+            await asyncio.wait([*trying, *hush], return_when=asyncio.FIRST_COMPLETED)
+            for one in [task for task in trying if task.done()]:
+                trying.remove(one)
+                try:
+                    return one.result(), error
+                except Unreachable as problem:
+                    error = problem
+            if newest not in trying or any(one.done() for one in hush):
+                return None, error
+    finally:
+        for task in hush:
+            task.cancel()
+
+
+async def _found(target: Target, attempt: Attempt, place: str) -> list[str]:
+    try:
+        async with Deadline(target.silence_s):
+            return await addresses_of(attempt)
+    except TimeoutError:
+        raise Unreachable(place, f"its name was not looked up within {target.silence_s:g} s") from None
+    except (OSError, UnicodeError) as problem:
+        why = problem.strerror if isinstance(problem, OSError) else "no name could be like that"
+        raise Unreachable(place, f"no such host ({why})") from None
+
+
+async def _open(target: Target, attempt: Attempt, address: str, place: str, silent: asyncio.Event) -> Connection:
+    """Connect to one address; ``silent`` is set when it says nothing for a while."""
+    told = make_conninfo(
+        target.conninfo,
+        **attempt.options | {"hostaddr": address},
+        target_session_attrs=attempt.attributes,
+        application_name=target.options.get("application_name", APPLICATION_NAME),
+    )
+    pg = pq.PGconn.connect_start(told.encode())
+    most_s = target.silence_s if target.is_strict else LOGIN_S
+    try:
+        step = pq.PollingStatus.WRITING if pg.status != pq.ConnStatus.BAD else pq.PollingStatus.FAILED
+        async with Deadline(most_s):
+            while step in {pq.PollingStatus.READING, pq.PollingStatus.WRITING}:
+                try:
+                    async with Deadline(math.inf if target.is_strict else target.silence_s):
+                        await _ready(pg.socket, write=step == pq.PollingStatus.WRITING)
+                except TimeoutError:
+                    silent.set()
+                    await _ready(pg.socket, write=step == pq.PollingStatus.WRITING)
+                step = pq.PollingStatus(pg.connect_poll())
+    except TimeoutError:
+        pg.finish()
+        raise Unreachable(place, f"no answer within {most_s:g} s") from None
+    except BaseException:
+        pg.finish()
+        raise
+    if step == pq.PollingStatus.OK:
+        return Connection(pg, place)
+    what = _line(pg.get_error_message())
+    pg.finish()
+    by_server = _SERVER_SAID.match(what) is not None
+    raise Unreachable(place, what, closed="refused" in what or by_server, by_server=by_server)
+
+
+async def _ready(descriptor: int, *, write: bool = False) -> None:
+    """Wait until a socket can be read, or written."""
+    loop = asyncio.get_running_loop()
+    ready = loop.create_future()
+
+    def now() -> None:
+        if not ready.done():
+            ready.set_result(None)
+
+    if write:
+        loop.add_writer(descriptor, now)
+    else:
+        loop.add_reader(descriptor, now)
+    try:
+        await ready
+    finally:
+        if write:
+            loop.remove_writer(descriptor)
+        else:
+            loop.remove_reader(descriptor)
+
+
+def _text(value: bytes | None) -> str | None:
+    return None if value is None else value.decode(errors="replace")
+
+
+def _line(told: str) -> str:
+    """Return the line of libpq's words that says the most."""
+    told = told.removeprefix("consuming input failed: ")
+    lines = [_PREFIX.sub("", line.strip()) for line in told.splitlines() if line.strip()]
+    return next((line for line in lines if _SERVER_SAID.match(line)), lines[0] if lines else "the connection broke")[
+        :WORDS
+    ]

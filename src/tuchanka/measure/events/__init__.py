@@ -1,0 +1,539 @@
+"""The history: typed, append-only events, one JSON object a line (``history.jsonl``).
+
+Every ``t`` (and ``sent``) is seconds of ``CLOCK_MONOTONIC`` of the host that measures; ``Clock`` events tie it to
+wall-clock time. What judges a trial (``analysis``, ``report``) reads these events and nothing else. No event ever
+holds a secret. They stand here in the order in which a trial writes them.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields
+from functools import cache
+from typing import Any, ClassVar, Literal, Self
+
+from tuchanka.measure.events.facts import NodeFacts
+
+Outcome = Literal["acknowledged", "warned", "refused", "indeterminate"]
+WORDS = {"indeterminate": "unclear"}
+"""What people read, where that isn't what programs read."""
+KINDS: dict[str, type["Event"]] = {}
+"""What a line of a history calls its event → the event; each class puts itself here."""
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """What every event has: when it happened."""
+
+    kind: ClassVar[str]
+    t: float
+
+    def __init_subclass__(cls) -> None:
+        KINDS[cls.kind] = cls
+
+    def values(self) -> dict[str, Any]:
+        """Return the event's values as JSON holds them."""
+        kind: type = type(self)
+        return {name: getattr(self, name) for name in _names(kind)}
+
+    @classmethod
+    def of(cls, values: Mapping[str, Any]) -> Self:
+        """Return the event with these values of JSON; what this version doesn't know is left out.
+
+        Raises:
+            TypeError, ValueError, KeyError, AttributeError: they are no values of such an event.
+        """
+        kind: type = cls
+        known = _names(kind)
+        return cls(**{name: value for name, value in values.items() if name in known})
+
+
+@cache
+def _names(kind: type) -> tuple[str, ...]:
+    return tuple(one.name for one in fields(kind))
+
+
+@dataclass(frozen=True, slots=True)
+class Clock(Event):
+    """At monotonic ``t`` the wall clock of the host read ``wall`` (seconds since the epoch)."""
+
+    kind: ClassVar[str] = "clock"
+    wall: float
+
+
+@dataclass(frozen=True, slots=True)
+class RunStarted(Event):
+    """What is measured, with what, on what. ``versions`` maps a program to its version.
+
+    A run that was interrupted and goes on has another one. ``command`` is the command line that repeats it.
+    ``helpers`` says of each helper whether it was in force; empty where that wasn't recorded.
+    """
+
+    kind: ClassVar[str] = "run-started"
+    lab: str
+    profile: str
+    provider: str
+    cores: int
+    versions: dict[str, str] = field(default_factory=dict)
+    memory_bytes: int = 0
+    command: str = ""
+    helpers: dict[str, bool] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class CampaignPlanned(Event):
+    """What was asked for, and the trials that follow from it and the seed.
+
+    Each of ``trials`` is number, cluster, instance, fault and target as asked for (a role or a name). ``rounds`` and
+    ``duration_s`` (seconds) are null where nothing was said. ``command`` is the command line that repeats it all.
+    ``load`` is what the instances had to serve meanwhile, as "transactions a second:clients"; empty: nothing.
+    ``workload`` are the transactions that were judged, as "kind:transactions a second:isolation"; empty: none.
+    """
+
+    kind: ClassVar[str] = "campaign-planned"
+    seed: int
+    clusters: list[str]
+    faults: list[str]
+    target: str
+    rounds: int | None
+    duration_s: float | None
+    command: str
+    trials: list[list[Any]]
+    load: str = ""
+    workload: str = ""
+
+    def values(self) -> dict[str, Any]:
+        """Return the event's values as JSON holds them; without a load there is no word of it, as of old."""
+        values = Event.values(self)
+        for name in ("load", "workload"):
+            if not values[name]:
+                del values[name]
+        return values
+
+
+@dataclass(frozen=True, slots=True)
+class TrialStarted(Event):
+    """A trial begins: the cluster was healthy. ``predicted`` maps a phase to its seconds, in order.
+
+    ``instances`` maps every instance of the cluster to its nodes; ``broken`` are the machines that the target stands
+    for; ``promises`` maps the checks to be made to what the topology promises (``campaign.promises``; empty: what
+    every cluster promises). ``planned``: it is an operation, which prepares itself while everything is served.
+    """
+
+    kind: ClassVar[str] = "trial-started"
+    trial: int
+    cluster: str
+    instance: str
+    fault: str
+    target: str
+    target_role: str
+    predicted: dict[str, float] = field(default_factory=dict)
+    instances: dict[str, list[str]] = field(default_factory=dict)
+    broken: list[str] = field(default_factory=list)
+    promises: dict[str, str] = field(default_factory=dict)
+    planned: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Write(Event):
+    """One beat of the writer through the primary VIP, planned for ``due``; ``t`` is when its outcome was known.
+
+    ``acknowledged``: the COMMIT was answered. ``warned``: it was answered with a warning (in ``error``), as it is
+    where the wait for a synchronous standby was cancelled. ``refused``: the server said no, or the statement was
+    never sent. ``indeterminate``: the statement was sent and its answer never came.
+    """
+
+    kind: ClassVar[str] = "write"
+    instance: str
+    seq: int
+    due: float
+    sent: float
+    outcome: Outcome
+    error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class WritesServed(Event):
+    """Calm: each write from ``first`` to ``last`` was acknowledged, after ``longest_s`` at most.
+
+    It stands for as many ``write`` events; ``due`` is when the first was due, ``t`` when the last was answered.
+    """
+
+    kind: ClassVar[str] = "writes-served"
+    instance: str
+    first: int
+    last: int
+    due: float
+    longest_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class Read(Event):
+    """One beat of a reader through a standby VIP; ``t`` is when the answer came or was given up.
+
+    ``ok`` is false where nothing was read. ``seq`` is the newest sequence number seen (0: none yet) and ``age`` the
+    seconds between that row's writing and ``t``. ``connection`` is the number of the connection that was read from
+    (each has a number of its own, and leads to one server); None where none was, or in histories
+    that are older than this number.
+    """
+
+    kind: ClassVar[str] = "read"
+    instance: str
+    vip: str
+    due: float
+    ok: bool
+    seq: int = 0
+    age: float = 0.0
+    error: str = ""
+    connection: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class RoleProbe(Event):
+    """What a node answered, asked directly whether it would accept a write between ``due`` and ``t``.
+
+    ``lsn`` is the log position in bytes that it had (a primary: written, a standby: received); None where it didn't
+    say. ``closed``: it is unreachable because its kernel or server answered that nobody is let in now.
+    """
+
+    kind: ClassVar[str] = "role-probe"
+    instance: str
+    node: str
+    due: float
+    role: Literal["primary", "standby", "unreachable"]
+    lsn: int | None = None
+    closed: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Streaming(Event):
+    """The standbys that a primary sees, asked at ``due``: name → ``state/sync_state`` of pg_stat_replication."""
+
+    kind: ClassVar[str] = "streaming"
+    instance: str
+    node: str
+    due: float
+    standbys: dict[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class VipHolders(Event):
+    """Who answered one ARP request for a VIP, sent at ``due``; ``t`` is when the last answer came (or ``due``).
+
+    ``nodes`` are the names of the nodes, or the hardware address where it is no node's.
+    """
+
+    kind: ClassVar[str] = "vip-holders"
+    instance: str
+    vip: str
+    due: float
+    nodes: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class VipAnnounced(Event):
+    """A node told the network, unasked, that a VIP is there (gratuitous ARP)."""
+
+    kind: ClassVar[str] = "vip-announced"
+    instance: str
+    vip: str
+    node: str
+
+
+@dataclass(frozen=True, slots=True)
+class RecorderLate(Event):
+    """The recorder itself missed its rate: a beat due at ``due`` was only started at ``t``."""
+
+    kind: ClassVar[str] = "recorder-late"
+    what: str
+    due: float
+
+
+@dataclass(frozen=True, slots=True)
+class FaultInjected(Event):
+    """The fault took effect at ``t``."""
+
+    kind: ClassVar[str] = "fault-injected"
+    trial: int
+    fault: str
+    target: str
+
+
+@dataclass(frozen=True, slots=True)
+class FaultHealed(Event):
+    """The fault was taken back at ``t``."""
+
+    kind: ClassVar[str] = "fault-healed"
+    trial: int
+    fault: str
+    target: str
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceHeld(Event):
+    """The fault was left as it was for ``seconds``, until ``t``: the service can't come back before the healing."""
+
+    kind: ClassVar[str] = "service-held"
+    trial: int
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceStable(Event):
+    """Writes and fresh reads were back and had stayed back."""
+
+    kind: ClassVar[str] = "service-stable"
+    trial: int
+
+
+@dataclass(frozen=True, slots=True)
+class CommitsCounted(Event):
+    """The sequence numbers found on the surviving primary, as closed ranges; ``up_to`` was the last sent."""
+
+    kind: ClassVar[str] = "commits-counted"
+    trial: int
+    instance: str
+    node: str
+    up_to: int
+    ranges: list[list[int]]
+
+
+@dataclass(frozen=True, slots=True)
+class Journal(Event):
+    """A line of a node's journal, its time translated to ours. ``unit`` is the syslog identifier."""
+
+    kind: ClassVar[str] = "journal"
+    node: str
+    unit: str
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
+class ClocksCompared(Event):
+    """At ``t``, give or take ``error``, the node's clocks read ``monotonic`` and ``wall``, all in seconds.
+
+    ``boot`` is the ID of its boot, as its journal has it; half the time that the answer took is the error.
+    """
+
+    kind: ClassVar[str] = "clocks-compared"
+    node: str
+    boot: str
+    monotonic: float
+    wall: float
+    error: float
+
+
+@dataclass(frozen=True, slots=True)
+class MachineStopped(Event):
+    """A machine stopped running at ``t``, as its provider saw it.
+
+    ``reason`` is watchdog, bmc (its own, or one that takes it for another), power-off, reset, or ended.
+    ``frozen`` and ``thawed`` are when it was last frozen before, and when it went on, if it did (monotonic seconds).
+    """
+
+    kind: ClassVar[str] = "machine-stopped"
+    node: str
+    reason: str
+    frozen: float | None = None
+    thawed: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Audited(Event):
+    """What a node showed after the trial (``found``) and before it (``before``).
+
+    ``power_log``: its machine's provider remembers when it stopped, so that no ``machine-stopped`` means no stop.
+    """
+
+    kind: ClassVar[str] = "audited"
+    trial: int
+    node: str
+    found: NodeFacts
+    before: NodeFacts
+    power_log: bool = False
+
+    def values(self) -> dict[str, Any]:
+        """Return the event's values as JSON holds them; without a power log there is no word of it, as of old."""
+        return {
+            "t": self.t,
+            "trial": self.trial,
+            "node": self.node,
+            "found": self.found.encoded(),
+            "before": self.before.encoded(),
+        } | ({"power_log": True} if self.power_log else {})
+
+    @classmethod
+    def of(cls, values: Mapping[str, Any]) -> Self:
+        """Return the event with these values of JSON."""
+        facts = {name: NodeFacts.of(values[name]) for name in ("found", "before")}
+        logged = values.get("power_log", False)
+        return cls(t=values["t"], trial=values["trial"], node=values["node"], **facts, power_log=logged)
+
+
+@dataclass(frozen=True, slots=True)
+class AlarmsSeen(Event):
+    """The ``alarms`` that were on, and everything that was ``wrong`` with the cluster and the services around it."""
+
+    kind: ClassVar[str] = "alarms-seen"
+    trial: int
+    alarms: list[str]
+    wrong: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class LogWaits(Event):
+    """So many ``waiting_bytes`` of an instance's log waited for the archive on a node."""
+
+    kind: ClassVar[str] = "log-waits"
+    instance: str
+    node: str
+    waiting_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class PointRestored(Event):
+    """An instance was looked at on ``node`` as it had been ``at`` a time (seconds since 1970); it took ``seconds``.
+
+    Of the ``rows`` that had been acknowledged by then ``missing`` weren't there; ``surplus`` are those that were
+    written later, and there all the same.
+    """
+
+    kind: ClassVar[str] = "point-restored"
+    instance: str
+    node: str
+    at: float
+    rows: int
+    missing: int
+    surplus: int
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class CopiesLost(Event):
+    """At ``t`` every copy of an instance was lost; what had been written ``archived_s`` before has to be archived."""
+
+    kind: ClassVar[str] = "copies-lost"
+    instance: str
+    archived_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseMoved(Event):
+    """A database was to move from ``instance`` to ``target``, and ``serving`` has its clients now.
+
+    Both had ``rows`` rows; ``differences`` names the tables that weren't equal. It was closed for ``gap_s`` seconds.
+    """
+
+    kind: ClassVar[str] = "database-moved"
+    instance: str
+    target: str
+    serving: str
+    rows: int
+    differences: list[str]
+    gap_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class LoadServed(Event):
+    """What the clients of the load met between ``due`` and ``t``: the numbers of their transactions, by outcome.
+
+    Numbers are closed ranges; the outcomes are those of ``Write``. ``waits`` has pairs: seconds, to two digits, from
+    when a transaction was due to the answer, and how many waited for so long.
+    """
+
+    kind: ClassVar[str] = "load-served"
+    instance: str
+    due: float
+    acknowledged: list[list[int]] = field(default_factory=list)
+    warned: list[list[int]] = field(default_factory=list)
+    refused: list[list[int]] = field(default_factory=list)
+    indeterminate: list[list[int]] = field(default_factory=list)
+    waits: list[list[float]] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class LoadCounted(Event):
+    """The load's transactions that the primary on ``node`` has, asked after the load had ended: closed ranges."""
+
+    kind: ClassVar[str] = "load-counted"
+    trial: int
+    instance: str
+    node: str
+    ranges: list[list[int]]
+
+
+@dataclass(frozen=True, slots=True)
+class TransactionsJudged(Event):
+    """What several sessions' transactions say of the isolation that was promised.
+
+    ``file`` beside the history has all of them; ``model`` is what was promised. ``lost`` were acknowledged and are
+    gone, ``misled`` had read what is gone; where ``keeps_all`` is false that is as promised. Each of ``anomalies``
+    has its name, its ``words``, how many ``times`` it was seen, and the smallest example: ``who``, and where that is
+    a circle why each is ``after`` the one before; ``more`` are left out. Of the reads ``on_standbys``, ``stale``
+    ones lacked a commit that was acknowledged before they began, at most ``stale_s`` before.
+    """
+
+    kind: ClassVar[str] = "transactions-judged"
+    trial: int
+    instance: str
+    file: str
+    isolation: str
+    model: str
+    keeps_all: bool
+    transactions: int
+    lost: int
+    misled: int
+    anomalies: list[dict[str, Any]] = field(default_factory=list)
+    problem: str = ""
+    on_standbys: int = 0
+    stale: int = 0
+    stale_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreStarted(Event):
+    """A restore of the node began."""
+
+    kind: ClassVar[str] = "restore-started"
+    trial: int
+    node: str
+
+
+@dataclass(frozen=True, slots=True)
+class Healthy(Event):
+    """The cluster was seen healthy again."""
+
+    kind: ClassVar[str] = "healthy"
+    trial: int
+    cluster: str
+
+
+@dataclass(frozen=True, slots=True)
+class TrialEnded(Event):
+    """The trial ended; ``problem`` says what kept it from its end, and is empty where nothing did.
+
+    ``interrupted``: the campaign was cancelled during the trial. Histories that are older than this value have the
+    problem "interrupted" instead.
+    """
+
+    kind: ClassVar[str] = "trial-ended"
+    trial: int
+    problem: str = ""
+    interrupted: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class EvidenceKept(Event):
+    """The nodes' own words about a failed trial were kept in ``folder``, beside the history."""
+
+    kind: ClassVar[str] = "evidence-kept"
+    trial: int
+    folder: str
+
+
+@dataclass(frozen=True, slots=True)
+class RolledBack(Event):
+    """The trial left a cluster that could not be repaired; it went back to ``snapshot`` and was started anew."""
+
+    kind: ClassVar[str] = "rolled-back"
+    trial: int
+    cluster: str
+    snapshot: str

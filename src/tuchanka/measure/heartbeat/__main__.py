@@ -1,0 +1,10 @@
+"""``python -m tuchanka.measure.heartbeat``: the recorder as a process of its own, to be started in the lab's network."""
+
+import sys
+
+from tuchanka.measure.heartbeat.config import from_json
+from tuchanka.measure.heartbeat.recorder import record
+from tuchanka.measure.heartbeat.serve import serve
+
+if __name__ == "__main__":
+    sys.exit(serve("heartbeat", from_json, record))

@@ -1,0 +1,32 @@
+"""What beats in a lab: a writer through the primary's VIP, a reader through each other one, a probe of each node."""
+
+from collections.abc import Iterator
+
+from tuchanka.measure.client.identity import SERVER
+from tuchanka.measure.client.pool import Pool
+from tuchanka.measure.client.streams import STANDBYS, Node, Reader, Stream, Writer, role_query
+from tuchanka.measure.client.target import Target
+from tuchanka.measure.heartbeat.config import InstanceConfig
+from tuchanka.quoting import literal
+
+APPLICATION_NAME = "tuchanka-heartbeat"
+WRITE = f"INSERT INTO beat (run, seq, written_mono) VALUES ($1, $2, $3) RETURNING {SERVER}"  # noqa: S608 - a constant
+READ_NEWEST = "SELECT seq, written_mono FROM beat WHERE run = $1 ORDER BY seq DESC LIMIT 1"
+
+
+def streams(run: str, instance: InstanceConfig) -> Iterator[Stream]:
+    """Yield the streams of an instance. Statements are prepared: the servers share their processors with us."""
+
+    def pool(address: str, statement: str) -> Pool:
+        account = {"dbname": instance.database, "user": instance.user, "password": instance.password}
+        target = Target.plain(
+            address, instance.port, application_name=APPLICATION_NAME, sslmode=instance.sslmode, **account
+        )
+        return Pool(target, prepare=f"PREPARE beat AS {statement}")
+
+    name = instance.name
+    yield Writer(name, lambda seq, t: f"EXECUTE beat({literal(run)}, {seq}, {t!r})", pool(instance.primary, WRITE))
+    for reader in instance.readers:
+        yield Reader(name, reader.vip, f"EXECUTE beat({literal(run)})", pool(reader.address, READ_NEWEST))
+    for probe in instance.probes:
+        yield Node(name, probe.node, ["EXECUTE beat"], pool(probe.address, role_query(standbys=STANDBYS)))

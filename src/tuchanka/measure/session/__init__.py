@@ -1,0 +1,1 @@
+"""Measures any PostgreSQL behind a connection string: no lab, no topology, no root."""

@@ -1,0 +1,244 @@
+"""What is seen while it is measured: outages as they end, commits that are gone, and what of it all is kept. Pure."""
+
+import math
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+
+from tuchanka.measure.analysis.outages import FRESH_S, HANGING_S, Outage, Waits, outages, waits
+from tuchanka.measure.events import Event, Read, RoleProbe, Write, WritesServed
+from tuchanka.ranges import Range, joined, length, without
+
+# So much before and after any trouble is kept beat by beat.
+WHOLE_S = 10.0
+# Of calm times an answer of each reader and node is kept so often, and the writes of so long as one event.
+CALM_EVERY_S = STRETCH_S = 10.0
+# Less than the time between two beats.
+MOMENT_S = 0.001
+
+
+@dataclass(frozen=True, slots=True)
+class Over:
+    """An outage that has ended, what clients met, and how many commits nobody heard of."""
+
+    outage: Outage
+    waits: Waits
+    indeterminate: int
+
+    @property
+    def back(self) -> float:
+        """When a write was acknowledged again."""
+        return self.outage.known if self.outage.over is None else self.outage.over
+
+    @property
+    def away_s(self) -> float:
+        """How long writes were away."""
+        return self.back - self.outage.began
+
+    @property
+    def waiting_s(self) -> float:
+        """How long clients were left waiting: who isn't refused waits, also who is served in the end."""
+        return max(0.0, self.away_s - self.waits.refused_s)
+
+
+class Outages:
+    """Says of each outage that it has ended, once the outcome of every beat before that is known.
+
+    ``since`` is when the first write was due that failed, while they are away.
+    """
+
+    def __init__(self) -> None:
+        self.since: float | None = None
+        self._begun = 0
+        self._open: dict[int, float] = {}
+        self._known: dict[int, Write] = {}
+
+    def begin(self, seq: int, due: float) -> None:
+        """Note that a beat has begun."""
+        self._begun = seq
+        self._open[seq] = due
+
+    @property
+    def settled(self) -> int:
+        """The last beat of which, and of all before it, the outcome is known."""
+        return min(self._open) - 1 if self._open else self._begun
+
+    def known_until(self, now: float) -> float:
+        """Return until when every beat that was due has had its outcome: a moment before the first that hasn't."""
+        return min(self._open.values(), default=now) - MOMENT_S
+
+    def end(self, seq: int, write: Write | None) -> list[Over]:
+        """Note a beat's outcome, None where it says nothing of the service; return the outages that have ended."""
+        self._open.pop(seq, None)
+        if write is None:
+            return []
+        self._known[seq] = write
+        if write.outcome != "acknowledged":
+            self.since = write.due if self.since is None else self.since
+            return []
+        if self.since is not None and write.due >= self.since:
+            self.since = None
+        horizon = min(self._open, default=math.inf)
+        settled = tuple(self._known[one] for one in sorted(self._known) if one < horizon)
+        ended = [one for one in outages(settled) if one.over is not None]
+        if settled and settled[-1].outcome == "acknowledged":
+            for one in settled[:-1]:  # the last one says that it was good before what follows
+                del self._known[one.seq]
+            return [Over(one, waits(settled, (one,)), _indeterminate(settled, one)) for one in ended]
+        return []
+
+
+def _indeterminate(writes: Sequence[Write], away: Outage) -> int:
+    return sum(1 for one in writes if away.first <= one.seq <= away.last and one.outcome == "indeterminate")
+
+
+class Commits:
+    """Every write by its outcome, how long the answers took, and which of the acknowledged are gone."""
+
+    def __init__(self) -> None:
+        self.outcomes: Counter[str] = Counter()
+        self.milliseconds: Counter[int] = Counter()
+        self.longest_s = 0.0
+        self.error = ""
+        self.up_to = 0
+        self.acknowledged: tuple[Range, ...] = ()
+        self.lost: tuple[Range, ...] = ()
+
+    def feed(self, write: Write) -> None:
+        """Count a write."""
+        self.outcomes[write.outcome] += 1
+        self.error = write.error or self.error
+        self.up_to = max(self.up_to, write.seq)
+        if write.outcome == "acknowledged":
+            self.milliseconds[round((write.t - write.sent) * 1000)] += 1
+            self.longest_s = max(self.longest_s, write.t - write.due)  # with what it took to connect
+            self.acknowledged = joined((*self.acknowledged, (write.seq, write.seq)))
+
+    def compare(self, found: Iterable[Sequence[int]], up_to: int) -> int:
+        """Compare with what a primary has; return how many acknowledged commits are gone that weren't before."""
+        looked_for = without(self.acknowledged, ((up_to + 1, max(up_to, self.up_to) + 1),))
+        lost = without(looked_for, joined(found))
+        new = length(without(lost, self.lost))
+        self.lost = lost
+        return new
+
+    @property
+    def median_s(self) -> float | None:
+        """The median time to an acknowledgement."""
+        left = self.milliseconds.total() / 2
+        for value in sorted(self.milliseconds):
+            left -= self.milliseconds[value]
+            if left <= 0:
+                return value / 1000
+        return None
+
+
+@dataclass
+class Reads:
+    """What was read in one place: the oldest row that an answer showed, and how often a read went back."""
+
+    number: int = 0
+    failed: int = 0
+    oldest_s: float = 0.0
+    back: int = 0
+    fresh: bool = False
+    _last: Read | None = None
+
+    def feed(self, read: Read) -> None:
+        """Take a read; the first ones may come before the table does."""
+        self.fresh = read.ok and read.age <= FRESH_S
+        if self._last is None and not read.ok:
+            return
+        self.number += 1
+        if read.ok:
+            self.oldest_s = max(self.oldest_s, read.age)
+            self.back += went_back(self._last, read)
+            self._last = read
+        else:
+            self.failed += 1
+
+
+def went_back(before: Read | None, read: Read) -> bool:
+    """Whether a read shows less than the answer before it; one that was under way when that came may."""
+    return before is not None and read.seq < before.seq and read.due >= before.t
+
+
+class Thinner:
+    """Hands on what is worth keeping: everything around trouble, of calm times enough to tell that they were calm."""
+
+    def __init__(self, keep: Callable[[Event], None]) -> None:
+        self._keep = keep
+        self._whole_until = -math.inf
+        self._held: deque[Event] = deque()
+        self._calm: list[Write] = []
+        self._last: dict[tuple[str, str], Read | RoleProbe] = {}
+        self._kept: dict[tuple[str, str], float] = {}
+
+    def feed(self, event: Event) -> None:
+        """Take an event."""
+        if not isinstance(event, Write | Read | RoleProbe):
+            self._keep(event)
+            return
+        if self._is_trouble(event):
+            self._whole_until = event.t + WHOLE_S
+            self.flush()
+        if event.t <= self._whole_until:
+            self._keep(event)
+            return
+        self._held.append(event)
+        while self._held[0].t < event.t - WHOLE_S:
+            self._thin(self._held.popleft())
+
+    def flush(self) -> None:
+        """Hand on what is held back, whole."""
+        self._fold()
+        while self._held:
+            self._keep(self._held.popleft())
+
+    def _is_trouble(self, event: Write | Read | RoleProbe) -> bool:
+        if isinstance(event, Write):
+            return event.outcome != "acknowledged" or event.t - event.due >= HANGING_S
+        name = _stream(event)
+        before = self._last.get(name)
+        self._last[name] = event
+        if isinstance(event, RoleProbe):
+            return not isinstance(before, RoleProbe) or before.role != event.role
+        back = isinstance(before, Read) and went_back(before, event)
+        return not event.ok or event.age > FRESH_S or back
+
+    def _thin(self, event: Event) -> None:
+        if isinstance(event, Write):
+            self._calm.append(event)
+            if event.t - self._calm[0].t >= STRETCH_S:
+                self._fold()
+        elif isinstance(event, Read | RoleProbe):
+            name = _stream(event)
+            if event.t - self._kept.get(name, -math.inf) >= CALM_EVERY_S:
+                self._kept[name] = event.t
+                self._keep(event)
+
+    def _fold(self) -> None:
+        """Hand on calm writes as one event for each run without a gap."""
+        run: list[Write] = []
+        for write in [*sorted(self._calm, key=lambda one: one.seq), None]:
+            if run and (write is None or write.seq != run[-1].seq + 1):
+                self._keep(_served(run))
+                run = []
+            if write:
+                run.append(write)
+        self._calm.clear()
+
+
+def _stream(event: Read | RoleProbe) -> tuple[str, str]:
+    return event.kind, event.vip if isinstance(event, Read) else event.node
+
+
+def _served(run: Sequence[Write]) -> WritesServed:
+    return WritesServed(
+        t=max(one.t for one in run),
+        instance=run[0].instance,
+        first=run[0].seq,
+        last=run[-1].seq,
+        due=run[0].due,
+        longest_s=max(one.t - one.due for one in run),
+    )

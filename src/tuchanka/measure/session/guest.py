@@ -1,0 +1,166 @@
+"""The one small table that a measurement has in somebody's database, and every statement about it. Pure.
+
+A row is a closed range of beats that were committed. Each beat inserts a range of one; old ones are folded together,
+so that the table stays small however long it is written to, and still says of each beat whether it is there.
+"""
+
+import re
+from dataclasses import dataclass, replace
+
+from tuchanka.errors import InputError
+from tuchanka.measure.client.identity import SERVER
+from tuchanka.measure.client.streams import role_query
+from tuchanka.quoting import identifier, literal
+
+SCHEMA = "tuchanka_measure"
+COLUMNS = """\
+run text NOT NULL, first bigint NOT NULL, last bigint NOT NULL, written double precision NOT NULL,
+    PRIMARY KEY (run, first)"""
+_NAME = re.compile(r'(?:"[^"]+"|[^\s".;]+)(?:\.(?:"[^"]+"|[^\s".;]+))?')
+
+# What is taken away needs no standby's word, which may not come.
+LOCAL = "SET LOCAL synchronous_commit TO local; "
+
+# What a node is asked; the second is for where nobody may look at the WAL.
+ROLE = role_query(server=SERVER), role_query(server=SERVER, position="NULL")
+# Asked where nothing may be written: an answer to this is as good as there can be.
+ANSWERS = "SELECT 0, NULL WHERE NOT pg_is_in_recovery()"
+ANSWERS_ANYWHERE = "SELECT 0, NULL"
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """The table of one run. ``own``: we made it, and take it away whole; else our rows only.
+
+    ``owner`` says whose it is. Where the schema belongs to somebody else, an account has one of its own.
+    """
+
+    name: str
+    run: str
+    own: bool = True
+    owner: str = ""
+    schema: str = SCHEMA
+
+    @classmethod
+    def of(cls, run: str, given: str | None = None, owner: str = "") -> "Table":
+        """Return the table that a run writes to: the one that was ``given``, else one of its own.
+
+        Raises:
+            InputError: it is no table's name.
+        """
+        if given is None:
+            return cls(f"{SCHEMA}.beats_{run}", run, owner=owner)
+        if not _NAME.fullmatch(given):
+            raise InputError(f"not a table's name: {given!r}", hint="write it as in SQL: schema.table")
+        return cls(given, owner or run, own=False)  # a row has no other place to say whose it is
+
+    def beside(self, user: str) -> "Table":
+        """Return the same in a schema that belongs to this account alone."""
+        schema = identifier(f"{SCHEMA}_{user}")
+        return replace(self, schema=schema, name=f"{schema}.beats_{self.run}")
+
+    @property
+    def make(self) -> str:
+        """SQL that makes the schema and the table, in one transaction."""
+        return (
+            f"CREATE SCHEMA IF NOT EXISTS {self.schema}; CREATE TABLE {self.name} ({COLUMNS}); "
+            f"COMMENT ON TABLE {self.name} IS {literal(self.owner)}"
+        )
+
+    @property
+    def remove(self) -> tuple[str, ...]:
+        """SQL that takes away what is ours; the second may fail, where another run has a table there."""
+        if self.own:
+            return drop(self.name), drop_schema(self.name)
+        return (self.forget(self.run),)
+
+    def forget(self, run: str) -> str:
+        """SQL that takes the rows of a run away."""
+        return f"{LOCAL}DELETE FROM {self.name} WHERE run = {literal(run)}"
+
+    @property
+    def hanging(self) -> str:
+        """SQL for how many commits of this run the server lets wait, and for what."""
+        return f"SELECT count(*), max(wait_event) {self._ours}"
+
+    @property
+    def release(self) -> str:
+        """SQL that ends the sessions whose commits wait: each keeps its lock on the table."""
+        return f"SELECT pg_terminate_backend(pid) {self._ours}"
+
+    @property
+    def _ours(self) -> str:
+        return (
+            "FROM pg_stat_activity WHERE state = 'active' AND pid <> pg_backend_pid() AND usename = current_user "
+            f"AND query LIKE 'INSERT %' AND strpos(query, {literal(self.run)}) > 0"
+        )
+
+    @property
+    def others(self) -> str:
+        """SQL for the other runs that have rows."""
+        return f"SELECT DISTINCT run FROM {self.name} WHERE run <> {literal(self.run)} ORDER BY 1"
+
+    def write(self, seq: int, written: float) -> str:
+        """SQL that commits a beat, and says which server did."""
+        return (
+            f"INSERT INTO {self.name} (run, first, last, written) "
+            f"VALUES ({literal(self.run)}, {seq}, {seq}, {written!r}) RETURNING {SERVER}"
+        )
+
+    @property
+    def newest(self) -> str:
+        """SQL for the newest beat, and when it was written."""
+        return f"SELECT last, written FROM {self.name} WHERE run = {literal(self.run)} ORDER BY first DESC LIMIT 1"
+
+    @property
+    def found(self) -> str:
+        """SQL for what is there, and whether the server that says so has ended its recovery."""
+        return (
+            "SELECT pg_is_in_recovery(), (SELECT string_agg(first || '-' || last, ',' ORDER BY first) "
+            f"FROM {self.name} WHERE run = {literal(self.run)})"
+        )
+
+    def fold(self, up_to: int) -> str:
+        """SQL that makes one row of each run of beats without a gap, up to a number.
+
+        What is folded was there: a fold that a failover loses, loses no beat and finds none.
+        """
+        return (
+            f"WITH old AS (DELETE FROM {self.name} WHERE run = {literal(self.run)} AND first <= {up_to} "
+            "RETURNING *), numbered AS (SELECT *, first - coalesce(sum(last - first + 1) OVER "
+            "(ORDER BY first ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 0) AS island FROM old) "
+            f"INSERT INTO {self.name} (run, first, last, written) "
+            "SELECT run, min(first), max(last), max(written) FROM numbered GROUP BY run, island"
+        )
+
+
+def ranges(text: str | None) -> list[list[int]]:
+    """Return the ranges that ``found`` tells, those that touch as one."""
+    merged: list[list[int]] = []
+    for first, last in (map(int, one.split("-")) for one in (text or "").split(",") if one):
+        if merged and first == merged[-1][1] + 1:
+            merged[-1][1] = last
+        else:
+            merged.append([first, last])
+    return merged
+
+
+# The tables of every run of this account, and whose each is.
+LEFT = f"""\
+SELECT quote_ident(nspname) || '.' || quote_ident(relname), obj_description(pg_class.oid, 'pg_class')
+FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+WHERE relkind = 'r' AND relname LIKE 'beats\\_%' AND (nspname = '{SCHEMA}' OR nspname LIKE '{SCHEMA}\\_%')
+    AND pg_has_role(relowner, 'USAGE') ORDER BY 1"""
+
+# A subscriber to all tables would stop at one that it doesn't have.
+PUBLISHED = "SELECT pubname FROM pg_publication WHERE puballtables ORDER BY 1 LIMIT 1"
+
+
+def drop(table: str) -> str:
+    """SQL that takes a table away."""
+    return f"{LOCAL}DROP TABLE IF EXISTS {table}"
+
+
+def drop_schema(table: str) -> str:
+    """SQL that takes away the schema that one of our tables was in; it fails while another one is there."""
+    return f"{LOCAL}DROP SCHEMA IF EXISTS {table.rpartition('.')[0]}"

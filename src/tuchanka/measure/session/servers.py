@@ -1,0 +1,64 @@
+"""What a measurement knows of the servers: their names, their roles, and what they had to do with an outage. Pure."""
+
+from dataclasses import dataclass, field
+
+from tuchanka.measure.client.connection import Connection
+from tuchanka.measure.client.identity import About
+from tuchanka.measure.events import RoleProbe
+from tuchanka.measure.session import words
+
+
+@dataclass(frozen=True, slots=True)
+class Server:
+    """One server that answered, as people call it."""
+
+    name: str
+    timeline: int | None
+
+
+@dataclass
+class Servers:
+    """``known`` has each by what it says of itself. ``by_host``: each has a host of its own in the connection string.
+
+    ``waits_for`` is what a server lets commits wait for, in the outage that is under way.
+    """
+
+    by_host: bool
+    known: dict[str, Server] = field(default_factory=dict)
+    roles: dict[str, str] = field(default_factory=dict)
+    waits_for: str = ""
+    _primary_since: dict[str, float] = field(default_factory=dict)
+    _refusal: tuple[float, str] = (-1.0, "")
+
+    def meet(self, connection: Connection, about: About, *, node: str = "") -> None:
+        """Note a server that was connected to; a ``node`` that was asked directly knows its name best."""
+        place = connection.place if self.by_host else about.address or connection.place
+        self.known[about.server] = Server(node or self.name(about.server, place), about.timeline)
+
+    def name(self, server: str, otherwise: str) -> str:
+        """Return what people call a server."""
+        return self.known[server].name if server in self.known else otherwise
+
+    def note_role(self, probe: RoleProbe) -> list[str]:
+        """Remember a node's role; return the primaries if that makes two of them."""
+        before = len(self._primary_since)
+        self.roles[probe.node] = probe.role
+        if probe.role == "primary":
+            self._primary_since.setdefault(probe.node, probe.due)
+        else:
+            self._primary_since.pop(probe.node, None)
+        return list(self._primary_since) if before <= 1 < len(self._primary_since) else []
+
+    def note_refusal(self, t: float, error: str) -> None:
+        """Remember that a server itself said no."""
+        self._refusal = t, error
+
+    def explain(self, began: float) -> list[str]:
+        """Return what is known of the cause of an outage that has ended, and forget what commits waited for."""
+        waited_for, self.waits_for = self.waits_for, ""
+        refused_at, error = self._refusal
+        if waited_for:
+            return [words.let_wait(waited_for)]
+        if refused_at >= began:
+            return [words.said_no(error)]
+        return [words.way_failed(name) for name, since in self._primary_since.items() if since < began]

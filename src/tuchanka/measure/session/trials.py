@@ -1,0 +1,113 @@
+"""A measurement as trials, the way a campaign records them: so its reports, checks and exports serve here, too."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+from tuchanka.measure.events import (
+    CommitsCounted,
+    Event,
+    FaultHealed,
+    FaultInjected,
+    ServiceStable,
+    TrialEnded,
+    TrialStarted,
+)
+
+WATCHED, OUTAGE = "watch", "outage"
+PROMISES = {
+    "writes": "writes come back, and stay",
+    "commits": "no acknowledged commit is lost",
+    "refused commits": "what was refused is not there",
+}
+OF_NODES = {"one primary": "no two nodes accept writes at once"}
+OF_READS = {"reads": "fresh reads come back", "reads stay": "what was read stays"}
+
+
+@dataclass
+class Trials:
+    """Splits the time into trials without a gap, so that each beat belongs to one: an outage ends a trial.
+
+    ``fault`` is what an outage is called, empty where nobody said.
+    """
+
+    name: str
+    fault: str
+    nodes: Sequence[str]
+    reads: bool
+    keep: Callable[[Event], None]
+    writes: bool = True
+    ended: list[int] = field(default_factory=list)
+    _number: int = 0
+    _began: float = 0.0
+    _target: str = ""
+    _called: str = WATCHED
+    _hit: bool = False
+
+    def begin(self, t: float, target: str) -> None:
+        """Begin the next trial; ``target`` is the primary."""
+        self._number, self._began, self._target, self._hit = self._number + 1, t, target, False
+        self._start(WATCHED)
+
+    def hit(self, t: float, target: str, fault: str = "") -> None:
+        """Note that something happened at ``t`` that this trial is about; only the first time counts."""
+        if not self._hit:
+            self._hit, self._target = True, target
+            name = fault or self.fault or OUTAGE
+            self._called = name
+            self._start(name)
+            self.keep(FaultInjected(t, self._number, name, self._target))
+
+    @property
+    def number(self) -> int:
+        """The number of the trial that is under way."""
+        return self._number
+
+    @property
+    def is_hit(self) -> bool:
+        """Whether anything happened."""
+        return self._hit
+
+    def stable(self, t: float) -> None:
+        """Note that the service is back, and stays."""
+        self.keep(ServiceStable(t, self._number))
+
+    def healed(self, t: float) -> None:
+        """Note that what was done is undone."""
+        self.keep(FaultHealed(t, self._number, self._called, self._target))
+
+    def counted(self, t: float, up_to: int, ranges: list[list[int]]) -> None:
+        """Note which beats are there."""
+        self.keep(CommitsCounted(t, self._number, self.name, self._target, up_to, ranges))
+
+    def end(self, t: float, problem: str = "") -> None:
+        """End the trial."""
+        if not self._hit:
+            self.keep(FaultInjected(self._began, self._number, WATCHED, self._target))
+            self.stable(t)
+        self.ended.append(self._number)
+        self.keep(TrialEnded(t, self._number, problem))
+
+    def last_count(self, t: float, up_to: int, ranges: list[list[int]]) -> None:
+        """Note what is there in the end, for every trial."""
+        for number in self.ended:
+            self.keep(CommitsCounted(t, number, self.name, self._target, up_to, ranges))
+
+    def _start(self, fault: str) -> None:
+        # Where a number is started twice, the later one counts.
+        promises = PROMISES | (OF_READS if self.reads else {}) if self.writes else {"reads": "reads come back"}
+        promises |= OF_NODES if self.nodes else {}
+        instances = {self.name: list(self.nodes)}
+        self.keep(
+            TrialStarted(
+                self._began,
+                trial=self._number,
+                cluster=self.name,
+                instance=self.name,
+                fault=fault,
+                target=self._target,
+                target_role="primary",
+                instances=instances,
+                promises=promises,
+                planned=True,
+            )
+        )

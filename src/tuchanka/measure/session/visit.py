@@ -1,0 +1,220 @@
+"""Being a guest in a database: the first connection, the table, the counts, and taking all of it away."""
+
+import asyncio
+
+from tuchanka.errors import MachineError
+from tuchanka.measure.client.connection import LOGIN_S, Answer, Connection, Deadline, Rows, Unreachable, connect
+from tuchanka.measure.client.identity import SERVER, About
+from tuchanka.measure.client.pool import UNANSWERED, Connections, about_server, asked
+from tuchanka.measure.client.target import Target
+from tuchanka.measure.session import guest, owner, words
+from tuchanka.measure.session.guest import Table
+
+# The writer's connections: those of every beat under way while nobody answers, and those that hang.
+WRITERS = 16
+FIRST_S = 5.0
+AGAIN_S, GIVE_UP_S = 0.3, 1.0
+# Connections to whom is only asked.
+OTHERS = 4
+# SQLSTATEs of two who make or take away a schema at the same time.
+BESIDE = {"23505", "3F000", "42P06", "XX000"}
+TRIES = 5
+
+ALSO_PRIMARY = "name every host, and target_session_attrs=read-write, or use --read-only"
+
+HINTS = {
+    "password": "check user and password; ~/.pgpass or PGPASSWORD keeps the password out of sight",
+    "no such host": "check the name",
+    "refused": "does PostgreSQL run there, and listen on that port?",
+    "no answer": "something there takes connections and says nothing, or nothing gets through",
+    "pg_hba.conf": "the server's pg_hba.conf decides who may connect from where",
+    "read-only": ALSO_PRIMARY,
+    "could not write": "is its disk full?",
+    "does not exist": "check the connection string",
+}
+"""What stands in an error → what to do about it."""
+STATES = {
+    "42501": "a DBA can make a table for you: see --table",
+    "42P01": "make it first: see --table in the manual",
+    "42703": "it lacks a column: see --table in the manual",
+    "53100": "nothing can be written there until there is room",
+    "25006": ALSO_PRIMARY,
+}
+"""SQLSTATE → what to do about it."""
+
+
+class Visit:
+    """One run's table behind a target, and the connections that write to it.
+
+    Where commits hang there, ``questions`` are asked over connections of their own.
+    """
+
+    def __init__(self, target: Target, table: Table, connections: Connections) -> None:
+        self.target, self.table, self.connections = target, table, connections
+        connections.hanging = table.hanging
+        self.questions = Connections(target, OTHERS, connections.known)
+        self.answers_in_s = 0.0
+        self._made_on = ""
+
+    @property
+    def asks(self) -> Connections:
+        """The connections for a question: those of the writes as long as none hangs."""
+        return self.questions if self.connections.hangs else self.connections
+
+    async def open(self) -> About:
+        """Connect for the first time, patiently, and return who answered.
+
+        Raises:
+            MachineError: nobody did, or it can't be written to.
+        """
+        try:
+            connection = await connect(self.target)
+            begin = _now()
+            try:
+                about = await about_server(connection, Deadline(FIRST_S))
+            except Unreachable:
+                connection.close()
+                raise
+        except Unreachable as error:
+            hint = next((hint for part, hint in HINTS.items() if part in error.what), "does psql connect with it?")
+            raise MachineError(error.what, where=error.where, hint=hint) from None
+        self.answers_in_s = _now() - begin
+        if about.standby or about.read_only:
+            connection.close()
+            what = "is a standby" if about.standby else "takes no writes (default_transaction_read_only)"
+            raise MachineError(what, where=connection.place, hint=STATES["25006"])
+        connection.server = self._made_on = about.server
+        self.connections.known(connection, about)
+        self.connections.give_back(connection)
+        return about
+
+    async def make(self, user: str) -> None:
+        """Make the table; one that a DBA made is tried out.
+
+        Raises:
+            MachineError: it can't be written to.
+        """
+        try:
+            await self._make(user)
+        except BaseException:
+            await self.leave(GIVE_UP_S)  # it may have been made, and the answer been lost
+            await self.close()
+            raise
+
+    async def _make(self, user: str) -> None:
+        if not self.table.own:
+            for statement in (self.table.write(0, 0.0), self.table.newest, *self.table.remove):
+                await self.do(statement)
+            return
+        published = await self.do(guest.PUBLISHED)
+        if published:
+            raise MachineError(
+                f"publication {published[0][0]!r} has all tables: its subscribers would stop at a new one",
+                where=self.target.place,
+                hint="name another database (dbname=postgres), or a table that they have, with --table",
+            )
+        for _ in range(TRIES):
+            answer = await self._asked(self.table.make)
+            if answer.state == "42501" and self.table.schema == guest.SCHEMA:  # it may be another account's
+                self.table = self.table.beside(user)
+            elif answer.state not in BESIDE:
+                break
+        if answer.rows is None:
+            raise refused(answer, self.target.place)
+
+    async def make_again(self, connection: Connection, deadline: Deadline) -> None:
+        """Make the table that a failover lost. Who takes it away where it was made, wants it gone."""
+        if not connection.server:
+            answer = await connection.ask(f"SELECT {SERVER}", deadline)
+            connection.server = (answer.rows[0][0] or "") if answer.rows else self._made_on
+        if self.table.own and connection.server != self._made_on:
+            made = await connection.ask(self.table.make, deadline)
+            if made.rows is not None:
+                self._made_on = connection.server
+
+    async def warm_up(self, rate: float) -> float:
+        """Connect as often as the rate needs where answers take long; return the rate that can be kept."""
+        needed = int(self.answers_in_s * rate) + 1
+        if needed > 1:
+            self.connections.is_far = True
+            await self.connections.warm_up(min(needed + 1, UNANSWERED), LOGIN_S)
+        return min(rate, (UNANSWERED - 2) / max(self.answers_in_s, 1e-3)) if needed > UNANSWERED - 2 else rate
+
+    async def do(self, statement: str, *, seconds: float = FIRST_S) -> Rows:
+        """Do something that has to be done.
+
+        Raises:
+            MachineError: it wasn't.
+        """
+        answer, connection = await asked(self.connections, statement, Deadline(seconds))
+        if answer.rows is None:
+            raise refused(answer, connection.place if connection else self.target.place)
+        return answer.rows
+
+    async def count(self, seconds: float) -> list[list[int]] | None:
+        """Return the beats that are there, as a primary says that has ended its recovery; None where none says it."""
+        end = _now() + seconds
+        while _now() < end:
+            answer, _ = await asked(self.asks, self.table.found, Deadline(min(FIRST_S, end - _now())))
+            if answer.rows and answer.rows[0][0] == "f":
+                return guest.ranges(answer.rows[0][1])
+            await asyncio.sleep(AGAIN_S)
+        return None
+
+    async def leave(self, seconds: float) -> bool:
+        """Take away what is ours; return whether that was done."""
+        end = _now() + seconds
+        first, *rest = self.table.remove
+        while True:
+            await asked(self.asks, self.table.release, Deadline(min(FIRST_S, seconds)))
+            answer, _ = await asked(self.asks, first, Deadline(min(FIRST_S, seconds)))
+            if answer.rows is not None or answer.state == "42P01":
+                break
+            if _now() + AGAIN_S > end:
+                return False
+            await asyncio.sleep(AGAIN_S)
+        for statement in rest:  # refused as long as another run has a table there
+            await self._asked(statement)
+        return True
+
+    async def close(self) -> None:
+        """Give every connection up."""
+        await self.connections.close()
+        await self.questions.close()
+
+    async def clear(self) -> tuple[list[str], list[str]]:
+        """Take away what runs left behind that have surely ended.
+
+        Returns:
+            The names of what was removed; and lines about what may belong to a run that goes on.
+        """
+        removed, kept = [], []
+        for name, who, statement in await self._others():
+            if owner.is_gone(who):
+                if (await self._asked(statement)).rows is not None:
+                    removed.append(name)
+            else:
+                kept.append(words.in_use(name, who, statement.removeprefix(guest.LOCAL)))
+        for name in removed if self.table.own else ():
+            await self._asked(guest.drop_schema(name))
+        return removed, kept
+
+    async def _others(self) -> list[tuple[str, str, str]]:
+        """Return the traces of other runs: what it is, whose, and SQL that removes it."""
+        if not self.table.own:
+            rows = (await self._asked(self.table.others)).rows or ()
+            return [(f"the rows of {run}", run or "", self.table.forget(run or "")) for (run,) in rows]
+        rows = (await self._asked(guest.LEFT)).rows or ()
+        return [(name or "", who or "", guest.drop(name or "")) for name, who in rows if name != self.table.name]
+
+    async def _asked(self, statement: str) -> Answer:
+        return (await asked(self.asks, statement, Deadline(FIRST_S)))[0]
+
+
+def refused(answer: Answer, place: str) -> MachineError:
+    """Return the error for something that a server didn't do."""
+    return MachineError(answer.error, where=place, hint=STATES.get(answer.state, "does it work with psql?"))
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()

@@ -1,0 +1,40 @@
+"""``python -m tuchanka.measure.transactions``: the work as a process of its own, to be started in the lab's network."""
+
+import asyncio
+import sys
+import uuid
+from collections.abc import Callable
+from pathlib import Path
+
+from tuchanka.measure.client.target import Target
+from tuchanka.measure.events import Event
+from tuchanka.measure.heartbeat.serve import serve
+from tuchanka.measure.session import owner
+from tuchanka.measure.session.guest import LOCAL
+from tuchanka.measure.transactions.beside import Beside, ask
+from tuchanka.measure.transactions.clients import Work
+from tuchanka.measure.transactions.config import Config, from_json
+from tuchanka.measure.transactions.work import Wanted
+
+SCHEMA = "tuchanka_workload"
+REMOVE = f"{LOCAL}DROP SCHEMA IF EXISTS {SCHEMA} CASCADE"
+
+
+async def work(config: Config, emit: Callable[[Event], None], stop: asyncio.Event) -> None:
+    """Work until ``stop`` is set, then judge, and take everything away."""
+    target, run = Target.of(config.target), uuid.uuid4().hex[:8]
+    await ask(target, f"{REMOVE}; CREATE SCHEMA {SCHEMA}")  # a trial that was killed has left its tables
+    todo = Work(Wanted.of(config.work), target, tuple(map(Target.of, config.reads)))
+    beside = Beside(todo, Path(config.path), SCHEMA, run, owner.told(run))
+    try:
+        await beside.begin()
+        await stop.wait()
+    finally:
+        if await beside.end():
+            await ask(target, REMOVE)
+    for found in beside.judge(config.trial, config.instance, keeps_all=config.keeps_all):
+        emit(found)
+
+
+if __name__ == "__main__":
+    sys.exit(serve("workload", from_json, work))

@@ -1,0 +1,38 @@
+"""What a stack offers for clusters that somebody else has made: the module ``reader`` of its room, if it has one."""
+
+from collections.abc import Sequence
+from importlib import import_module
+from importlib.util import find_spec
+from typing import Protocol
+
+from tuchanka.measure.events.journal import JournalRule
+from tuchanka.stacks.common.survey import Account, Host
+from tuchanka.topology.traits import NAMES
+from tuchanka.topology.types import Instance
+
+
+class Reader(Protocol):
+    """Pure. ``NEEDS`` says in words by what its clusters are known."""
+
+    NEEDS: str
+
+    def first_sections(self) -> dict[str, str]:
+        """Return section → the shell command, of what shows whether a server has a cluster."""
+
+    def cluster_name(self, host: Host) -> str:
+        """Return the name of the server's cluster; empty if it has none of this stack."""
+
+    def more_sections(self, hosts: Sequence[Host]) -> dict[str, str]:
+        """Return what else the nodes have to show; it is asked until nothing new comes."""
+
+    def account_of(self, hosts: Sequence[Host]) -> Account:
+        """Return the cluster in the words of a topology."""
+
+    def failover_rules(self, instance: Instance) -> Sequence[JournalRule]:
+        """Return the lines of a journal that tell of a failover of the instance, with its names filled in."""
+
+
+def readers() -> dict[str, Reader]:
+    """Return stack → its reader."""
+    modules = {name: f"tuchanka.stacks.{name}.reader" for name in NAMES}
+    return {name: import_module(module) for name, module in modules.items() if find_spec(module)}

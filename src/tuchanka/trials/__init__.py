@@ -1,0 +1,1 @@
+"""Fault injection, and the campaigns that measure each fault."""

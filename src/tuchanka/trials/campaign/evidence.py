@@ -1,0 +1,289 @@
+"""What is asked of the clusters in the course of a trial: versions, journals, commits, alarms, evidence."""
+
+import asyncio
+import contextlib
+import json
+import os
+import re
+import sys
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any, TypeVar
+
+from tuchanka import __version__
+from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import CommandFailed, DeadlineExceeded, MachineError, TuchankaError
+from tuchanka.machines.base import Console, Node, Power
+from tuchanka.measure.events import AlarmsSeen, ClocksCompared, Journal, LogWaits, RunStarted
+from tuchanka.postgres.waiting import COUNT, read_count
+from tuchanka.topology.traits import NAMES, traits_of
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.campaign import clocks
+from tuchanka.waiting import together, wait_until
+
+JOURNAL_S = 30.0
+MARGIN_S = 2.0
+# Everything that takes part in a failover; the rest of a journal is of no use to the anatomy.
+UNITS = re.compile("|".join(("postgres-.*", *(traits_of(name).journal_units for name in NAMES))))
+
+COLOURS = re.compile(r"\x1b\[[0-9;]*m")
+
+
+async def read_journal(
+    machine: Node, since: float, earlier: Sequence[ClocksCompared]
+) -> tuple[list[Journal], list[ClocksCompared]]:
+    """Return the machine's journal since a moment, in our time, and the samples of its clocks that say so.
+
+    ``earlier`` are samples from the trial's course. A machine that can't be asked says nothing.
+    """
+    now = await clocks.sample(machine)
+    if now is None:
+        return [], list(earlier)
+    samples = [*earlier, now]
+    # By its wall clock, whichever way that was set meanwhile.
+    begin = min(clocks.wall_at(one, since) for one in samples) - MARGIN_S
+    command = ["journalctl", "--quiet", "--output=json", f"--since=@{begin:.0f}"]
+    try:
+        done = await machine.run(command, timeout=JOURNAL_S, check=False)
+    except (MachineError, DeadlineExceeded):
+        return [], samples
+    return [line for line in in_our_time(machine.name, done.stdout, samples) if line.t >= since], samples
+
+
+def in_our_time(node: str, text: str, samples: Sequence[ClocksCompared]) -> list[Journal]:
+    """Return what is of interest of ``journalctl --output=json`` (systemd.journal-fields(7)). Pure."""
+    # All entries say whether somebody has set the clock.
+    entries = [entry for entry in map(_parse, text.splitlines()) if entry]
+    moments = clocks.translate([_stamp(entry) for entry in entries], samples)
+    return [
+        Journal(moment, node, entry["SYSLOG_IDENTIFIER"], entry["MESSAGE"].strip())
+        for moment, entry in zip(moments, entries, strict=True)
+        if _is_of_interest(entry)
+    ]
+
+
+def _parse(line: str) -> dict[str, Any] | None:
+    try:
+        entry: dict[str, Any] = json.loads(line)
+    except ValueError:  # cut off by a power loss
+        return None
+    if isinstance(said := entry.get("MESSAGE"), list):
+        plain = COLOURS.sub("", bytes(said).decode(errors="replace")).replace("\t", " ")
+        if plain.isprintable():  # but for its colours
+            entry["MESSAGE"] = plain
+    return entry if {"_BOOT_ID", "__MONOTONIC_TIMESTAMP", "__REALTIME_TIMESTAMP"} <= entry.keys() else None
+
+
+def _stamp(entry: dict[str, Any]) -> clocks.Stamp:
+    sent = entry.get("_SOURCE_REALTIME_TIMESTAMP")
+    return clocks.Stamp(
+        entry["_BOOT_ID"],
+        int(entry["__MONOTONIC_TIMESTAMP"]) / 1e6,
+        int(entry["__REALTIME_TIMESTAMP"]) / 1e6,
+        None if sent is None else int(sent) / 1e6,
+    )
+
+
+def _is_of_interest(entry: dict[str, Any]) -> bool:
+    unit, message = entry.get("SYSLOG_IDENTIFIER"), entry.get("MESSAGE")
+    return isinstance(unit, str) and isinstance(message, str) and UNITS.fullmatch(unit) is not None
+
+
+# What is measured, with what, on what: the first things that a history says.
+
+
+async def run_started(lab: Deployment, clusters: tuple[Cluster, ...], command: str) -> RunStarted:
+    """Return what is measured; the clusters' machines are on."""
+    of_stacks = dict.fromkeys(package for cluster in clusters for package in lab.stack_of(cluster).packages)
+    packages = (*(f"postgresql-{version}" for version in lab.topology.versions), *of_stacks)
+    found = {cluster.name: await versions(lab.nodes(cluster)[0], packages) for cluster in clusters}
+    return RunStarted(
+        time.monotonic(),
+        lab=lab.topology.name,
+        profile=lab.topology.profile,
+        provider=lab.topology.provider,
+        cores=os.cpu_count() or 0,
+        versions={
+            "tuchanka": __version__,
+            "Python": ".".join(map(str, sys.version_info[:3])),
+            "kernel": os.uname().release,
+            **joined_versions(found),
+        },
+        memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
+        command=command,
+        helpers=asdict(lab.topology.helpers),
+    )
+
+
+async def versions(machine: Node, packages: Sequence[str]) -> dict[str, str]:
+    """Return package → version of those that are installed."""
+    command = ["dpkg-query", "--show", "--showformat=${Package} ${Version}\\n", *packages]
+    done = await machine.run(command, check=False)
+    return dict(line.split(maxsplit=1) for line in done.stdout.splitlines() if " " in line)
+
+
+def joined_versions(found: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+    """Join cluster → program → version: where the clusters differ, each version says whose it is."""
+    programs = dict.fromkeys(program for versions in found.values() for program in versions)
+    every = {program: {cluster: each.get(program, "none") for cluster, each in found.items()} for program in programs}
+    return {
+        program: next(iter(of.values()))
+        if len(set(of.values())) == 1
+        else ", ".join(f"{version} ({cluster})" for cluster, version in of.items())
+        for program, of in every.items()
+    }
+
+
+# Questions to an instance's primary in the middle of a trial, when that may go at any moment.
+
+ANSWER_S = 60.0
+
+T = TypeVar("T")
+
+
+async def ask_primary(
+    lab: Deployment, cluster: Cluster, instance: Instance, question: Callable[[str], Awaitable[T]], *, what: str
+) -> T:
+    """Return what ``question`` returns for the node with the primary; one that goes meanwhile has a successor.
+
+    Raises:
+        DeadlineExceeded: none answered within a minute; ``what`` says for what one was needed.
+    """
+    trouble = "there is none"
+
+    async def answered() -> list[T]:
+        nonlocal trouble
+        primary = primary_of(await lab.stack_of(cluster).roles(lab, cluster, instance))
+        if primary is None:
+            return []
+        try:
+            return [await question(primary)]
+        except (CommandFailed, MachineError) as error:
+            trouble = str(error)
+            return []
+
+    wanted = f"a primary of {instance.name} {what}"
+    (answer,) = await wait_until(answered, deadline_s=ANSWER_S, interval_s=0.5, what=wanted, why_not=lambda: trouble)
+    return answer
+
+
+# Looks a few times a minute how much log waits for the archive on each node, while a trial runs.
+
+LOG_EVERY_S = 10.0
+COUNT_S = 5.0
+
+
+@asynccontextmanager
+async def waiting_log_sampled(
+    lab: Deployment, cluster: Cluster, add: Callable[[LogWaits], None]
+) -> AsyncIterator[None]:
+    """Record what waits as long as the block runs; nothing where there is no archive."""
+    archived = [one for one in cluster.instances if one.archive and lab.topology.archive is not None]
+    if not archived:
+        yield
+        return
+    looking = asyncio.create_task(_look_at_log(lab, cluster, archived, add))
+    try:
+        yield
+    finally:
+        looking.cancel()
+        await asyncio.wait([looking])
+
+
+async def _look_at_log(
+    lab: Deployment, cluster: Cluster, archived: list[Instance], add: Callable[[LogWaits], None]
+) -> None:
+    async def one(instance: Instance, node: str) -> None:
+        folder = f"{instance.paths.data}/pg_wal"
+        # A node that the fault took away has nothing to say.
+        with contextlib.suppress(TuchankaError):
+            done = await lab.machine(node).run(["sh", "-c", COUNT, "count", folder], timeout=COUNT_S, check=False)
+            if (found := read_count(done.stdout)) is not None:
+                add(LogWaits(time.monotonic(), instance.name, node, found[1]))
+
+    while True:
+        await together(*(one(instance, node) for instance in archived for node in instance.nodes))
+        await asyncio.sleep(LOG_EVERY_S)
+
+
+# Whether somebody on duty would hear of a fault, and when it is over.
+
+RAISED_S = 30.0
+CLOSED_S = 60.0
+AGAIN_S = 2.0
+
+
+Add = Callable[[AlarmsSeen], None]
+
+
+async def alarms_raised(lab: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
+    """Look until an alarm is on if something is wrong, and otherwise none; add the last look to the history."""
+    await _look_at_alarms(lab, cluster, trial, add, lambda seen: bool(seen.alarms) == bool(seen.wrong), RAISED_S)
+
+
+async def alarms_closed(lab: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
+    """Look until no alarm is on, and nothing wrong; add the last look to the history."""
+    await _look_at_alarms(lab, cluster, trial, add, lambda seen: not seen.alarms and not seen.wrong, CLOSED_S)
+
+
+async def _look_at_alarms(
+    lab: Deployment, cluster: Cluster, trial: int, add: Add, enough: Callable[[AlarmsSeen], bool], seconds: float
+) -> None:
+    seen = AlarmsSeen(time.monotonic(), trial, [], ["the cluster can't be asked"])
+
+    async def as_wanted() -> bool:
+        nonlocal seen
+        try:
+            alarms, wrong = await lab.stack_of(cluster).alarms(lab, cluster)
+        except (DeadlineExceeded, MachineError) as error:
+            alarms, wrong = (), (str(error),)
+        seen = AlarmsSeen(time.monotonic(), trial, list(alarms), list(wrong))
+        return enough(seen)
+
+    with suppress(DeadlineExceeded):  # what was seen last says so
+        await wait_until(as_wanted, deadline_s=seconds, interval_s=AGAIN_S, what="alarms that fit")
+    add(seen)
+
+
+# Keeps what the machines themselves say about a failed trial, in files beside the report.
+
+ASK_S = 15.0
+FOLDER = "evidence"
+
+
+async def keep_evidence(lab: Deployment, cluster: Cluster, folder: Path, trial: int, moment: str = "") -> str:
+    """Ask every machine of the cluster, and the witness, for everything; return where it is, below ``folder``.
+
+    ``moment`` names a look of its own in the middle of a trial. A machine that is off only has its console.
+    """
+    here = Path(FOLDER) / f"trial-{trial}" / moment
+    machines = lab.machines_of((cluster,))
+    await together(*(_of_machine(one, folder / here / one.name, lab.stack_of(cluster).evidence) for one in machines))
+    return str(here)
+
+
+async def _of_machine(machine: Node, folder: Path, commands: Mapping[str, str]) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    if isinstance(machine, Console):
+        _write(folder / "console.txt", machine.console_log())
+    if isinstance(machine, Power) and await machine.power_state() == "off":
+        _write(folder / "off.txt", "the machine was off\n")
+        return
+    await together(*(_ask(machine, folder / name, command) for name, command in commands.items()))
+
+
+async def _ask(machine: Node, file: Path, command: str) -> None:
+    try:
+        done = await machine.run(["sh", "-c", f"exec 2>&1; {command}"], timeout=ASK_S, check=False)
+    except (MachineError, DeadlineExceeded) as error:
+        _write(file, f"{error}\n")
+    else:
+        _write(file, done.stdout)
+
+
+def _write(file: Path, text: str) -> None:
+    file.write_text(text, encoding="utf-8", errors="replace")

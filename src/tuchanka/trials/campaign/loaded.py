@@ -1,0 +1,65 @@
+"""Keeps a load on the instance of a trial, and counts afterwards what is there of it."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.manage.heartbeat import running
+from tuchanka.manage.operations.outage import found_ranges
+from tuchanka.measure.events import Event, LoadCounted
+from tuchanka.measure.load import schema
+from tuchanka.measure.load.config import Config, Load, to_json
+from tuchanka.postgres.psql import psql
+from tuchanka.services.heartbeat import PASSWORD, USER
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.campaign.evidence import ask_primary
+
+# What the throughput during the fault is compared with.
+BEFORE_S = 5.0
+
+
+@asynccontextmanager
+async def loaded(
+    lab: Deployment,
+    cluster: Cluster,
+    instance: Instance,
+    load: Load | None,
+    trial: int,
+    add: Callable[[Event], None],
+    progress: Progress,
+) -> AsyncIterator[None]:
+    """Keep the load on as long as the block runs; nothing where none was asked for.
+
+    The database of a trial that fails is left: its cluster goes back to a snapshot, and the next load makes it anew.
+    """
+    if load is None:
+        yield
+        return
+    config = Config(
+        load, instance.name, str(instance.primary_vip.address), instance.port, USER, lab.secrets().services[PASSWORD]
+    )
+
+    async def make(primary: str) -> None:
+        await psql(lab.machine(primary), instance.port, schema.create(load, USER))
+        await psql(lab.machine(primary), instance.port, schema.tables(USER), database=schema.DATABASE)
+
+    async def count(primary: str) -> LoadCounted:
+        machine = lab.machine(primary)
+        there = (await psql(machine, instance.port, schema.IS_THERE)).stdout.strip()
+        found = await found_ranges(machine, instance.port, schema.FOUND, schema.DATABASE) if there else []
+        return LoadCounted(time.monotonic(), trial, instance.name, primary, found)
+
+    async def drop(primary: str) -> None:
+        await psql(lab.machine(primary), instance.port, schema.DROP)
+
+    with progress.step("load", instance.name):
+        await ask_primary(lab, cluster, instance, make, what="for the load's database")
+    async with running(lab, "tuchanka.measure.load", to_json(config), add, what="the load"):
+        with progress.step("load", f"{load.rate} a second"):
+            await asyncio.sleep(BEFORE_S)
+        yield
+    add(await ask_primary(lab, cluster, instance, count, what="to count the load's commits on"))
+    await ask_primary(lab, cluster, instance, drop, what="to drop the load's database on")

@@ -1,0 +1,140 @@
+"""Interrupts a primary for random times, and sees what the cluster makes of it."""
+
+import asyncio
+import json
+import math
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict, replace
+from pathlib import Path
+from random import Random
+
+from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Progress, Silent
+from tuchanka.errors import LabError
+from tuchanka.machines.base import DiskHang, Machine, PowerLog
+from tuchanka.manage.heartbeat import configure, recording
+from tuchanka.manage.operations.up import bring_up
+from tuchanka.measure.analysis.patience import EDGES, KINDS, Interruption, Kind, without_writes
+from tuchanka.measure.events import Event, Write
+from tuchanka.measure.load.config import Load
+from tuchanka.prediction import Reaction
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.campaign.loaded import loaded
+from tuchanka.waiting import wait_until
+
+FILE = "interruptions.jsonl"
+LEAST_S = EDGES[0]
+# Storage takes longer: paths change over, and a failed command is tried again.
+MOST_S: Mapping[Kind, float] = {"pause": 10.0, "cut": 10.0, "storage": 25.0}
+BEATS_S = 1.0
+# A node that is to be fenced may look healthy for some seconds more: a reaction is waited for as long as one takes.
+MARGIN_S = 3.0
+PRIMARY_S = 30.0
+
+
+def drawn(seed: int, count: int, kinds: Sequence[Kind] = KINDS) -> Iterator[tuple[Kind, float]]:
+    """Yield kinds in turn and seconds, the same for the same seed: short and long ones as often (logarithmic)."""
+    random = Random(seed)  # noqa: S311 - to be repeated, not to be secret
+    for number in range(count):
+        kind = kinds[number % len(kinds)]
+        yield kind, math.exp(random.uniform(math.log(LEAST_S), math.log(MOST_S[kind])))
+
+
+def kept(folder: Path) -> tuple[Interruption, ...]:
+    """Return the interruptions that were recorded in a folder."""
+    file = folder / FILE
+    lines = file.read_text(encoding="utf-8").splitlines() if file.exists() else []
+    return tuple(Interruption(**json.loads(line)) for line in lines)
+
+
+async def interrupt_all(
+    lab: Lab,
+    cluster: Cluster,
+    instance: Instance,
+    seed: int,
+    count: int,
+    kinds: Sequence[Kind],
+    load: Load | None,
+    folder: Path,
+    progress: Progress,
+) -> None:
+    """Interrupt the primary so many times, and record each; goes on after those that the folder has.
+
+    What becomes of the load's transactions is a campaign's business; here it only keeps the cluster busy.
+
+    Raises:
+        DeadlineExceeded: the cluster has no primary, or doesn't become healthy.
+    """
+    done = len(kept(folder))
+    await bring_up(lab, cluster, progress)
+    acknowledged: list[float] = []
+
+    def take(event: Event) -> None:
+        if isinstance(event, Write) and event.outcome == "acknowledged":
+            acknowledged.append(event.t)
+
+    beats = configure(lab, [(cluster, instance)])
+    async with loaded(lab, cluster, instance, load, 0, lambda _: None, progress), recording(lab, beats, take):
+        for number, (kind, seconds) in enumerate(drawn(seed, count, kinds), 1):
+            if number <= done:
+                continue
+            with progress.step(f"{number} of {count}", f"{kind} of {seconds:.2f} s") as note:
+                acknowledged.clear()
+                await asyncio.sleep(BEATS_S)
+                found = await interrupt(lab, cluster, instance, kind, seconds)
+                found = replace(found, away=round(without_writes(acknowledged), 2))
+                note("another primary" if found.failover else "reset" if found.reset else "nothing happened")
+            with (folder / FILE).open("a", encoding="utf-8") as file:
+                file.write(json.dumps(asdict(found)) + "\n")
+
+
+async def interrupt(lab: Lab, cluster: Cluster, instance: Instance, kind: Kind, seconds: float) -> Interruption:
+    """Interrupt the primary once, wait until the cluster is healthy, and say what has become of it."""
+    before = await _primary(lab, cluster, instance)
+    machine = lab.machine(before)
+    stops = _stops(machine)
+    lasted = await _interrupted(machine, kind, seconds)
+    expected: Reaction = "stuck stop" if kind == "storage" else "failover"
+    reaction = lab.stack_of(cluster).predict(lab.topology, cluster, expected)
+    await asyncio.sleep((reaction.seconds if reaction else 0.0) + MARGIN_S)
+    await bring_up(lab, cluster, Silent())
+    after = await _primary(lab, cluster, instance)
+    return Interruption(kind, round(lasted, 3), failover=after != before, reset=_stops(machine) > stops)
+
+
+async def _interrupted(machine: Machine, kind: Kind, seconds: float) -> float:
+    """Interrupt the machine, and return for how long that was."""
+    if kind == "storage":
+        return await _without_storage(machine, seconds)
+    began = await (machine.pause() if kind == "pause" else machine.link(up=False))
+    try:
+        await asyncio.sleep(max(0.0, began + seconds - time.monotonic()))
+    finally:
+        ended = await (machine.resume() if kind == "pause" else machine.link(up=True))
+    return ended - began
+
+
+async def _without_storage(machine: Machine, seconds: float) -> float:
+    if not isinstance(machine, DiskHang):
+        raise LabError("its provider can't let a disk hang", where=machine.name, hint="choose another --kind")
+    began = await machine.hang_disk()
+    try:
+        await asyncio.sleep(max(0.0, began + seconds - time.monotonic()))
+    finally:
+        await machine.release_disk()
+    return time.monotonic() - began
+
+
+async def _primary(lab: Lab, cluster: Cluster, instance: Instance) -> str:
+    async def found() -> str | None:
+        return primary_of(await lab.stack_of(cluster).roles(lab, cluster, instance))
+
+    # Under a load that takes all processors a node may be too busy for one look.
+    what, hint = f"a primary of {instance.name}", "'tuchanka status' shows why there is none"
+    return await wait_until(found, deadline_s=PRIMARY_S, what=what, hint=hint)
+
+
+def _stops(machine: Machine) -> int:
+    return len(machine.stops()) if isinstance(machine, PowerLog) else 0

@@ -1,0 +1,244 @@
+"""A campaign: planned trials, the clusters side by side, into one history."""
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+
+from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.deployment.folder import topology_at
+from tuchanka.cluster.deployment.model import Deployment, Lab
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.health import problems
+from tuchanka.errors import LabError, TuchankaError
+from tuchanka.manage.install import pipeline
+from tuchanka.manage.operations.up import bring_up
+from tuchanka.measure.analysis.verdict import Verdict, judge
+from tuchanka.measure.events import EvidenceKept, RolledBack
+from tuchanka.prediction import Prediction
+from tuchanka.topology.types import Cluster, Topology
+from tuchanka.trials.campaign.evidence import keep_evidence, run_started
+from tuchanka.trials.campaign.history import History
+from tuchanka.trials.campaign.plan import CampaignOptions, Planned, dice, durations, in_words, left_s, predicted_s
+from tuchanka.trials.campaign.trial import Trial, run_trial
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.drills import is_in_window
+from tuchanka.trials.faults.fault import Fault, Spot, find
+from tuchanka.trials.faults.injection import heal_all, heal_lab
+from tuchanka.trials.faults.targets import machines_of, make_target, resolve
+from tuchanka.waiting import together
+
+START = "setup"
+
+
+@dataclass(frozen=True, slots=True)
+class Todo:
+    """What is to be done: the trials that are left of a plan, and when to end early.
+
+    ``used_s`` are the seconds of ``options.duration_s`` that an earlier, interrupted run has used up.
+    """
+
+    options: CampaignOptions
+    trials: tuple[Planned, ...]
+    command: str
+    stop_on_failure: bool = False
+    used_s: float = 0.0
+
+
+def side_by_side(clusters: int, cores: int | None = None) -> int:
+    """Return how many trials may run at once: with fewer than two cores each, the host's speed is measured."""
+    have = len(os.sched_getaffinity(0)) if cores is None else cores
+    return max(1, min(clusters, have // 2))
+
+
+async def run_campaign(lab: Deployment, todo: Todo, history: History, progress: Progress) -> None:
+    """Run the trials; their results are in the history.
+
+    Raises:
+        TuchankaError: a cluster could not be brought up, not even from its snapshot; the others went on to the end.
+    """
+    names = dict.fromkeys(one.cluster for one in todo.trials)
+    clusters = tuple(lab.topology.cluster(name) for name in names)
+    # A command that was killed in the middle of a fault has left it. What is of no concern here is not switched on.
+    if isinstance(lab, Lab):
+        with progress.step("heal", "everything"):
+            await heal_lab(lab, [machine.name for machine in lab.machines_of(clusters)])
+    history.add(await run_started(lab, clusters, todo.command))
+    campaign = _Campaign(lab, todo, history, progress, clusters)
+    await together(*(campaign.work_through(cluster) for cluster in clusters))
+    if campaign.given_up:
+        raise campaign.given_up[0]
+
+
+class _Slots:
+    """Lets so many trials run at once, first come, first served; one that must be alone waits for all others."""
+
+    def __init__(self, number: int) -> None:
+        self.number = number
+        self.free = asyncio.Semaphore(number)
+        self.queue = asyncio.Lock()
+
+    @asynccontextmanager
+    async def take(self, *, alone: bool) -> AsyncIterator[None]:
+        """Hold one slot, or all of them."""
+        taken = 0
+        try:
+            async with self.queue:
+                for _ in range(self.number if alone else 1):
+                    await self.free.acquire()
+                    taken += 1
+            yield
+        finally:
+            for _ in range(taken):
+                self.free.release()
+
+
+class _Campaign:
+    """What the clusters' workers share."""
+
+    def __init__(
+        self, lab: Deployment, todo: Todo, history: History, progress: Progress, clusters: Sequence[Cluster]
+    ) -> None:
+        self.lab, self.todo, self.history, self.progress = lab, todo, history, progress
+        self.parallel = side_by_side(len(clusters))
+        self.slots = _Slots(self.parallel)
+        self.undone = {one.number: one for one in todo.trials}
+        self.failed = False
+        self.given_up: list[TuchankaError] = []
+        duration_s = todo.options.duration_s
+        self.end = None if duration_s is None else time.monotonic() + duration_s - todo.used_s
+
+    async def work_through(self, cluster: Cluster) -> None:
+        """Run the cluster's trials one after another."""
+        for planned in [one for one in self.todo.trials if one.cluster == cluster.name]:
+            fault = find(CATALOGUE, planned.fault)
+            # The witness and the services serve all clusters: what is done to them, is done to all of those.
+            async with self.slots.take(alone=fault.family == "services" or fault.scope == "witness"):
+                if self.is_over:
+                    return
+                try:
+                    await self._try(cluster, planned, fault)
+                except TuchankaError as error:
+                    self.given_up.append(error)
+                    return
+
+    @property
+    def is_over(self) -> bool:
+        """Whether no further trial is to start."""
+        late = self.end is not None and time.monotonic() >= self.end
+        late |= self.lab.topology.on_servers and not is_in_window(self.lab.topology, datetime.now(UTC))
+        return late or (self.failed and self.todo.stop_on_failure)
+
+    def left(self) -> str:
+        """Say how much is left."""
+        predicted = predicted_s(self.lab.topology, CATALOGUE, self.undone.values())
+        seconds = left_s(self.undone.values(), predicted, durations(self.history.events), parallel=self.parallel)
+        if self.end is not None:
+            seconds = min(seconds, max(0.0, self.end - time.monotonic()))
+        return f"about {in_words(seconds)} left"
+
+    async def _try(self, cluster: Cluster, planned: Planned, fault: Fault) -> None:
+        number, begin = planned.number, len(self.history.events)
+        title = f"trial {number}" if self.todo.options.duration_s else f"trial {number} of {self.last}"
+        with self.progress.step(title, cluster.name) as note:
+            note(f"{fault.name}; {self.left()}")
+            await self._healthy(cluster, number)
+            trial = await self._arrange(cluster, planned, fault)
+            note(f"{fault.name} on {trial.target.name}; {self.left()}")
+            healthy = await run_trial(self.lab, trial, self.history, self.progress)
+            verdicts = judge(self.history.events[begin:], self.lab.stack_of(cluster).journal_rules)
+            (verdict,) = [one for one in verdicts if one.subject.trial == number]
+            if not verdict.recovered:
+                self.failed = True
+                await self._keep(cluster, number)
+            if not healthy:
+                await self._roll_back(cluster, number)
+            del self.undone[number]
+            left = f"; {self.left()}" if self.undone else ""
+            note(f"{fault.name} on {trial.target.name}: {outcome(verdict)}{left}")
+
+    @property
+    def last(self) -> int:
+        """The highest number of the plan."""
+        return self.todo.trials[-1].number
+
+    async def _arrange(self, cluster: Cluster, planned: Planned, fault: Fault) -> Trial:
+        lab, instance = self.lab, cluster.instance(planned.instance)
+        copies = await lab.stack_of(cluster).roles(lab, cluster, instance)
+        draw = dice(self.todo.options.seed, planned)
+        name = resolve(fault, lab.topology, cluster, instance.name, planned.target, copies, draw)
+        target: Spot
+        if isinstance(lab, Lab):
+            target = make_target(lab, cluster, instance, fault, name, primary_of(copies))
+        else:
+            hit_ones = map(lab.machine, machines_of(lab.topology, cluster, fault.scope, name))
+            target = Spot(lab, name, tuple(hit_ones), cluster, instance, primary_of(copies))
+        target = replace(target, record=self.history.add, trial=planned.number)
+        hit = {copies.get(machine.name, "witness") for machine in target.machines}
+        neither = "service" if fault.scope == "service" else "witness"
+        role = next((one for one in ("primary", "standby") if one in hit), neither)
+        prediction = fault.predicts and lab.stack_of(cluster).predict(lab.topology, cluster, fault.predicts)
+        failover = lab.stack_of(cluster).predict(lab.topology, cluster, "failover") or Prediction("failover", ())
+        options = self.todo.options
+        load = options.load
+        return Trial(
+            planned.number, cluster, instance, fault, target, role, prediction, failover, load, options.workload
+        )
+
+    async def _healthy(self, cluster: Cluster, number: int) -> None:
+        """Bring the cluster up; where that fails, once more from its snapshot. Servers have to be healthy."""
+        if not isinstance(self.lab, Lab):
+            if wrong := problems(await self.lab.stack_of(cluster).observe(self.lab, cluster, thorough=True), cluster):
+                raise LabError(
+                    wrong[0], where=cluster.name, hint="a drill needs a healthy cluster: see 'tuchanka status'"
+                )
+            return
+        try:
+            await bring_up(self.lab, cluster, self.progress)
+        except TuchankaError:
+            await self._keep(cluster, number)
+            await self._roll_back(cluster, number)
+
+    async def _keep(self, cluster: Cluster, number: int) -> None:
+        with self.progress.step("evidence", cluster.name):
+            kept = await keep_evidence(self.lab, cluster, self.history.folder, number)
+        self.history.add(EvidenceKept(time.monotonic(), number, kept))
+
+    async def _roll_back(self, cluster: Cluster, number: int) -> None:
+        """Go back to the cluster as it was set up, and start it.
+
+        Raises:
+            LabError: there is no way back: it is on servers, or has other nodes or instances by now.
+        """
+        then = topology_at(self.lab.folder, START)
+        if not isinstance(self.lab, Lab) or (
+            then and _members(then, cluster.name) != _members(self.lab.topology, cluster.name)
+        ):
+            raise LabError(f"isn't healthy after trial {number}", where=cluster.name, hint="see 'tuchanka status'")
+        nodes = [node.name for node in cluster.nodes]
+        with contextlib.suppress(TuchankaError):  # a machine that answers nothing any more is healed afterwards
+            await heal_all(self.lab, nodes)
+        await pipeline.roll_back(self.lab, dict.fromkeys(nodes, START), self.progress)
+        await heal_all(self.lab, nodes)
+        self.history.add(RolledBack(time.monotonic(), number, cluster.name, START))
+        await bring_up(self.lab, cluster, self.progress)
+
+
+def _members(topology: Topology, name: str) -> set[tuple[str, str]]:
+    clusters = (cluster for cluster in topology.clusters if cluster.name == name)
+    return {(node.name, one.name) for cluster in clusters for node in cluster.nodes for one in cluster.instances}
+
+
+def outcome(verdict: Verdict) -> str:
+    """Say in a few words how a trial came out."""
+    if not verdict.recovered:
+        return f"failed: {verdict.problem}"
+    service = verdict.service
+    if service.reaction_s is None:
+        return "recovered, no write outage"
+    late = f" ({service.noticed_late})" if service.noticed_late else ""
+    return f"recovered, write outage {service.reaction_s:.1f} s{late}"

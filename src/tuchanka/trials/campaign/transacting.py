@@ -1,0 +1,64 @@
+"""Keeps transactions at work beside the beats of a trial, and has them judged at its end."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from psycopg.conninfo import make_conninfo
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.manage.heartbeat import running
+from tuchanka.measure.transactions.beside import files
+from tuchanka.measure.transactions.config import Config, to_json
+from tuchanka.measure.transactions.work import Wanted
+from tuchanka.services.heartbeat import DATABASE, PASSWORD, USER
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.campaign.history import History
+from tuchanka.waiting import truth, wait_until
+
+BEGIN_S = 60.0
+JUDGE_S = 180.0
+"""The last reads, and the verdict on as many transactions as a long trial has."""
+
+
+@asynccontextmanager
+async def transacting(
+    lab: Deployment,
+    cluster: Cluster,
+    instance: Instance,
+    wanted: Wanted | None,
+    trial: int,
+    history: History,
+    *,
+    keeps_all: bool,
+) -> AsyncIterator[None]:
+    """Keep the transactions running as long as the block runs; nothing where none were asked for."""
+    if wanted is None:
+        yield
+        return
+    password = lab.secrets().services[PASSWORD]
+
+    def conninfo(address: object, **more: str) -> str:
+        return make_conninfo(
+            host=str(address),
+            port=instance.port,
+            dbname=DATABASE,
+            user=USER,
+            password=password,
+            connect_timeout=2,
+            **more,
+        )
+
+    reads = tuple(conninfo(vip.address) for vip in instance.standby_vips)
+    if not reads:  # as clients find a standby that has no address of its own
+        nodes = [str(cluster.node(name).address) for name in instance.nodes]
+        reads = tuple(conninfo(",".join(order), target_session_attrs="standby") for order in (nodes, nodes[::-1]))
+    path = history.folder / f"transactions-{trial}.jsonl"
+    last = files(wanted, path)[-1]
+    last.unlink(missing_ok=True)  # of this trial, when it was interrupted
+    primary = conninfo(instance.primary_vip.address)
+    config = to_json(Config(primary, reads, str(wanted), str(path), trial, instance.name, keeps_all))
+    async with running(
+        lab, "tuchanka.measure.transactions", config, history.add, what="the workload", end_s=JUDGE_S
+    ) as process:
+        await wait_until(truth(lambda: last.exists() or process.done()), deadline_s=BEGIN_S, what="the workload")
+        yield

@@ -1,0 +1,292 @@
+"""One trial: from healthy, through a fault, to healthy again; everything that happens goes to the history."""
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from itertools import chain
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.errors import DeadlineExceeded, TuchankaError
+from tuchanka.machines.base import Node, OwnClock, Pause
+from tuchanka.manage.heartbeat import configure, recording
+from tuchanka.manage.operations.outage import ServiceWatch, count_commits, missing, stable, steady
+from tuchanka.manage.operations.up import bring_up
+from tuchanka.measure.analysis.checks.audit import unsettled
+from tuchanka.measure.events import (
+    ClocksCompared,
+    CommitsCounted,
+    EvidenceKept,
+    FaultHealed,
+    FaultInjected,
+    Healthy,
+    RestoreStarted,
+    ServiceHeld,
+    ServiceStable,
+    TrialEnded,
+    TrialStarted,
+)
+from tuchanka.measure.load.config import Load
+from tuchanka.measure.transactions.work import Wanted
+from tuchanka.prediction import Prediction
+from tuchanka.services import registry
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.campaign.clocks import carried, sample
+from tuchanka.trials.campaign.evidence import (
+    alarms_closed,
+    alarms_raised,
+    ask_primary,
+    keep_evidence,
+    read_journal,
+    waiting_log_sampled,
+)
+from tuchanka.trials.campaign.history import History
+from tuchanka.trials.campaign.loaded import loaded
+from tuchanka.trials.campaign.plan import INTERRUPTED
+from tuchanka.trials.campaign.promises import BY_NAME, instances_of, promises
+from tuchanka.trials.campaign.transacting import transacting
+from tuchanka.trials.faults.fault import Fault, Spot, Target
+from tuchanka.trials.faults.injection import inject, take_back
+from tuchanka.waiting import together, truth, wait_until, within
+
+ISOLATED = {"transactions": BY_NAME["transactions"]}
+OF_LABS = frozenset({"bystanders", "fencing", "VIPs", "watchdog"})
+"""The checks that need a view from outside: of a machine's power, its watchdog, or its network."""
+STEADY_S = 30.0
+# The longest faults are operations that go through a cluster node by node.
+APPLY_S = 600.0
+SERVICE_S = 180.0
+# A fault that the service can't survive is left as it is for so long before it is healed.
+HOLD_S = 10.0
+# The longest healings restore a whole cluster from its archive.
+HEAL_S = 600.0
+REPAIR_S = 600.0
+# Without an outage nothing says that the cluster has reacted, so it is watched for as long as a reaction would take:
+# as predicted, or where nobody should notice anything as long as a fencing.
+QUIET_MARGIN_S = 3.0
+# Afterwards, to see that the restored node disturbs nothing.
+AFTERMATH_S = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """What is to be tried: a fault on a target in a healthy cluster, watched through all of its instances.
+
+    The verdict is about ``instance``; ``target_role`` is its role on the target. ``failover`` is predicted for a
+    power loss of the primary: for so long a fault is watched that nobody should notice. ``load`` is what the instance
+    has to serve beside the heartbeat, ``workload`` the transactions that are judged.
+    """
+
+    number: int
+    cluster: Cluster
+    instance: Instance
+    fault: Fault
+    target: Spot
+    target_role: str
+    prediction: Prediction | None
+    failover: Prediction
+    load: Load | None = None
+    workload: Wanted | None = None
+
+
+@dataclass(slots=True)
+class _TrialState:
+    """How far the trial has come, and what has gone wrong."""
+
+    healed: bool = False
+    healthy: bool = False
+    interrupted: bool = False
+    problems: list[str] = field(default_factory=list)
+    clocks: defaultdict[str, list[ClocksCompared]] = field(default_factory=lambda: defaultdict(list))
+
+
+async def run_trial(lab: Deployment, trial: Trial, history: History, progress: Progress) -> bool:
+    """Run the trial on its healthy cluster and return whether the cluster was healthy at the end.
+
+    Whatever keeps the trial from its end is its result, and the fault is healed all the same, also when it is
+    cancelled.
+    """
+    predicted = trial.prediction.phases if trial.prediction and trial.target_role == "primary" else ()
+    broken = [machine.name for machine in trial.target.machines]
+    began, state = time.monotonic(), _TrialState()
+    history.add(
+        TrialStarted(
+            began,
+            trial=trial.number,
+            cluster=trial.cluster.name,
+            instance=trial.instance.name,
+            fault=trial.fault.name,
+            target=trial.target.name,
+            target_role=trial.target_role,
+            predicted={phase.name: phase.seconds for phase in predicted},
+            instances=instances_of(trial.cluster),
+            broken=broken,
+            promises=_promises(lab, trial),
+            planned=trial.fault.family == "operations",
+        )
+    )
+    try:
+        await _break_and_repair(lab, trial, state, history, progress)
+    except TuchankaError as error:
+        state.problems.append(str(error))
+    except (asyncio.CancelledError, KeyboardInterrupt):
+        state.problems, state.interrupted = [INTERRUPTED], True
+        raise
+    finally:
+        if not state.healed:
+            await _heal_at_any_rate(trial, state, progress)
+        await _keep_journals(lab, trial, began, state, history)
+        history.add(TrialEnded(time.monotonic(), trial.number, "; ".join(state.problems), state.interrupted))
+    return state.healthy
+
+
+def _promises(lab: Deployment, trial: Trial) -> dict[str, str]:
+    promised = promises(
+        trial.cluster,
+        trial.instance,
+        trial.fault,
+        broken=[machine.name for machine in trial.target.machines],
+        primary=trial.target.primary,
+        services=registry.promises(lab.topology, trial.cluster, trial.instance),
+    ) | (ISOLATED if trial.workload else {})
+    return {name: words for name, words in promised.items() if not (lab.topology.on_servers and name in OF_LABS)}
+
+
+async def _keep_journals(lab: Deployment, trial: Trial, since: float, state: _TrialState, history: History) -> None:
+    nodes = lab.nodes(trial.cluster)
+    found = await together(*(read_journal(node, since, state.clocks[node.name]) for node in nodes))
+    for event in sorted(chain(*(chain(*both) for both in found)), key=lambda one: one.t):
+        history.add(event)
+
+
+async def _heal_at_any_rate(trial: Trial, state: _TrialState, progress: Progress) -> None:
+    try:
+        with progress.step("heal", trial.target.name):
+            await within(HEAL_S, take_back(trial.fault, trial.target), what="the healing")
+    except TuchankaError as error:
+        state.problems.append(f"healing failed: {error}")
+
+
+async def _break_and_repair(
+    lab: Deployment, trial: Trial, state: _TrialState, history: History, progress: Progress
+) -> None:
+    number, cluster = trial.number, trial.cluster
+    await _compare_clocks(lab.nodes(cluster), state)
+    audit = await lab.stack_of(cluster).begin_audit(lab, cluster)
+    await alarms_closed(lab, cluster, number, history.add)
+    watches = [
+        ServiceWatch(instance.name, tuple(vip.name for vip in instance.standby_vips))
+        for instance in cluster.instances
+    ]
+    history.watchers += [watch.feed for watch in watches]
+    config = configure(lab, [(cluster, instance) for instance in cluster.instances])
+    keeps_all = "commits" in _promises(lab, trial)
+    try:
+        async with (
+            loaded(lab, cluster, trial.instance, trial.load, number, history.add, progress),
+            transacting(lab, cluster, trial.instance, trial.workload, number, history, keeps_all=keeps_all),
+            recording(lab, config, history.add),
+            waiting_log_sampled(lab, cluster, history.add),
+        ):
+            with progress.step("heartbeat", cluster.name):
+                await wait_until(truth(lambda: steady(watches)), deadline_s=STEADY_S, what="a steady heartbeat")
+            with progress.step(trial.fault.name, trial.target.name) as note:
+                returned = await _break(lab, trial, state, watches, history, note)
+                if returned:
+                    try:
+                        await _count(lab, trial, trial.instance, history, config.run, watches)
+                    except DeadlineExceeded as error:  # open sessions are served, and nobody else
+                        state.problems.append(f"new clients got no connection while it lasted: {error}")
+                if OwnClock in trial.fault.needs:
+                    await _compare_clocks(trial.target.machines, state)
+                await alarms_raised(lab, cluster, number, history.add)
+            with progress.step("heal", trial.target.name):
+                await within(HEAL_S, take_back(trial.fault, trial.target), what="the healing")
+                state.healed = True
+                history.add(FaultHealed(time.monotonic(), number, trial.fault.name, trial.target.name))
+            history.add(RestoreStarted(time.monotonic(), number, trial.target.name))
+            repair = within(REPAIR_S, bring_up(lab, cluster, progress), what=f"a repaired {cluster.name}")
+            service = [] if returned else [_service_returns(number, watches, history, lambda _: None)]
+            await together(repair, *service)
+            history.add(Healthy(time.monotonic(), number, cluster.name))
+            await alarms_closed(lab, cluster, number, history.add)
+            settled = time.monotonic() + AFTERMATH_S
+            await wait_until(truth(lambda: time.monotonic() >= settled), deadline_s=2 * AFTERMATH_S, what="the end")
+    finally:
+        for watch in watches:
+            history.watchers.remove(watch.feed)
+    # The writer has ended, so this count covers every beat.
+    for instance in cluster.instances:
+        await _count(lab, trial, instance, history, config.run, watches)
+    for event in await audit(number, unsettled):
+        history.add(event)
+    state.healthy = True
+
+
+async def _compare_clocks(machines: Sequence[Node], state: _TrialState) -> None:
+    for one in await together(*map(sample, machines)):
+        if one:
+            state.clocks[one.node].append(one)
+
+
+async def _break(
+    lab: Deployment, trial: Trial, state: _TrialState, watches: Sequence[ServiceWatch], history: History, note: Note
+) -> bool:
+    """Inject the fault; return whether the service came back while it lasted."""
+    number, fault, target = trial.number, trial.fault, trial.target
+    took_effect = await within(APPLY_S, inject(fault, target), what=f"the injection of {fault.name}")
+    history.add(FaultInjected(took_effect, number, fault.name, target.name))
+    if OwnClock in fault.needs:
+        await _compare_clocks(target.machines, state)
+    if Pause in fault.needs:
+        # A machine that is paused can't be asked, and its clocks stop with it.
+        for one in (state.clocks[machine.name] for machine in target.machines):
+            one += [carried(last, took_effect) for last in one[-1:]]
+    if isinstance(target, Target) and not fault.returns(target):
+        note(f"held for {HOLD_S:g} s")
+        await asyncio.sleep(HOLD_S)
+        history.add(ServiceHeld(time.monotonic(), number, HOLD_S))
+        return False
+    predicted = trial.prediction if trial.prediction and trial.prediction.phases else trial.failover
+    try:
+        await _service_returns(number, watches, history, note, quiet_s=predicted.seconds + QUIET_MARGIN_S)
+    except DeadlineExceeded as error:
+        state.problems.append(str(error))
+        # Healing will wipe out what can be seen now.
+        kept = await keep_evidence(lab, trial.cluster, history.folder, number, "unhealed")
+        history.add(EvidenceKept(time.monotonic(), number, kept))
+        return False
+    return True
+
+
+async def _service_returns(
+    number: int, watches: Sequence[ServiceWatch], history: History, note: Note, *, quiet_s: float = 0.0
+) -> None:
+    """Wait until writes and fresh reads of every instance are back and stay, for ``quiet_s`` at least."""
+    began = time.monotonic()
+
+    async def back() -> bool:
+        now = time.monotonic()
+        note(missing(watches) if not stable(watches, now) else f"back for {now - began:.0f} s")
+        return stable(watches, now) and now - began >= quiet_s
+
+    await wait_until(
+        back, deadline_s=SERVICE_S, interval_s=0.1, what="the service's return", why_not=lambda: missing(watches)
+    )
+    history.add(ServiceStable(time.monotonic(), number))
+
+
+async def _count(
+    lab: Deployment, trial: Trial, instance: Instance, history: History, run: str, watches: Sequence[ServiceWatch]
+) -> None:
+    """Count on the primary the beats up to the last whose outcome is known."""
+    up_to = next(watch.resolved_up_to for watch in watches if watch.instance == instance.name)
+
+    async def counted(primary: str) -> CommitsCounted:
+        return await count_commits(
+            lab, trial.cluster, instance, primary=primary, run=run, trial=trial.number, up_to=up_to
+        )
+
+    history.add(await ask_primary(lab, trial.cluster, instance, counted, what="to count commits on"))

@@ -1,0 +1,108 @@
+"""Double faults: the primary is lost while the cluster has not got over the loss of a standby."""
+
+import asyncio
+import contextlib
+
+from tuchanka.cluster.contract.stack import pair_of
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.errors import TuchankaError
+from tuchanka.machines.base import Power
+from tuchanka.manage.operations.restore import RestoreWish, plan_restore, restore
+from tuchanka.topology.types import Cluster
+from tuchanka.trials.faults.conditions import needs_standby, serves
+from tuchanka.trials.faults.etcd import QUORUM_LOST
+from tuchanka.trials.faults.fault import Fault, HealRank, Target
+from tuchanka.trials.faults.power import power_on
+from tuchanka.waiting import wait_until
+
+# Until the others are sure that the standby is fenced.
+LOST_S = 90.0
+
+
+async def lose_standby(target: Target, cluster: Cluster) -> tuple[str, str]:
+    """Cut the first standby's power, and wait until it is fenced; returns its name and the primary's."""
+    instance = target.instance or cluster.instances[0]
+    roles = await target.lab.stack_of(cluster).roles(target.lab, cluster, instance)
+    standby, primary = pair_of(cluster, instance, roles)
+    await target.lab.machine(standby).power_off()
+
+    async def has_settled() -> bool:
+        return await target.lab.stack_of(cluster).is_lost(target.lab, cluster, standby)
+
+    hint = "'tuchanka status' shows the whole"
+    await wait_until(has_settled, deadline_s=LOST_S, interval_s=0.3, what=f"the end of {standby}", hint=hint)
+    return standby, primary
+
+
+def others_serve(target: Target) -> bool:
+    """Say whether the cluster serves without its primary and one standby."""
+    if target.cluster is None or target.instance is None:
+        return True
+    lost = [target.primary, *(node for node in target.instance.nodes if node != target.primary)][:2]
+    left = [node.name for node in target.cluster.nodes if node.name not in lost]
+    return serves(target.cluster, target.instance, left)
+
+
+# The restore has begun with its work on the node, and can't have ended.
+INTO_RESTORE_S = 1.0
+
+
+async def primary_during_restore(target: Target) -> float:
+    """Lose a standby, begin to restore it, and cut the primary's power meanwhile; returns when that went."""
+    (cluster,) = target.clusters
+    standby, primary = await lose_standby(target, cluster)
+    plan = await plan_restore(target.lab, RestoreWish(cluster, standby), Silent())
+    work = asyncio.create_task(restore(target.lab, plan, Silent()))
+    try:
+        # Where the restore fails before that, its reason is the trial's.
+        await asyncio.wait({work}, timeout=INTO_RESTORE_S)
+        if work.done():
+            work.result()
+        return await target.lab.machine(primary).power_off()
+    finally:
+        # It fails as it must: what it was just doing to the primary, or asking of it, has come to nothing.
+        work.cancel()
+        with contextlib.suppress(asyncio.CancelledError, TuchankaError):
+            await work
+
+
+async def standby_then_primary(target: Target) -> float:
+    """Cut a standby's power, wait until the cluster has settled, and cut the primary's; returns when that went."""
+    (cluster,) = target.clusters
+    _, primary = await lose_standby(target, cluster)
+    return await target.lab.machine(primary).power_off()
+
+
+FAULTS = (
+    Fault(
+        name="primary-during-restore",
+        family="double",
+        scope="cluster",
+        needs=(Power,),
+        does="loses a standby, begins to restore it, and cuts the primary's power meanwhile",
+        expect="the half-restored node never becomes primary; with nodes enough another standby serves",
+        proves="that a restore that is cut short leaves nothing that could be taken for good data",
+        apply=primary_during_restore,
+        heal=power_on,
+        heal_rank=HealRank.POWER,
+        returns=others_serve,
+        unfit=needs_standby,
+        gives_up="in turn",
+    ),
+    Fault(
+        name="standby-then-primary",
+        family="double",
+        scope="cluster",
+        needs=(Power,),
+        does="cuts a standby's power, and the primary's when the cluster has settled",
+        expect="with nodes enough another standby serves; two nodes serve again after the healing",
+        proves="what the second fault costs, and that nobody serves who has not got what was promised",
+        apply=standby_then_primary,
+        heal=power_on,
+        heal_rank=HealRank.POWER,
+        returns=others_serve,
+        unfit=needs_standby,
+        gives_up="in turn",
+    ),
+    QUORUM_LOST,
+)

@@ -1,0 +1,74 @@
+"""The faults that may be tried on servers. Each undoes itself there, even if this program is gone."""
+
+import json
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from datetime import datetime
+from functools import partial
+from typing import Literal
+from zoneinfo import ZoneInfo
+
+from tuchanka.errors import InputError
+from tuchanka.files import File
+from tuchanka.topology.types import Topology
+from tuchanka.trials.faults import processes
+from tuchanka.trials.faults.fault import Spot
+from tuchanka.trials.faults.inside import text_of
+from tuchanka.trials.faults.operations.planned import switch_over
+
+UNDO, UNDO_S = "tuchanka-drill", 120
+OF_SERVERS = ("postgres", "postmaster", "walreceiver")
+"""The programs that their stack starts again by itself."""
+
+
+async def _signal(verb: Literal["kill", "freeze"], program: processes.Program, spot: Spot) -> float:
+    """A timer on the node wakes what is frozen; a kill begins with a freeze, too."""
+    for machine in spot.machines:
+        await machine.put({f"/run/{UNDO}.py": File(text_of("signals"))})
+        await machine.run(["systemctl", "stop", f"{UNDO}.timer"], check=False)
+        timer = ["systemd-run", "--quiet", "--collect", f"--unit={UNDO}", f"--on-active={UNDO_S}"]
+        await machine.run([*timer, "python3", f"/run/{UNDO}.py", "wake", json.dumps(program.processes(spot))])
+    return await processes.send_signal(verb, program)(spot)
+
+
+VERBS: tuple[Literal["kill", "freeze"], ...] = ("kill", "freeze")
+DRILLS: Mapping[str, Callable[[Spot], Awaitable[float]]] = {"switchover": switch_over} | {
+    f"{verb}-{program.name}": partial(_signal, verb, program)
+    for program in processes.PROGRAMS
+    for verb in VERBS
+    if program.name in OF_SERVERS
+}
+
+
+async def undo(spot: Spot) -> None:
+    """Do now what a node's timer would do."""
+    script = (
+        f"! systemctl is-active --quiet {UNDO}.timer || {{ systemctl start {UNDO} && systemctl stop {UNDO}.timer; }}"
+    )
+    for machine in spot.machines:
+        await machine.run(["sh", "-c", script, "undo"])
+
+
+def refuse_forbidden(topology: Topology, faults: Iterable[str], now: datetime) -> None:
+    """Go on only with what the topology allows, in its time window. Pure.
+
+    Raises:
+        InputError: it doesn't.
+    """
+    for name in faults:
+        if name not in DRILLS:
+            raise InputError("is no fault for servers", where=name, hint=f"choose from: {', '.join(DRILLS)}")
+        if name not in topology.drills.allow:
+            raise InputError(
+                "isn't allowed on these servers", where=name, hint="add it to drills.allow, and apply that"
+            )
+    if not is_in_window(topology, now):
+        what = f"drills begin between {topology.drills.window} ({topology.timezone}) only"
+        raise InputError(what, where=f"{topology.source}: drills.window", hint="come back then")
+
+
+def is_in_window(topology: Topology, now: datetime) -> bool:
+    """Say whether a trial may begin; a window may span midnight. Pure."""
+    if topology.drills.window is None:
+        return True
+    (begin, end), time = topology.drills.window.split("-"), f"{now.astimezone(ZoneInfo(topology.timezone)):%H:%M}"
+    return begin <= time < end if begin < end else not end <= time < begin

@@ -1,0 +1,122 @@
+"""What happens to the etcd that Patroni asks who is primary: no quorum, and a member whose data is gone."""
+
+import time
+
+from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.machines.base import Machine, Power, Runner, SlowSystemDisk
+from tuchanka.stacks.patroni.names import ETCD_DATA, members
+from tuchanka.topology.types import Cluster
+from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
+from tuchanka.trials.faults.processes import processes_of, signal
+from tuchanka.waiting import together
+
+WRITES = 10
+"""A second: an fsync takes two."""
+ETCD = processes_of("/usr/bin/etcd")
+LOSE = 'systemctl kill --signal=KILL etcd; systemctl stop etcd; rm -rf "$1"'
+
+
+def _of_patroni(target: Target) -> list[Cluster]:
+    return [cluster for cluster in target.clusters if cluster.stack == "patroni"]
+
+
+async def _others(target: Target) -> list[Machine]:
+    """Return the machines of the members, those with a primary last."""
+    found: list[Machine] = []
+    for cluster in _of_patroni(target):
+        voters = [member.name for member in members(target.lab.topology, cluster)]
+        roles = [
+            await target.lab.stack_of(cluster).roles(target.lab, cluster, instance) for instance in cluster.instances
+        ]
+        primaries = {primary_of(copies) for copies in roles}
+        voters.sort(key=lambda name: name in primaries)
+        found += [target.lab.machine(name) for name in voters]
+    return found
+
+
+async def freeze_most(target: Target) -> float:
+    """Freeze etcd on more than half of its members, but not beside the primary if others will do."""
+    machines = await _others(target)
+    hit = machines[: len(machines) // 2 + 1]
+    moments = await together(*(signal(machine, "freeze", ETCD(target)) for machine in hit))
+    return max(moment or time.monotonic() for moment in moments)
+
+
+async def wake_all(target: Target) -> None:
+    """Wake etcd everywhere."""
+    for cluster in _of_patroni(target):
+        for member in members(target.lab.topology, cluster):
+            machine = target.lab.machine(member.name)
+            if await machine.power_state() == "on":
+                await signal(machine, "wake", ETCD(target))
+
+
+async def lose_data(target: Target) -> float:
+    """Delete the data of etcd on the machines of the target."""
+    began = time.monotonic()
+    await together(*(machine.run(["sh", "-c", LOSE, "lose", ETCD_DATA]) for machine in target.machines))
+    return began
+
+
+async def slow_disk(target: Target) -> float:
+    """Let the disk with etcd's data take few writes a second."""
+    slowed = [machine.slow_system_disk(WRITES) for machine in target.machines if isinstance(machine, SlowSystemDisk)]
+    return min(await together(*slowed))
+
+
+async def free_disk(target: Target) -> None:
+    """Let it take what it can."""
+    await together(
+        *(machine.free_system_disk() for machine in target.machines if isinstance(machine, SlowSystemDisk))
+    )
+
+
+async def nothing(target: Target) -> None:
+    """Leave it to the restore, which makes the node a new member."""
+    del target
+
+
+QUORUM_LOST = Fault(
+    name="etcd-quorum-lost",
+    family="double",
+    scope="cluster",
+    needs=(Runner, Power),
+    does="freezes etcd on more than half of its members",
+    expect="the primary can't renew its lease and stops taking writes, unless failsafe_mode is on",
+    proves="that without a quorum nobody is primary, and that the service is back with it",
+    apply=freeze_most,
+    heal=wake_all,
+    heal_rank=HealRank.PROCESSES,
+    returns=waits_for_healing,
+    stack="patroni",
+)
+
+DISK_SLOW = Fault(
+    name="etcd-disk-slow",
+    family="storage",
+    scope="node",
+    needs=(Runner, SlowSystemDisk),
+    does=f"lets the disk with the data of a node's etcd take {WRITES} writes a second",
+    expect="every write of Patroni's to etcd waits, or etcd elects another leader; nobody notices",
+    proves="that storage which is slow for one member of etcd doesn't cost the primary its lease",
+    apply=slow_disk,
+    heal=free_disk,
+    heal_rank=HealRank.DISK,
+    predicts="unnoticed",
+    stack="patroni",
+)
+
+DATA_LOST = Fault(
+    name="etcd-data-lost",
+    family="storage",
+    scope="node",
+    needs=(Runner,),
+    does="deletes the data of a node's etcd",
+    expect="Patroni asks another member, and nobody notices; the restore makes the node a new member",
+    proves="that a member of etcd that is gone for good can be replaced under a running service",
+    apply=lose_data,
+    heal=nothing,
+    heal_rank=None,
+    predicts="unnoticed",
+    stack="patroni",
+)

@@ -1,0 +1,324 @@
+"""Faults of fencing: what is to make sure that a lost node is off fails, or lies.
+
+Each comes alone, and followed by the loss of the node that it should have ended.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from tuchanka.machines.base import Bmc, BmcBehaviour, Cut, Link, Power, Runner, Traffic, WatchdogFailure, bmc_of
+from tuchanka.postgres.config import standbys_in_order
+from tuchanka.prediction import Reaction
+from tuchanka.topology.types import Cluster
+from tuchanka.trials.faults.conditions import (
+    fenced_by_bmcs,
+    fenced_by_one_of_two_bmcs,
+    fenced_by_watchdogs,
+    serves,
+    several_sites,
+    survives,
+    survives_without_device,
+)
+from tuchanka.trials.faults.fault import Apply, Fault, GivesUp, Heal, HealRank, Target
+from tuchanka.trials.faults.network import (
+    between_nodes,
+    block_with,
+    both_ways,
+    hit_nodes,
+    one_side_serves,
+    others,
+    reconnect,
+    unlink,
+)
+from tuchanka.trials.faults.power import power_off, power_on, restore_bmcs
+from tuchanka.trials.faults.processes import PROGRAMS, send_signal, wake
+from tuchanka.waiting import together
+
+
+def set_behaviour(behaviour: BmcBehaviour) -> Apply:
+    """Return what lets the BMC of every machine of a target behave so."""
+
+    async def act(target: Target) -> float:
+        return min(await together(*(machine.set_bmc(behaviour) for machine in target.machines)))
+
+    return act
+
+
+async def disable_watchdogs(target: Target) -> float:
+    """Let the watchdogs of the target's machines be fed, and never fire."""
+    return min(await together(*(machine.disable_watchdog() for machine in target.machines)))
+
+
+async def restore_watchdogs(target: Target) -> None:
+    """Let the watchdogs of the target's machines fire again."""
+    await together(*(machine.enable_watchdog() for machine in target.machines))
+
+
+async def restore_all(target: Target) -> None:
+    """Take back the fault of fencing, then the loss of the node."""
+    await restore_bmcs(target)
+    await restore_watchdogs(target)
+    await reconnect(target)
+    await power_on(target)
+
+
+def from_the_other_side(cluster: Cluster, name: str) -> tuple[Cut, ...]:
+    """Return the cuts between a node's BMC and the nodes of other sites; in one site: all other nodes."""
+    node = cluster.node(name)
+    rest = [node for node in cluster.nodes if node.name != name]
+    far = [peer.name for peer in rest if peer.site != node.site]
+    return both_ways([bmc_of(name)], far or [node.name for node in rest])
+
+
+def taken_for(target: Target, name: str) -> str:
+    """Return the node that a node's BMC switches: the standby that commits wait for first, or the next one."""
+    cluster = target.cluster or target.lab.topology.cluster_of(name)
+    instance = target.instance or next(instance for instance in cluster.instances if len(instance.nodes) > 1)
+    primary = target.primary or instance.home
+    order = [*standbys_in_order(cluster, instance, primary), cluster.node(primary)]
+    return next(node.name for node in order if node.name != name)
+
+
+async def mix_bmcs_up(target: Target) -> float:
+    """Let the BMC of every machine of the target tell the state of another, and switch that one."""
+    mixed_up = (machine.set_bmc("wrong node", taken_for(target, machine.name)) for machine in target.machines)
+    return min(await together(*mixed_up))
+
+
+def rest_serves(target: Target) -> bool:
+    """Say whether the instance comes back without the node and the one that is taken for it."""
+    if target.cluster is None or target.instance is None:
+        return True
+    lost = {*target.machine_names, *(taken_for(target, name) for name in target.machine_names)}
+    left = [node.name for node in target.cluster.nodes if node.name not in lost]
+    return serves(target.cluster, target.instance, left)
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """How the node is lost, in words and as a verb, with what it needs and what it gives up."""
+
+    does: str
+    apply: Apply
+    needs: tuple[type, ...]
+    gives_up: GivesUp
+
+
+POWER = Loss("cuts the node's power", power_off, (Power,), "target")
+LINK = Loss("pulls the node's cable, while the node runs on", unlink, (Link, Power), "by vote")
+NEIGHBOURS = Loss(
+    "cuts the node off from all other machines, while it runs on and the clients see it",
+    block_with("cut-off", lambda target: both_ways(target.machine_names, others(target))),
+    (Traffic, Power),
+    "by vote",
+)
+"""The loss in which a primary that should be off does the most harm: clients still find it."""
+
+
+async def cut_off_with_frozen_sbd(target: Target) -> float:
+    """Freeze the two programs that would reboot their node at the loss of quorum, and then cut the node off."""
+    programs = {program.name: program for program in PROGRAMS}
+    for name in ("pacemaker-controld", "sbd"):
+        await send_signal("freeze", programs[name])(target)
+    return await NEIGHBOURS.apply(target)
+
+
+async def reconnect_and_wake(target: Target) -> None:
+    """End the cut, and wake the programs where the node was not reset."""
+    await reconnect(target)
+    await wake(target)
+
+
+def device_fault(
+    name: str,
+    apply: Apply,
+    *,
+    does: str,
+    alone: str,
+    loss: Loss,
+    expect: str,
+    proves: str,
+    returns: Callable[[Target], bool] = survives,
+    predicts: Reaction | None = "failover",
+    needs: type = Bmc,
+    unfit: Callable[[Cluster], str] = fenced_by_bmcs,
+    heal: Heal = restore_bmcs,
+) -> tuple[Fault, Fault]:
+    """Return two faults: what fences fails and nothing else happens; and it fails, and the node is lost next.
+
+    ``alone`` is what the first proves; ``expect``, ``proves``, ``returns`` and ``predicts`` are of the second. What
+    heals the failure and the loss heals both, too.
+    """
+
+    async def apply_both(target: Target) -> float:
+        await apply(target)
+        return await loss.apply(target)
+
+    return (
+        Fault(
+            name=name,
+            family="fencing",
+            stack="pacemaker",
+            scope="node",
+            needs=(needs,),
+            does=does,
+            expect="nothing that clients notice: nobody has to be fenced",
+            proves=alone,
+            apply=apply,
+            heal=heal,
+            heal_rank=HealRank.FENCING,
+            unfit=unfit,
+            predicts="unnoticed",
+        ),
+        Fault(
+            name=f"{name}-then-primary",
+            family="fencing",
+            stack="pacemaker",
+            scope="node",
+            needs=tuple(dict.fromkeys((needs, *loss.needs))),
+            does=f"{does}; then {loss.does}",
+            expect=expect,
+            proves=proves,
+            apply=apply_both,
+            heal=restore_all,
+            heal_rank=None,
+            returns=returns,
+            unfit=unfit,
+            role="primary",
+            predicts=predicts,
+            gives_up=loss.gives_up,
+        ),
+    )
+
+
+FAULTS = (
+    *device_fault(
+        "bmc-forgot",
+        set_behaviour("forgot"),
+        does="lets a node's BMC say 'off' whatever the node does, as one whose node was moved to another slot",
+        alone="that a wrong answer does no harm as long as nobody asks",
+        loss=NEIGHBOURS,
+        expect="the node counts as off unasked, and a standby is promoted beside it until its watchdog ends it",
+        proves="that a node which is 'off already' must be known to be the right one; the verdict shows the harm",
+    ),
+    *device_fault(
+        "bmc-lies",
+        set_behaviour("lies"),
+        does="lets a node's BMC obey no command, and say 'off' once it was told to switch off",
+        alone="that a lie does no harm as long as nobody asks",
+        loss=NEIGHBOURS,
+        expect="a standby is promoted beside the old primary, until that one's watchdog ends it: two primaries",
+        proves="that fencing is worth what the device's word is worth, and that the verdict shows the harm",
+    ),
+    *device_fault(
+        "bmc-off",
+        set_behaviour("off"),
+        does="takes the power of a node's BMC",
+        alone="that a dead device stops nothing before it is needed",
+        loss=POWER,
+        expect="as after a power loss without a device: the others wait until the node's watchdog must have fired",
+        proves="what a device that died with its node costs: not more than to have none",
+        returns=survives_without_device,
+        predicts="failover without device",
+    ),
+    *device_fault(
+        "bmc-refuses",
+        set_behaviour("refuses"),
+        does="lets a node's BMC tell the truth and refuse every command",
+        alone="that a right that was taken from the agent's user shows in no service",
+        # Of a node without power it would say, truly, that it is off: then there is nothing to refuse.
+        loss=LINK,
+        expect="the node is cut off, and resets itself; the others wait until its watchdog must have fired",
+        proves="that a refusal is no fencing, and costs not more than to have no device",
+        returns=survives_without_device,
+        predicts="failover without device",
+    ),
+    *device_fault(
+        "bmc-slow",
+        set_behaviour("slow"),
+        does="lets a node's BMC take longer for an answer than any level of fencing waits",
+        alone="that nobody waits for a device that isn't needed",
+        loss=POWER,
+        expect="as after a power loss without a device: the others wait until the node's watchdog must have fired",
+        proves="that the watchdog's time counts from when the device is asked, and not from its deadline",
+        returns=survives_without_device,
+        predicts="failover without device",
+    ),
+    *device_fault(
+        "bmc-unreachable",
+        block_with(
+            "bmc-unreachable", lambda target: (c for pair in hit_nodes(target) for c in from_the_other_side(*pair))
+        ),
+        does="cuts a node's BMC off from the nodes of the other sites; in one site: from all other nodes",
+        alone="that a broken network of the BMCs shows in no service",
+        loss=POWER,
+        expect="a node of the BMC's own site switches it off, if there is one; else the others wait for its watchdog",
+        proves="that what only one side can reach is asked from there, or costs not more than to have no device",
+        returns=survives_without_device,
+        predicts="failover without device",
+        needs=Traffic,
+        heal=reconnect,
+    ),
+    *device_fault(
+        "bmc-wrong-node",
+        mix_bmcs_up,
+        does="lets a node's BMC tell the state of a standby and switch that one, "
+        "as where two addresses were mixed up",
+        alone="that addresses which were mixed up show in nothing before they are used",
+        loss=POWER,
+        expect="a healthy standby is switched off in the node's place: of two nodes none is left until the healing",
+        proves="that a device has to be tried on its own node, and that the verdict names the bystander",
+        returns=rest_serves,
+        predicts=None,
+        unfit=fenced_by_one_of_two_bmcs,
+    ),
+    Fault(
+        name="fence-race",
+        family="fencing",
+        stack="pacemaker",
+        scope="cluster",
+        needs=(Traffic,),
+        does="cuts the nodes of the sites from each other; all see the BMCs, the witness and the clients see all",
+        expect="one side has the quorum, and switches the other's nodes off; it serves",
+        proves="that of two sides which could shoot each other exactly one survives",
+        apply=block_with(
+            "fence-race", lambda target: (cut for cluster in target.clusters for cut in between_nodes(cluster))
+        ),
+        heal=reconnect,
+        heal_rank=HealRank.NETWORK,
+        returns=one_side_serves,
+        unfit=lambda cluster: fenced_by_bmcs(cluster) or several_sites(cluster),
+        gives_up="by vote",
+        exempt=("daemons", "bystanders"),
+    ),
+    *device_fault(
+        "watchdog-dead",
+        disable_watchdogs,
+        does="lets a node's watchdog take what feeds it, and never fire",
+        alone="that nobody notices a dead watchdog before it is needed",
+        loss=NEIGHBOURS,
+        expect="with a device the node is switched off; with the watchdog alone it counts as fenced and runs on",
+        proves="what rests on the watchdog alone, and that a device before it needs none; the verdict shows the harm",
+        needs=WatchdogFailure,
+        unfit=fenced_by_watchdogs,
+        heal=restore_watchdogs,
+    ),
+    Fault(
+        name="sbd-hangs-then-primary",
+        family="fencing",
+        stack="pacemaker",
+        scope="node",
+        needs=(Runner, *NEIGHBOURS.needs),
+        does=f"sends SIGSTOP to Pacemaker's controller and to sbd; then {NEIGHBOURS.does}",
+        expect="the primary serves until its watchdog resets the node; the others wait for that, and promote",
+        proves="that the wait for a lost node outlasts its watchdog, also a watchdog that resets late",
+        apply=cut_off_with_frozen_sbd,
+        heal=reconnect_and_wake,
+        heal_rank=None,
+        returns=survives,
+        unfit=fenced_by_watchdogs,
+        role="primary",
+        predicts="failover",
+        gives_up=NEIGHBOURS.gives_up,
+    ),
+)

@@ -1,0 +1,202 @@
+"""Faults of a whole machine: it stops in the middle of what it does, its kernel panics, or its clock is wrong."""
+
+from collections.abc import Callable
+
+from tuchanka.errors import DeadlineExceeded
+from tuchanka.machines.base import Machine, OwnClock, Panic, Pause, Power, Runner, Stall
+from tuchanka.topology.types import Cluster
+from tuchanka.trials.faults.conditions import needs_witness, survives
+from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target, fits_all
+from tuchanka.waiting import together
+
+
+def clocks(target: Target) -> list[OwnClock]:
+    """Return the machines that have clocks of their own."""
+    return [machine for machine in target.machines if isinstance(machine, OwnClock)]
+
+
+async def correct_clocks(target: Target) -> None:
+    """Let the clocks of the machines agree with ours again."""
+    await together(*(machine.correct_clock() for machine in clocks(target)))
+
+
+HOUR_S = 3600.0
+# Before any lab was made.
+YEARS = 20
+YEARS_S = YEARS * 365.25 * 24 * HOUR_S
+RECONNECT = ["systemctl", "try-restart", "corosync-qdevice"]
+
+
+def step_by(seconds: float) -> Apply:
+    """Return the function that sets the clocks of a target's machines forward, or back."""
+
+    async def act(target: Target) -> float:
+        return min(await together(*(machine.step_clock(seconds) for machine in clocks(target))))
+
+    return act
+
+
+async def distrust_witness(target: Target) -> float:
+    """Set the clocks back, and let the nodes connect to the quorum device anew: they believe no certificate now."""
+    when = await step_by(-YEARS_S)(target)
+    await together(*(machine.run(RECONNECT) for machine in target.machines))
+    return when
+
+
+# As fast as chronyd corrects a clock that is wrong (chrony.conf(5), maxslewrate).
+PPM = 83_300
+PERCENT = PPM / 10_000
+
+
+def skew_by(ppm: int) -> Apply:
+    """Return the function that lets the clocks of a target's machines run faster, or slower."""
+
+    async def act(target: Target) -> float:
+        return min(await together(*(machine.skew_clock(ppm) for machine in clocks(target))))
+
+    return act
+
+
+async def pause(target: Target) -> float:
+    """Pause the machines with their watchdogs, as a hypervisor does."""
+    return min([await machine.pause() for machine in target.machines])
+
+
+async def resume(target: Target) -> None:
+    """Let the machines go on."""
+    await together(*(machine.resume() for machine in target.machines))
+
+
+async def panic(target: Target) -> float:
+    """Let the kernels of the machines panic."""
+    return min(await together(*(machine.panic() for machine in target.machines if isinstance(machine, Panic))))
+
+
+async def boot(target: Target) -> None:
+    """Reset the machines that are still in their panic: no watchdog did."""
+
+    async def on_machine(machine: Machine) -> None:
+        if not isinstance(machine, Panic) or await machine.power_state() == "off":
+            return
+        try:
+            await machine.wait_ready()
+        except DeadlineExceeded:
+            await machine.reset()
+            await machine.wait_ready()
+
+    await together(*(on_machine(machine) for machine in target.machines))
+
+
+async def stall(target: Target) -> float:
+    """Stall the machines; the watchdogs go on counting."""
+    return min([await machine.stall() for machine in target.machines])
+
+
+async def end_stall(target: Target) -> None:
+    """Let the machines go on that their watchdogs haven't reset."""
+    await together(*(machine.end_stall() for machine in target.machines))
+
+
+def _of_clock(
+    name: str,
+    apply: Apply,
+    *,
+    does: str,
+    expect: str,
+    proves: str,
+    needs: tuple[type, ...] = (OwnClock,),
+    unfit: Callable[[Cluster], str] = fits_all,
+) -> Fault:
+    return Fault(
+        name=name,
+        family="machine",
+        scope="node",
+        needs=needs,
+        does=does,
+        expect=expect,
+        proves=proves,
+        apply=apply,
+        heal=correct_clocks,
+        heal_rank=HealRank.PROCESSES,
+        unfit=unfit,
+        predicts="unnoticed",
+    )
+
+
+FAULTS = (
+    _of_clock(
+        "clock-jump",
+        step_by(HOUR_S),
+        does="sets a machine's clock an hour forward, and stops its time service",
+        expect="nothing: what decides measures time by clocks that nobody sets",
+        proves="that no timeout, no score and no figure of a trial hangs on the time of day",
+    ),
+    _of_clock(
+        "clock-jump-back",
+        step_by(-HOUR_S),
+        does="sets a machine's clock an hour back, and stops its time service",
+        expect="nothing; entries of its journal seem to be older than those before them",
+        proves="that no timeout, no score and no figure of a trial hangs on the time of day",
+    ),
+    _of_clock(
+        "clock-before-certificates",
+        distrust_witness,
+        does=f"sets a node's clock {YEARS} years back, and lets it connect to the quorum device anew",
+        expect="it refuses the device's certificate, which isn't valid yet, and goes on without its vote",
+        proves="that a node whose clock was never set costs a vote, and not the service",
+        needs=(OwnClock, Runner),
+        unfit=needs_witness,
+    ),
+    *(
+        _of_clock(
+            name,
+            skew_by(ppm),
+            does=f"lets a machine's clocks run {PERCENT:.1f} % too {way}, those that timeouts are measured by, too",
+            expect="nothing: every timeout has more room than that",
+            proves="that a node whose time service corrects a wrong clock is not taken for a dead one",
+        )
+        for name, way, ppm in (("clock-skew", "fast", PPM), ("clock-skew-slow", "slow", -PPM))
+    ),
+    Fault(
+        name="freeze-machine",
+        family="machine",
+        scope="node",
+        needs=(Pause,),
+        does="freezes a machine together with its watchdog, as a hypervisor pauses it; healing lets it go on",
+        expect="the others count it as fenced and promote a standby; the old primary ends itself when it goes on",
+        proves="what a primary does that wakes up after it was replaced: how long it could still have taken writes",
+        apply=pause,
+        heal=resume,
+        heal_rank=HealRank.RUNNING,
+        returns=survives,
+        predicts="failover",
+        exempt=("margin",),
+    ),
+    Fault(
+        name="kernel-panic",
+        family="machine",
+        scope="node",
+        needs=(Panic, Power),
+        does="lets a machine's kernel panic: it stops for good, and only its watchdog can reset it",
+        expect="the watchdog resets it before the others count it as fenced; a standby is promoted",
+        proves="that a node which nothing in it can stop any more is reset in time",
+        apply=panic,
+        heal=boot,
+        heal_rank=HealRank.BOOTED,
+        returns=survives,
+        predicts="failover",
+    ),
+    Fault(
+        name="stall-machine",
+        family="machine",
+        scope="node",
+        needs=(Stall,),
+        does="freezes a machine while its watchdog goes on counting, as a stalled system under a hardware watchdog",
+        expect="the watchdog resets it before the others count it as fenced; a standby is promoted",
+        proves="that the watchdog bites where nothing in the machine can run any more",
+        apply=stall,
+        heal=end_stall,
+        heal_rank=HealRank.RUNNING,
+        returns=survives,
+    ),
+)

@@ -1,0 +1,222 @@
+"""Faults while a database moves between two instances of a cluster: one that each trial makes, and removes."""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Literal
+
+from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.errors import DeadlineExceeded, LabError
+from tuchanka.machines.base import Power, Runner
+from tuchanka.manage.moves import engine, record
+from tuchanka.manage.moves import statements as sql
+from tuchanka.manage.moves.copying import remove
+from tuchanka.manage.moves.engine import Handed
+from tuchanka.manage.moves.record import Move
+from tuchanka.manage.moves.side import side_of
+from tuchanka.manage.operations import move as moving
+from tuchanka.manage.operations.switchover import switch_over
+from tuchanka.measure.events import DatabaseMoved
+from tuchanka.postgres.psql import psql
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.faults.conditions import survives
+from tuchanka.trials.faults.fault import Fault, HealRank, Target
+from tuchanka.trials.faults.marks import has_mark, mark, unmark
+from tuchanka.trials.faults.power import power_on
+from tuchanka.waiting import together, wait_until
+
+DATABASE = "tuchanka_trial"
+# Each row of the second table takes a second to be copied, so that there is a middle for a fault to come in.
+CONTENTS = """
+create table kept as select g as n, md5(g::text) as text from generate_series(1, 20000) g;
+alter table kept add primary key (n);
+create table slow (n int primary key);
+insert into slow select generate_series(1, 8);
+create function wait() returns trigger language plpgsql as 'begin perform pg_sleep(1); return new; end';
+create trigger wait before insert on slow for each row execute function wait();
+alter table slow enable always trigger wait;
+"""
+COPYING_S = 60.0
+# How long writes may wait for a cutover: one that can't be made in time, and one that can.
+SHORT_S, LONG_S = 1.0, 10.0
+MARK = "move"
+
+
+def two_instances(cluster: Cluster) -> str:
+    """Return why no database can move within a cluster."""
+    return "" if len(cluster.instances) > 1 else f"{cluster.name} has no second instance for a database to move to"
+
+
+def both(target: Target) -> tuple[Cluster, Instance, Instance]:
+    """Return the cluster, the instance that is watched (or the first), which is the source, and another one."""
+    (cluster,) = target.clusters
+    source = target.instance or cluster.instances[0]
+    return cluster, source, next(instance for instance in cluster.instances if instance.name != source.name)
+
+
+async def create_database(target: Target) -> tuple[str, str]:
+    """Make the database; return the name of its move, and the instance that is to get it."""
+    cluster, source, other = both(target)
+    lab = target.lab
+    mark(lab, MARK, cluster.name)
+    side = await side_of(lab, source.name)
+    await psql(side.machine, side.port, f"create database {DATABASE};\n")
+    await psql(side.machine, side.port, CONTENTS, database=DATABASE)
+    return f"{source.name}.{DATABASE}", other.name
+
+
+async def wait_for_middle(lab: Lab, name: str, copying: asyncio.Task[Move]) -> None:
+    """Wait until some of the database is there, and some isn't.
+
+    Raises:
+        LabError: all is there already.
+    """
+
+    async def middle() -> bool:
+        if copying.done():
+            raise LabError("was copied before the fault could come", where=copying.result().name)
+        if (move := record.known(lab.path, name)) is None:
+            return False
+        seen = await engine.standing(lab, move)
+        return 0 < seen.left < seen.tables
+
+    await wait_until(middle, deadline_s=COPYING_S, interval_s=0.2, what=f"the copy of {name}")
+
+
+def record_move(target: Target, move: Move, found: Handed) -> None:
+    """Record which instance has the database now, and whether both have the same."""
+    differences = [str(difference) for difference in found.differences]
+    # An upgrade is between two versions of the instance that is watched.
+    source = move.source.partition("@")[0]
+    target.record(
+        DatabaseMoved(
+            time.monotonic(), source, move.target, move.serving, found.rows, differences, round(found.gap_s, 3)
+        )
+    )
+
+
+async def _cut_over(target: Target, move: Move, budget_s: float) -> None:
+    done = await moving.cut_over(target.lab, move.name, budget_s, Silent())
+    if done.handed is not None:
+        record_move(target, done.move, done.handed)
+
+
+async def remove_database(target: Target) -> None:
+    """Remove the database, and all that its move has made; what has no primary now is left for the next healing."""
+    lab = target.lab
+    for cluster in target.clusters:
+        if not has_mark(lab, MARK, cluster.name):
+            continue
+        names = [instance.name for instance in cluster.instances]
+        try:
+            sides = [await side_of(lab, name) for name in names]
+        except LabError:
+            continue
+        for move in record.read_all(lab.path):
+            if move.databases == (DATABASE,) and move.source in names:
+                await moving.finish(lab, move, Silent())
+        for side in sides:
+            await remove(side, (DATABASE,))
+        unmark(lab, MARK, cluster.name)
+
+
+async def refuse_cut(target: Target) -> float:
+    """Stop what the target applies, and cut over within a second; afterwards let it go on, and compare."""
+    lab = target.lab
+    move = await moving.start(lab, *await create_database(target), Silent())
+    side = await side_of(lab, move.target)
+
+    async def apply(verb: str) -> None:
+        statement = f"{sql.OURS}alter subscription {sql.NAME} {verb};\n"
+        await psql(side.machine, side.port, statement, database=DATABASE)
+
+    await apply("disable")
+    began = time.monotonic()
+    try:
+        await _cut_over(target, move, SHORT_S)
+    except DeadlineExceeded:
+        gap_s = time.monotonic() - began
+        await apply("enable")
+        move = record.find(lab.path, move.name)
+        found = Handed(gap_s, *await engine.compare_served(lab, move, Silent()))
+        record_move(target, move, found)
+    return began
+
+
+async def lose_source(target: Target) -> float:
+    """Cut the power of the primary that a database is copied from, and bring the move to its end."""
+    name, to = await create_database(target)
+    copying = asyncio.create_task(moving.start(target.lab, name, to, Silent()))
+    try:
+        await wait_for_middle(target.lab, name, copying)
+        lost = min(await together(*(machine.power_off() for machine in target.machines)))
+        move = await copying
+    finally:
+        copying.cancel()
+        with suppress(asyncio.CancelledError):
+            await copying
+    await _cut_over(target, move, LONG_S)
+    return lost
+
+
+async def lose_target(target: Target) -> float:
+    """Cut the power of the primary that a database is copied to, and bring the move to its end."""
+    cluster, _, other = both(target)
+    if primary_of(await target.lab.stack_of(cluster).roles(target.lab, cluster, other)) not in target.machine_names:
+        await switch_over(target.lab, cluster, other, Silent(), measure=False)
+    return await lose_source(target)
+
+
+async def heal(target: Target) -> None:
+    """Switch the machines on, and remove what was moved."""
+    await power_on(target)
+    await remove_database(target)
+
+
+def _loss_of(
+    side: Literal["source", "target"],
+    apply: Callable[[Target], Awaitable[float]],
+    comes: str,
+    role: Literal["primary", "standby"],
+) -> Fault:
+    return Fault(
+        name=f"{side}-lost-during-move",
+        family="moves",
+        scope="node",
+        needs=(Runner, Power),
+        does=f"copies a database to another instance of the cluster, and cuts the power of the primary it {comes}",
+        expect="the service fails over; the copy begins anew between the two primaries that there are, "
+        "and is cut over",
+        proves=f"that a move outlives a failover of its {side}, with every row, once",
+        apply=apply,
+        heal=heal,
+        heal_rank=None,
+        returns=survives,
+        unfit=two_instances,
+        role=role,
+        promises=("move",),
+    )
+
+
+FAULTS = (
+    Fault(
+        name="cut-refused",
+        family="moves",
+        scope="cluster",
+        needs=(Runner,),
+        does="copies a database to another instance of the cluster, and cuts it over while that one applies nothing",
+        expect="the cut is taken back after its budget, a second; the source serves on, and has lost nothing",
+        proves="that a cut that would take too long doesn't happen at all",
+        apply=refuse_cut,
+        heal=remove_database,
+        heal_rank=HealRank.DATA,
+        unfit=two_instances,
+        gives_up="in order",
+        promises=("move taken back",),
+    ),
+    _loss_of("source", lose_source, "comes from", "primary"),
+    _loss_of("target", lose_target, "goes to", "standby"),
+)

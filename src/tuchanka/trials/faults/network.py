@@ -1,0 +1,444 @@
+"""Faults of the network: links that are pulled, and traffic that doesn't arrive.
+
+Each partition is a function from a target to cuts: who can't hear whom. ``cutting`` makes the fault of it.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Collection, Iterable, Sequence
+
+from tuchanka.machines.base import CLIENT, Cut, Latency, Link, Power, Runner, Traffic, bmc_of
+from tuchanka.prediction import Reaction
+from tuchanka.topology.types import Cluster, Topology
+from tuchanka.trials.faults import conditions
+from tuchanka.trials.faults.conditions import serves, survives, survives_without_device
+from tuchanka.trials.faults.fault import (
+    Apply,
+    Fault,
+    HealRank,
+    Scope,
+    Target,
+    comes_back,
+    fits_all,
+    waits_for_healing,
+)
+from tuchanka.trials.faults.inside import run_inside
+from tuchanka.trials.faults.targets import machines_of
+from tuchanka.waiting import together
+
+Cuts = Callable[[Target], Iterable[Cut]]
+
+# Whose the cuts are that hit a whole site, by hand; no cluster is called so.
+WHOLE_LAB = "-"
+DELAY_MS = 100
+LOSS_PERCENT = 10
+# Half of all answers never come.
+HEAVY_LOSS_PERCENT = 30
+FLAPS = 5
+FLAP_S = 1.0
+
+
+def label(fault: str, target: Target) -> str:
+    """Return the name under which the cuts of a fault are in force: fault, target, and whose trial it is."""
+    return f"{fault}.{target.name}.{target.cluster.name if target.cluster else WHOLE_LAB}"
+
+
+def is_of(name: str, target: Target) -> bool:
+    """Say whether cuts hit a machine of the target, and are of its cluster, where it is of one alone."""
+    _, hit, owner = name.split(".", 2)
+    if target.cluster is not None and owner not in {target.cluster.name, WHOLE_LAB}:
+        return False
+    cluster = None if owner == WHOLE_LAB else target.lab.topology.cluster(owner)
+    return not set(target.machine_names).isdisjoint(machines_of(target.lab.topology, cluster, "node", hit))
+
+
+def block_with(name: str, cuts: Cuts) -> Apply:
+    """Return what puts these cuts in force, under the fault's name."""
+
+    async def block(target: Target) -> float:
+        return await target.lab.provider.network.block(label(name, target), tuple(cuts(target)))
+
+    return block
+
+
+async def set_link(target: Target, *, up: bool) -> float:
+    """Set the link of every machine of the target; returns when the first one's was."""
+    return min(await together(*(machine.link(up=up) for machine in target.machines)))
+
+
+async def reconnect(target: Target) -> None:
+    """Put every cable back, and take back the cuts and delays that were injected on the target."""
+    network = target.lab.provider.network
+    for name in await network.blocked():
+        if is_of(name, target):
+            await network.unblock(name)
+    for machine in target.machines:
+        await machine.link(up=True)
+        await network.undelay(machine.name)
+
+
+# Who can't hear whom
+
+
+def one_way(sources: Sequence[str], destinations: Sequence[str], *, loss_percent: int = 100) -> tuple[Cut, ...]:
+    """Return the cuts that keep each destination from hearing each source."""
+    return tuple(Cut(a, b, loss_percent=loss_percent) for a in sources for b in destinations)
+
+
+def both_ways(these: Sequence[str], those: Sequence[str], *, loss_percent: int = 100) -> tuple[Cut, ...]:
+    """Return the cuts between two groups."""
+    return one_way(these, those, loss_percent=loss_percent) + one_way(those, these, loss_percent=loss_percent)
+
+
+def bmcs(topology: Topology, machines: Collection[str]) -> list[str]:
+    """Return the BMCs of those of the machines that have one, as ends of cuts."""
+    return [bmc_of(node) for node in topology.bmcs if node in machines]
+
+
+def others(target: Target) -> list[str]:
+    """Return the machines of the lab that aren't the target's."""
+    return [machine.name for machine in target.lab.topology.machines if machine.name not in target.machine_names]
+
+
+def outside(target: Target) -> list[str]:
+    """Return all machines but the target's, every BMC, and the clients.
+
+    A machine's BMC has a cable of its own, so it is outside, too.
+    """
+    topology = target.lab.topology
+    return [*others(target), *bmcs(topology, [machine.name for machine in topology.machines]), CLIENT]
+
+
+def hit_nodes(target: Target) -> list[tuple[Cluster, str]]:
+    """Return the nodes that are hit, each with its cluster."""
+    return [
+        (cluster, node.name)
+        for cluster in target.clusters
+        for node in cluster.nodes
+        if node.name in target.machine_names
+    ]
+
+
+def packet_loss(percent: int) -> Cuts:
+    """Return the cuts that lose a share of everything from and to the machines of a target."""
+    return lambda target: both_ways(target.machine_names, outside(target), loss_percent=percent)
+
+
+def around_site(target: Target) -> tuple[Cut, ...]:
+    """Cut what stands in the site, the BMCs too, off from what stands elsewhere, and from the clients."""
+    topology, rest = target.lab.topology, others(target)
+    inside = [*target.machine_names, *bmcs(topology, target.machine_names)]
+    return both_ways(inside, [*rest, *bmcs(topology, rest), CLIENT])
+
+
+def between_nodes(cluster: Cluster) -> tuple[Cut, ...]:
+    """Return the cuts between nodes of different sites."""
+    return tuple(Cut(a.name, b.name) for a in cluster.nodes for b in cluster.nodes if a.site != b.site)
+
+
+def between_sites(cluster: Cluster) -> tuple[Cut, ...]:
+    """Return the same, and the cuts between a node and the BMCs of other sites."""
+    far = [(a.name, bmc_of(b.name)) for a in cluster.nodes for b in cluster.nodes if b.bmc and a.site != b.site]
+    return (*between_nodes(cluster), *(cut for node, bmc in far for cut in (Cut(node, bmc), Cut(bmc, node))))
+
+
+def from_one_other(cluster: Cluster, name: str) -> tuple[Cut, ...]:
+    """Return the cuts between a node and the one before it, of the first and the last.
+
+    Corosync's token goes round in that order: only neighbours miss it. Others' messages are sent again by a third.
+    """
+    names = [node.name for node in cluster.nodes]
+    return both_ways([name], [names[names.index(name) - 1]])
+
+
+def from_witness(target: Target) -> tuple[Cut, ...]:
+    """Cut the witness off from the machines of the target."""
+    witness = target.lab.topology.witness
+    return both_ways([witness.name] if witness else [], target.machine_names)
+
+
+def replication(cluster: Cluster, nodes: Sequence[str]) -> tuple[Cut, ...]:
+    """Return the cuts between these nodes and the cluster's others for the ports of the instances."""
+    return tuple(
+        Cut(cut.source, cut.destination, tcp_port=instance.port)
+        for instance in cluster.instances
+        for cut in both_ways(
+            [node for node in instance.nodes if node in nodes], [node for node in instance.nodes if node not in nodes]
+        )
+    )
+
+
+def one_side_serves(target: Target) -> bool:
+    """Say whether one of the sites alone can go on with the instance."""
+    if target.cluster is None or target.instance is None:
+        return True
+    sites = {node.site for node in target.cluster.nodes}
+    groups = ([node.name for node in target.cluster.nodes if node.site == site] for site in sites)
+    return any(serves(target.cluster, target.instance, group) for group in groups)
+
+
+def one_side_is_sure(target: Target) -> bool:
+    """Say the same where neither side reaches the other's BMCs: it takes a watchdog to be sure."""
+    return one_side_serves(target) and (target.cluster is None or target.cluster.fencing.watchdog)
+
+
+def cut_fault(
+    name: str,
+    scope: Scope,
+    cuts: Cuts,
+    *,
+    does: str,
+    expect: str,
+    proves: str,
+    returns: Callable[[Target], bool] = comes_back,
+    unfit: Callable[[Cluster], str] = fits_all,
+    predicts: Reaction | None = None,
+    unsettled: bool = False,
+) -> Fault:
+    """Return the fault that puts these cuts in force.
+
+    ``unsettled``: who is in the cluster may change until it is healed, so that daemons end, and others are fenced.
+    """
+    return Fault(
+        name=name,
+        family="network",
+        scope=scope,
+        needs=(Traffic,),
+        does=does,
+        expect=expect,
+        proves=proves,
+        apply=block_with(name, cuts),
+        heal=reconnect,
+        heal_rank=HealRank.NETWORK,
+        returns=returns,
+        unfit=unfit,
+        predicts=predicts,
+        gives_up="by vote",
+        exempt=("daemons", "bystanders") if unsettled else (),
+    )
+
+
+# A link, and a delay
+
+
+async def unlink(target: Target) -> float:
+    """Pull the network cable of every machine of the target."""
+    return await set_link(target, up=False)
+
+
+async def flap(target: Target) -> float:
+    """Pull the cable and put it back, again and again; it is in at the end, and nothing goes on after that."""
+    began = 0.0
+    for _ in range(FLAPS):
+        down = await set_link(target, up=False)
+        began = began or down
+        await asyncio.sleep(FLAP_S)
+        await set_link(target, up=True)
+        await asyncio.sleep(FLAP_S)
+    return began
+
+
+async def delay(target: Target) -> float:
+    """Delay everything that the machines of the target hear."""
+    return min([await target.lab.provider.network.delay(machine.name, DELAY_MS) for machine in target.machines])
+
+
+# An address that two machines have
+
+TAKE = """\
+device=$(ip -oneline -4 address show to "$1" | awk '{ print $2; exit }') && shift
+for address; do ip address replace "$address/32" dev "$device"; done
+"""
+GIVE_BACK = """\
+for address; do
+    ip -oneline -4 address show to "$address" | while read -r _ device _; do
+        ip address del "$address/32" dev "$device" && echo "$address"
+    done
+done
+"""
+
+
+def addresses(target: Target) -> list[str]:
+    """Return the primary VIPs that are meant: the watched instance's, or those of every cluster with a witness."""
+    clusters = (
+        [target.cluster]
+        if target.cluster
+        else [cluster for cluster in target.lab.topology.clusters if cluster.witness]
+    )
+    instances = (
+        [target.instance] if target.instance else [instance for cluster in clusters for instance in cluster.instances]
+    )
+    return [str(instance.primary_vip.address) for instance in instances]
+
+
+async def take_addresses(target: Target) -> float:
+    """Give the witness the addresses, and have it announce them; returns when it has them."""
+    (witness,) = target.machines
+    await witness.run(["sh", "-ec", TAKE, "take", str(target.lab.topology.network.subnet), *addresses(target)])
+    took = time.monotonic()
+    await run_inside(witness, "announce", *addresses(target))
+    return took
+
+
+async def give_addresses_back(target: Target) -> None:
+    """Take the addresses away from the witness; then their holders announce them, so that clients find those."""
+    topology = target.lab.topology
+    for machine in target.machines:
+        if topology.witness is None or machine.name != topology.witness.name or await machine.power_state() == "off":
+            continue
+        await machine.wait_ready()
+        found = (await machine.run(["sh", "-c", GIVE_BACK, "give", *addresses(target)])).stdout.split()
+        for node in [node for cluster in topology.clusters if found for node in target.lab.nodes(cluster)]:
+            if await node.power_state() == "on":
+                await run_inside(node, "announce", *found)
+
+
+FAULTS = (
+    cut_fault(
+        "cut-replication",
+        "node",
+        lambda target: (cut for cluster in target.clusters for cut in replication(cluster, target.machine_names)),
+        does="cuts PostgreSQL on a node off from PostgreSQL on the others; the cluster and the clients see all",
+        expect="the service stays where it is; commits that wait for a standby that is cut off wait, or take another",
+        proves="that replication alone brings no failover, that standbys catch up, and what reads see meanwhile",
+        returns=waits_for_healing,
+        unfit=conditions.needs_standby,
+    ),
+    cut_fault(
+        "cut-witness",
+        "cluster",
+        from_witness,
+        does="cuts the witness off from all nodes of a cluster",
+        expect="nothing that clients notice: the nodes see each other, and are more than half without its vote",
+        proves="that the witness is needed to decide, and not to serve",
+        unfit=conditions.needs_witness,
+    ),
+    Fault(
+        name="flapping-link",
+        family="network",
+        scope="node",
+        needs=(Link,),
+        does=f"pulls the network cable for {FLAP_S:g} s and puts it back for {FLAP_S:g} s, {FLAPS} times",
+        expect="either nothing that clients notice for longer than the flapping, or one failover that holds",
+        proves="that a bad connector leads to no fencing without end, and to no two primaries",
+        apply=flap,
+        heal=reconnect,
+        heal_rank=HealRank.NETWORK,
+        gives_up="by vote",
+        exempt=("daemons", "bystanders"),
+    ),
+    cut_fault(
+        "heavy-packet-loss",
+        "node",
+        packet_loss(HEAVY_LOSS_PERCENT),
+        does=f"loses {HEAVY_LOSS_PERCENT} % of the packets from and to a node, at random: half of all answers",
+        expect="slow writes, or none until it is healed: the cluster may fall apart and together",
+        proves="that a line too bad to work with breaks no promise, and that the cluster is well again afterwards",
+        returns=waits_for_healing,
+        unsettled=True,
+    ),
+    cut_fault(
+        "isolate-site",
+        "site",
+        around_site,
+        does="cuts a site with its BMCs off from all others and the clients; within the site all see each other",
+        expect="as the loss of a site: the cut-off nodes reset themselves, a standby of another site is promoted",
+        proves="that a whole site may go on by itself without serving anybody, and that nothing promised is lost",
+        returns=survives_without_device,
+        predicts="failover without device",
+    ),
+    Fault(
+        name="latency",
+        family="network",
+        scope="node",
+        needs=(Latency,),
+        does=f"delays everything that a node hears by {DELAY_MS} ms",
+        expect="slower commits, and no failover",
+        proves="that the timeouts leave room for a slow line",
+        apply=delay,
+        heal=reconnect,
+        heal_rank=HealRank.NETWORK,
+        gives_up="by vote",
+    ),
+    cut_fault(
+        "one-way-deaf",
+        "node",
+        lambda target: one_way(outside(target), target.machine_names),
+        does="loses everything that comes to a node; what it sends still arrives",
+        expect="as a pulled cable: the node that hears nobody has no quorum, and resets itself",
+        proves="that half a failure of the network is handled as a whole one",
+        returns=survives,
+        unsettled=True,
+    ),
+    cut_fault(
+        "one-way-mute",
+        "node",
+        lambda target: one_way(target.machine_names, outside(target)),
+        does="loses everything that a node sends; it still hears the others",
+        expect="as a pulled cable: the node that nobody answers has no quorum, and resets itself",
+        proves="that half a failure of the network is handled as a whole one",
+        returns=survives,
+        unsettled=True,
+    ),
+    cut_fault(
+        "packet-loss",
+        "node",
+        packet_loss(LOSS_PERCENT),
+        does=f"loses {LOSS_PERCENT} % of the packets from and to a node, at random",
+        expect="the node holds: slower writes, and no failover",
+        proves="that the timeouts leave room for a bad line",
+        unsettled=True,
+    ),
+    cut_fault(
+        "partial-partition",
+        "node",
+        lambda target: (cut for pair in hit_nodes(target) for cut in from_one_other(*pair)),
+        does="cuts a node off from the one before it; the rest of the cluster, the witness and the clients hear both",
+        expect="no membership lasts, until a watchdog resets one of the two; the other goes on with the rest",
+        proves="that nodes which can't agree on who is there agree in the end, and that there is one primary",
+        returns=survives,
+        unfit=conditions.three_nodes,
+        unsettled=True,
+    ),
+    Fault(
+        name="rogue-address",
+        family="network",
+        scope="witness",
+        needs=(Runner, Power),
+        does="gives the witness the address that clients write to, and announces it there by ARP",
+        expect="clients are sent to a machine that refuses them, until it is healed; the cluster notices nothing",
+        proves="what an address given twice costs: no commit, and no failover; and that clients find back at once",
+        apply=take_addresses,
+        heal=give_addresses_back,
+        heal_rank=HealRank.NETWORK,
+        returns=waits_for_healing,
+        unfit=conditions.needs_witness,
+        exempt=("VIPs",),
+    ),
+    cut_fault(
+        "split-sites",
+        "cluster",
+        lambda target: (cut for cluster in target.clusters for cut in between_sites(cluster)),
+        does="cuts the sites with their BMCs from each other; the witness and the clients still see both",
+        expect="the witness gives its vote to one side, which serves; the other resets itself",
+        proves="that the vote decides, and that clients who see both sides never find two primaries",
+        returns=one_side_is_sure,
+        unfit=conditions.several_sites,
+        unsettled=True,
+    ),
+    Fault(
+        name="unlink",
+        family="network",
+        scope="node",
+        needs=(Link,),
+        does="pulls the network cable",
+        expect="the side cut off loses its quorum and resets itself; the other waits for it, and promotes a standby",
+        proves="that a primary which still runs is dead before the next one serves, and by which margin",
+        apply=unlink,
+        heal=reconnect,
+        heal_rank=HealRank.NETWORK,
+        returns=survives,
+        predicts="failover",
+        gives_up="by vote",
+    ),
+)

@@ -1,0 +1,272 @@
+"""Planned operations: what an administrator does on purpose, measured as a fault is."""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Literal
+
+from tuchanka.cluster.contract.stack import Unfinished, primary_of
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.errors import SwitchoverRefused
+from tuchanka.machines.base import Power, Runner
+from tuchanka.manage.operations import restart as restarts
+from tuchanka.manage.operations import restore, standby, switchover, up
+from tuchanka.manage.operations import update as updates
+from tuchanka.topology.traits import StackName
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.faults.conditions import needs_standby, survives
+from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Scope, Spot, Target, comes_back, fits_all
+from tuchanka.trials.faults.marks import has_mark, mark, unmark
+from tuchanka.trials.faults.power import power_on
+from tuchanka.waiting import together
+
+NODE = (Runner,)
+
+
+def instances(target: Spot, cluster: Cluster) -> tuple[Instance, ...]:
+    """Return the instances that are meant: the one that is watched, or every one of the cluster."""
+    return (target.instance,) if target.instance else cluster.instances
+
+
+def nodes(target: Target, cluster: Cluster) -> list[str]:
+    """Return the cluster's nodes that are hit."""
+    return [node.name for node in cluster.nodes if node.name in target.machine_names]
+
+
+@contextmanager
+def _under_way(target: Target, work: Unfinished, hit: str) -> Iterator[None]:
+    """Mark work for the healing, unless it is refused."""
+    mark(target.lab, work, hit)
+    try:
+        yield
+    except SwitchoverRefused:
+        unmark(target.lab, work, hit)
+        raise
+
+
+async def take_back(target: Target) -> None:
+    """Take back what an operation that was begun, and not ended, has left in the stack's configuration."""
+    lab = target.lab
+    for cluster in target.clusters:
+        if has_mark(lab, "update", cluster.name):
+            node = updates.node_under_way(lab, cluster)
+            if node is None or await standby.take_back(lab, cluster, "standby", node):
+                unmark(lab, "update", cluster.name)
+        possible: list[tuple[Unfinished, str]] = [("standby", node) for node in nodes(target, cluster)]
+        possible += [("maintenance", cluster.name), ("restart", cluster.name)]
+        for work, hit in possible:
+            # Where the cluster runs nowhere, the mark stays for the next healing.
+            if has_mark(lab, work, hit) and await standby.take_back(lab, cluster, work, hit):
+                unmark(lab, work, hit)
+
+
+async def stop_and_start(target: Target) -> float:
+    """Stop the cluster on every node in good order, and start it again; returns when the stop began."""
+    began = time.monotonic()
+    for cluster in target.clusters:
+        await up.stop(target.lab, cluster, Silent())
+        await up.start(target.lab, cluster, await up.plan_start(target.lab, cluster, Silent()), Silent())
+    return began
+
+
+async def keep_hands_off(target: Target) -> float:
+    """Put the cluster in maintenance."""
+    for cluster in target.clusters:
+        with _under_way(target, "maintenance", cluster.name):
+            await standby.set_maintenance(target.lab, cluster, "on", Silent())
+    return time.monotonic()
+
+
+async def restart(target: Target) -> float:
+    """Restart the instance on all nodes by one command."""
+    began = time.monotonic()
+    for cluster in target.clusters:
+        for instance in instances(target, cluster):
+            mark(target.lab, "restart", cluster.name)
+            await restarts.restart(target.lab, cluster, instance, Silent())
+        unmark(target.lab, "restart", cluster.name)
+    return began
+
+
+async def restart_rolling(target: Target) -> float:
+    """Restart the standbys one by one, then switch over, then restart the old primary; returns when it began."""
+    began = time.monotonic()
+    for cluster in target.clusters:
+        for instance in instances(target, cluster):
+            mark(target.lab, "restart", cluster.name)
+            await restarts.restart_rolling(target.lab, cluster, instance, Silent(), measure=False)
+        unmark(target.lab, "restart", cluster.name)
+    return began
+
+
+async def reinitialise(target: Target) -> float:
+    """Have Patroni copy the standbys of the target anew; returns when the first one was to begin."""
+    began = time.monotonic()
+    for cluster in target.clusters:
+        for instance in instances(target, cluster):
+            primary = primary_of(await target.lab.stack_of(cluster).roles(target.lab, cluster, instance))
+            for node in nodes(target, cluster):
+                if node in instance.nodes and node != primary:
+                    await restore.reinitialise(target.lab, cluster, instance, node, Silent())
+    return began
+
+
+async def shut_down(target: Target) -> float:
+    """Have every machine of the target stop in good order; returns when they were asked, after they are off."""
+    asked = time.monotonic()
+    await together(*(machine.shut_down() for machine in target.machines))
+    return asked
+
+
+async def put_in_standby(target: Target) -> float:
+    """Have the nodes give everything away, one after another; returns when the first one was asked."""
+    began = time.monotonic()
+    for cluster in target.clusters:
+        for node in nodes(target, cluster):
+            with _under_way(target, "standby", node):
+                await standby.put_in_standby(target.lab, cluster, node, Silent())
+    return began
+
+
+async def switch_over(target: Spot) -> float:
+    """Move the primary to the best standby; returns when the move began, after the standby had caught up."""
+    return min(
+        [
+            (await switchover.switch_over(target.lab, cluster, instance, Silent(), measure=False)).began
+            for cluster in target.clusters
+            for instance in instances(target, cluster)
+        ]
+    )
+
+
+async def update(target: Target) -> float:
+    """Take the nodes through an update, one after another; returns when the first one was to begin."""
+    began = time.monotonic()
+    for cluster in target.clusters:
+        mark(target.lab, "update", cluster.name)
+        await updates.update(target.lab, cluster, None, Silent(), measure=False)
+        unmark(target.lab, "update", cluster.name)
+    return began
+
+
+def _operation(
+    name: str,
+    scope: Scope,
+    apply: Apply,
+    *,
+    does: str,
+    expect: str,
+    proves: str,
+    returns: Callable[[Target], bool] = comes_back,
+    unfit: Callable[[Cluster], str] = fits_all,
+    role: Literal["standby"] | None = None,
+    stack: StackName | None = None,
+) -> Fault:
+    return Fault(
+        name=name,
+        family="operations",
+        scope=scope,
+        needs=NODE,
+        does=does,
+        expect=expect,
+        proves=proves,
+        apply=apply,
+        heal=take_back,
+        heal_rank=HealRank.CLUSTER,
+        returns=returns,
+        unfit=unfit,
+        gives_up="in order",
+        role=role,
+        stack=stack,
+    )
+
+
+FAULTS = (
+    _operation(
+        "cluster-stop-start",
+        "cluster",
+        stop_and_start,
+        does="stops the cluster on every node, resources first, and starts it again",
+        expect="the service is away until the nodes have formed the cluster again; the primary is where it was",
+        proves="that a whole stop loses nothing and needs no restore",
+        stack="pacemaker",
+    ),
+    _operation(
+        "maintenance",
+        "cluster",
+        keep_hands_off,
+        does="puts the cluster in maintenance, so that Pacemaker manages nothing; healing ends that",
+        expect="nothing that clients notice, neither then nor afterwards",
+        proves="that the cluster can be worked on, or upgraded, under a running service",
+    ),
+    _operation(
+        "reinitialise",
+        "node",
+        reinitialise,
+        does="deletes a standby's data, and has it copied anew from the primary (patronictl reinit)",
+        expect="the primary serves on, and the standby comes back",
+        proves="what a new copy costs the service",
+        unfit=needs_standby,
+        role="standby",
+        stack="patroni",
+    ),
+    _operation(
+        "restart",
+        "cluster",
+        restart,
+        does="restarts PostgreSQL on all nodes by one command (pcs resource restart, patronictl restart)",
+        expect="the service is away for a stop and a start; the primary stays where it is",
+        proves="what a changed parameter costs that wants a restart",
+    ),
+    _operation(
+        "rolling-restart",
+        "cluster",
+        restart_rolling,
+        does="restarts the standbys one by one, switches over, and restarts the old primary",
+        expect="the same as a restart for no more than a switchover's price",
+        proves="that a parameter, or a minor version, is changed without a longer outage",
+        unfit=needs_standby,
+    ),
+    Fault(
+        name="shut-down",
+        family="operations",
+        scope="node",
+        needs=(Power,),
+        does="asks the system to stop, as an administrator does, and waits until the machine is off",
+        expect="the node hands over in good order before it leaves: no fencing, and nothing to wait for",
+        proves="that an orderly stop costs a moment and no commit",
+        apply=shut_down,
+        heal=power_on,
+        heal_rank=HealRank.POWER,
+        returns=survives,
+        gives_up="in order",
+    ),
+    _operation(
+        "standby",
+        "node",
+        put_in_standby,
+        does="has a node give everything away; healing lets it take part again",
+        expect="another node serves in a moment; the node comes back as a standby",
+        proves="that a node can be taken out of service, and back, without a loss",
+        returns=survives,
+        unfit=needs_standby,
+    ),
+    _operation(
+        "switchover",
+        "cluster",
+        switch_over,
+        does="moves the primary to the best standby, after that has caught up",
+        expect="no commit is lost, and writes wait for as long as a stop and a promotion take",
+        proves="what planned work on a primary's node costs",
+        unfit=needs_standby,
+    ),
+    _operation(
+        "update",
+        "cluster",
+        update,
+        does="takes every node through an update as 'tuchanka update' does, but with the packages that it has",
+        expect="each primary moves once, by a switchover; nobody is fenced",
+        proves="that newer packages cost no more than a switchover",
+        unfit=needs_standby,
+    ),
+)

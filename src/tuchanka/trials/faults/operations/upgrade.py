@@ -1,0 +1,80 @@
+"""An instance is upgraded to a newer major version while it serves; healing is the way back."""
+
+from dataclasses import replace
+
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.errors import LabError
+from tuchanka.manage.moves import record
+from tuchanka.manage.operations import move as moving
+from tuchanka.manage.operations.upgrade import UpgradeWish, upgrade_online
+from tuchanka.manage.upgrade.new_version import with_instance
+from tuchanka.topology.types import OWN_VERSION, Cluster, Instance
+from tuchanka.trials.faults.fault import Fault, HealRank, Target
+from tuchanka.trials.faults.marks import has_mark, mark, unmark
+from tuchanka.trials.faults.moves import record_move
+from tuchanka.trials.faults.operations.planned import NODE
+
+BUDGET_S = 2.0
+MARK = "upgrade"
+
+
+def needs_older_version(cluster: Cluster) -> str:
+    """Return why no instance of a cluster can be upgraded."""
+    behind = any(instance.postgresql < OWN_VERSION for instance in cluster.instances)
+    return "" if behind else f"{cluster.name} has no PostgreSQL older than {OWN_VERSION}"
+
+
+def choose_instance(cluster: Cluster, watched: Instance | None) -> Instance:
+    """Return the older instance that is upgraded: the one that is watched, if it is one. Pure."""
+    behind = [instance for instance in cluster.instances if instance.postgresql < OWN_VERSION]
+    return watched if watched in behind else behind[0]
+
+
+async def upgrade(target: Target) -> float:
+    """Upgrade the instance; returns when the new version, which had followed, began to take over."""
+    (cluster,) = target.clusters
+    old = choose_instance(cluster, target.instance)
+    mark(target.lab, MARK, cluster.name)
+    wish = UpgradeWish(cluster, old, OWN_VERSION, budget_s=BUDGET_S)
+    done = await upgrade_online(target.lab, wish, Silent(), measure=False)
+    record_move(target, *done.result)
+    return done.began
+
+
+async def go_back(target: Target) -> None:
+    """Let the old version serve again, and remove the new one."""
+    for cluster in target.clusters:
+        if not has_mark(target.lab, MARK, cluster.name):
+            continue
+        for instance in cluster.instances:
+            move = record.known(target.lab.path, instance.name)
+            if move is None or not move.upgrades:
+                continue
+            # The trial's lab is the one of before the upgrade.
+            serving = replace(instance, postgresql=int(move.serving.partition("@")[2]))
+            lab = replace(target.lab, topology=with_instance(target.lab.topology, serving))
+            try:
+                back = await moving.cut_over(lab, move.name, BUDGET_S, Silent(), back=True)
+            except LabError:  # a version has no primary now; the mark stays for the next healing
+                return
+            await moving.finish(back.lab, back.move, Silent())
+        unmark(target.lab, MARK, cluster.name)
+
+
+FAULTS = (
+    Fault(
+        name="upgrade",
+        family="operations",
+        scope="cluster",
+        needs=NODE,
+        does="upgrades an older instance to the newest version while it serves; healing goes back to the old one",
+        expect="writes are away while the new version takes the old one's place; both have the same rows",
+        proves="that a new major version costs a moment, and that there is a way back",
+        apply=upgrade,
+        heal=go_back,
+        heal_rank=HealRank.DATA,
+        unfit=needs_older_version,
+        gives_up="in order",
+        promises=("move",),
+    ),
+)

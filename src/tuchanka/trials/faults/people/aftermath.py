@@ -1,0 +1,204 @@
+"""What people do after a failover: the machine that was lost comes back, and isn't what it was."""
+
+import asyncio
+import time
+
+from tuchanka.cluster.contract.stack import pair_of, primary_of
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.errors import LabError
+from tuchanka.machines.base import Power, Runner, make_ready
+from tuchanka.manage.operations.restore import RestoreWish, plan_restore, restore
+from tuchanka.measure.events import RestoreStarted
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.faults.conditions import needs_standby, survives
+from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
+from tuchanka.trials.faults.marks import has_mark, mark, unmark
+from tuchanka.trials.faults.people.mistakes import run_script
+from tuchanka.trials.faults.power import power_off, power_on
+from tuchanka.waiting import together, wait_until
+
+NEEDS = (Runner, Power)
+SECOND_PRIMARY, PROMOTED = "second-primary", "standby-promoted"
+TAKEN_OVER_S = 90.0
+# So long the new primary serves before it is lost, too; and so long a promotion of the old one would take at most.
+SERVED_S, ALONE_S = 5.0, 20.0
+START_S = 60.0
+
+EMPTY = "find /var/lib/postgresql -mindepth 1 -delete; chown root: /var/lib/postgresql; chmod 755 /var/lib/postgresql"
+# Debian's configuration is beside the data, so the server starts as a primary: nothing there says that it is none.
+START = """\
+log=/var/log/postgresql/$instance-by-hand.log
+$as_postgres "$programs/pg_ctl" -s -w -l "$log" -D "$config" start || { tail "$log" >&2; exit 1; }
+sql -c 'create table if not exists tuchanka_people (n int)' \\
+    -c 'insert into tuchanka_people select generate_series(1, 1000)'
+"""
+PROMOTE = """\
+sql -c 'select pg_promote()' -c 'create table if not exists tuchanka_people (n int)' \\
+    -c 'insert into tuchanka_people select generate_series(1, 1000)'
+"""
+STOP = """\
+! systemctl --quiet is-active pacemaker || exit 0
+! serves || $as_postgres "$programs/pg_ctl" -s -w -m fast -D "$data" stop
+"""
+
+
+async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tuple[str, str]:
+    """Cut the power of the instance's primary, and wait for the next one; return the nodes of both.
+
+    Raises:
+        LabError: there is no primary.
+        DeadlineExceeded: nobody takes over.
+    """
+    old = primary_of(await target.lab.stack_of(cluster).roles(target.lab, cluster, instance))
+    if old is None:
+        raise LabError(f"{instance.name} has no primary", where=cluster.name, hint="see 'tuchanka status'")
+    await target.lab.machine(old).power_off()
+    new: str | None = None
+
+    async def taken_over() -> bool:
+        nonlocal new
+        new = primary_of(await target.lab.stack_of(cluster).roles(target.lab, cluster, instance))
+        return new not in {None, old}
+
+    await wait_until(taken_over, deadline_s=TAKEN_OVER_S, interval_s=0.5, what=f"a new primary of {instance.name}")
+    return old, str(new)
+
+
+async def start_second_primary(target: Target) -> float:
+    """Lose the primary, and start its server by hand after the failover; return when it had taken writes."""
+    (cluster,) = target.clusters
+    instance = target.instance or cluster.instances[0]
+    old, _ = await fail_over(target, cluster, instance)
+    mark(target.lab, SECOND_PRIMARY, old)
+    await make_ready(target.lab.machine(old))
+    await run_script(target, old, instance, START)
+    return time.monotonic()
+
+
+async def promote_standby(target: Target) -> float:
+    """Promote a standby by hand, beside the primary, and write there; return when it had taken that."""
+    (cluster,) = target.clusters
+    instance = target.instance or cluster.instances[0]
+    roles = await target.lab.stack_of(cluster).roles(target.lab, cluster, instance)
+    standby, _ = pair_of(cluster, instance, roles)
+    mark(target.lab, PROMOTED, standby)
+    await run_script(target, standby, instance, PROMOTE)
+    return time.monotonic()
+
+
+async def end_second_primary(target: Target) -> None:
+    """Stop what was started or promoted by hand, and restore its node by force: what it took is nothing to keep."""
+    for name in (SECOND_PRIMARY, PROMOTED):
+        await _restore_marked(target, name)
+
+
+async def _restore_marked(target: Target, name: str) -> None:
+    lab = target.lab
+    for cluster in target.clusters:
+        stack = lab.stack_of(cluster)
+        for node in [node.name for node in cluster.nodes if has_mark(lab, name, node.name)]:
+            await make_ready(lab.machine(node))
+            kept = [instance for instance in cluster.instances if node in instance.nodes]
+            for instance in kept:
+                await run_script(target, node, instance, STOP)
+            primaries = {primary_of(await stack.roles(lab, cluster, instance)) for instance in kept}
+            if None in primaries:
+                continue  # there is nothing to restore it from; the mark stays for the next healing
+            if node not in primaries:
+                target.record(RestoreStarted(time.monotonic(), target.trial, node))
+                plan = await plan_restore(lab, RestoreWish(cluster, node, force=True), Silent())
+                await restore(lab, plan, Silent())
+            unmark(lab, name, node)
+
+
+async def leave_old_primary_alone(target: Target) -> float:
+    """Lose the primary, then its successor, and start the cluster on the first; returns when the second went."""
+    (cluster,) = target.clusters
+    old, new = await fail_over(target, cluster, target.instance or cluster.instances[0])
+    await asyncio.sleep(SERVED_S)
+    went = await target.lab.machine(new).power_off()
+    machine = target.lab.machine(old)
+    await make_ready(machine)
+    await machine.run(["pcs", "cluster", "start"], timeout=START_S, check=False)
+    await asyncio.sleep(ALONE_S)
+    return went
+
+
+async def replace_disk(target: Target) -> float:
+    """Cut the power, and give the machines back with nothing on their data disks; returns when the power went."""
+    went = await power_off(target)
+    await power_on(target)
+    await together(*(machine.run(["sh", "-c", EMPTY]) for machine in target.machines))
+    return went
+
+
+def a_pair(cluster: Cluster) -> str:
+    """Return why the loss of two nodes leaves more than the old primary."""
+    return needs_standby(cluster) or ("" if len(cluster.nodes) == 2 else f"{cluster.name} has more than two nodes")
+
+
+FAULTS = (
+    Fault(
+        name=SECOND_PRIMARY,
+        family="people",
+        stack="pacemaker",
+        scope="cluster",
+        needs=NEEDS,
+        does="cuts the primary's power, starts its server by hand after the failover, and writes there",
+        expect="clients stay with the new primary; an alarm names the other; no restore overwrites it unasked",
+        proves="that a server outside of the cluster is found, and what it has taken isn't thrown away in silence",
+        apply=start_second_primary,
+        heal=end_second_primary,
+        heal_rank=HealRank.CLUSTER,
+        unfit=needs_standby,
+        exempt=("one primary", "margin"),
+        promises=("told",),
+    ),
+    Fault(
+        name=PROMOTED,
+        family="people",
+        stack="pacemaker",
+        scope="cluster",
+        needs=NEEDS,
+        does="promotes a standby by hand (pg_promote) while the primary serves, and writes there",
+        expect="clients stay with the primary; the other is stopped, and an alarm says that a standby is lacking",
+        proves="that one wrong command on a standby doesn't cost what clients write to the primary",
+        apply=promote_standby,
+        heal=end_second_primary,
+        heal_rank=HealRank.CLUSTER,
+        unfit=needs_standby,
+        exempt=("one primary", "margin"),
+        promises=("told",),
+    ),
+    Fault(
+        name="stale-primary",
+        family="people",
+        stack="pacemaker",
+        scope="cluster",
+        needs=NEEDS,
+        does="cuts the primary's power, later that of its successor, and starts the cluster on the first node alone",
+        expect="the old data isn't served: nothing is, until the successor is back",
+        proves="that a copy which misses the last hours is not taken for the newest because it is the only one",
+        apply=leave_old_primary_alone,
+        heal=power_on,
+        heal_rank=None,
+        returns=waits_for_healing,
+        unfit=a_pair,
+        gives_up="in turn",
+        promises=("told",),
+    ),
+    Fault(
+        name="data-disk-replaced",
+        family="people",
+        scope="node",
+        needs=NEEDS,
+        does="cuts a node's power, and gives the node back with an empty data disk that belongs to root",
+        expect="as a power loss; the restore makes the folders, and copies everything from the primary",
+        proves="that a new disk needs no preparation by hand",
+        apply=replace_disk,
+        heal=power_on,
+        heal_rank=None,
+        returns=survives,
+        predicts="failover",
+    ),
+)

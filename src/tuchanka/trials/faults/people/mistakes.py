@@ -1,0 +1,517 @@
+"""What administrators, jobs and clients do to a cluster that works: alone, or before its primary is lost.
+
+Each is a few shell scripts on the nodes of an instance, and one that takes them back; nobody's machine breaks.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from time import monotonic
+from typing import Literal
+
+from tuchanka.cluster.contract.stack import pair_of
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.instance_paths import PG_SOCKETS
+from tuchanka.machines.base import Power, Runner
+from tuchanka.manage.operations.switchover import switch_over
+from tuchanka.manage.operations.up import bring_up
+from tuchanka.measure.events import RestoreStarted
+from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.services.heartbeat import DATABASE
+from tuchanka.topology.traits import StackName
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.faults.conditions import needs_standby, survives
+from tuchanka.trials.faults.fault import Apply, Fault, Heal, HealRank, Target, comes_back, waits_for_healing
+from tuchanka.trials.faults.inside import text_of
+from tuchanka.trials.faults.marks import has_mark, mark, unmark
+from tuchanka.trials.faults.power import power_off, power_on
+
+STEP_S = 150.0
+# What the scripts are written with. A file that "edit" is told of is put back by "put_back"; "begin" reads the script
+# of a client that goes on in the background, with "$PSQL" and "$PORT", until "end".
+WORDS = """\
+set -eu
+instance={name} port={port} config={config} data={data} programs={programs} as_postgres='{as_postgres}'
+sql() {{ $as_postgres "$programs/psql" -XAtq -v ON_ERROR_STOP=1 -h {sockets} -p "$port" -d {database} "$@"; }}
+serves() {{ "$programs/pg_isready" -q -h {sockets} -p "$port"; }}
+is_primary() {{ serves && [ "$(sql -c 'select pg_is_in_recovery()')" = f ]; }}
+reload() {{ ! serves || kill -HUP "$(head -n 1 "$data/postmaster.pid")"; }}
+edit() {{ [ -e "$config/$1.people" ] || cp -p "$config/$1" "$config/$1.people"; }}
+put_back() {{ [ ! -e "$config/$1.people" ] || mv "$config/$1.people" "$config/$1"; reload; }}
+begin() {{
+    cat > /run/tuchanka-people
+    systemd-run --quiet --collect --uid=postgres --unit=tuchanka-people \\
+        --setenv="PSQL=$programs/psql -XAtq -h {sockets} -p $port" --setenv="PORT=$port" sh /run/tuchanka-people
+}}
+end() {{ ! systemctl --quiet is-active tuchanka-people || systemctl stop tuchanka-people; }}
+"""
+Who = Literal["primary", "standby", "all"]
+
+
+@dataclass(frozen=True, slots=True)
+class Mistake:
+    """Something that people do: ``steps`` are scripts, each for the nodes of a role, in order.
+
+    ``undo`` is run on every node that is on, and safe where nothing is left. ``alone`` says what should happen then,
+    ``then_primary`` what should if the primary is lost after it (empty: that isn't tried). ``blocks``: nobody can
+    take over before it is taken back. ``stale``: until then the standby's readers see old data, or none. ``halts``:
+    until then no commit ends. ``told``: an alarm has to be on while it lasts. ``switches``: a switchover follows.
+    ``outlasts``: the lost primary is restored before it is taken back. ``stack`` is the one whose commands the
+    scripts use.
+    """
+
+    name: str
+    does: str
+    steps: Sequence[tuple[Who, str]]
+    undo: str
+    proves: str
+    alone: str
+    then_primary: str = ""
+    blocks: bool = False
+    stale: bool = False
+    halts: bool = False
+    told: bool = True
+    switches: bool = False
+    outlasts: bool = False
+    stack: StackName | None = None
+
+
+async def _do(target: Target, cluster: Cluster, instance: Instance, mistake: Mistake) -> float:
+    roles = await target.lab.stack_of(cluster).roles(target.lab, cluster, instance)
+    standby, primary = pair_of(cluster, instance, roles)
+    nodes = {"primary": (primary,), "standby": (standby,), "all": instance.nodes}
+    began = monotonic()
+    for who, script in mistake.steps:
+        for node in nodes[who]:
+            began = monotonic()
+            await run_script(target, node, instance, script)
+    return began
+
+
+async def run_script(target: Target, node: str, instance: Instance, script: str) -> None:
+    """Run a script on a node, with the words above for the instance there."""
+    paths = instance.paths
+    words = WORDS.format(
+        name=instance.name,
+        port=instance.port,
+        config=paths.config,
+        data=paths.data,
+        programs=paths.programs,
+        as_postgres=AS_POSTGRES,
+        sockets=PG_SOCKETS,
+        database=DATABASE,
+    )
+    # The password comes by standard input, with the script. No command of it reads from there: it is read as a whole.
+    secret = f"secret='{target.lab.secrets().replication}'"
+    whole = f"{{\n{words}{secret}\n{script}\n}} </dev/null\n"
+    await target.lab.machine(node).run(["sh"], stdin=whole.encode(), timeout=STEP_S)
+
+
+def _instances(target: Target, cluster: Cluster) -> tuple[Instance, ...]:
+    return (
+        (target.instance,)
+        if target.instance
+        else tuple(instance for instance in cluster.instances if len(instance.nodes) > 1)
+    )
+
+
+def _apply(mistake: Mistake, *, lose_primary: bool) -> Apply:
+    async def act(target: Target) -> float:
+        moments = []
+        for cluster in target.clusters:
+            mark(target.lab, mistake.name, cluster.name)
+            for instance in _instances(target, cluster):
+                moments.append(await _do(target, cluster, instance, mistake))
+                if mistake.switches:
+                    moments.append((await switch_over(target.lab, cluster, instance, Silent(), measure=False)).began)
+        return await power_off(target) if lose_primary else moments[-1] if mistake.switches else min(moments)
+
+    return act
+
+
+def _undo(mistake: Mistake) -> Heal:
+    async def undo(target: Target) -> None:
+        for cluster in target.clusters:
+            if not has_mark(target.lab, mistake.name, cluster.name):
+                continue
+            for instance in cluster.instances:
+                for node in instance.nodes:
+                    machine = target.lab.machine(node)
+                    if await machine.power_state() == "on":
+                        await machine.wait_ready()
+                        await run_script(target, node, instance, mistake.undo)
+            unmark(target.lab, mistake.name, cluster.name)
+
+    return undo
+
+
+def _restore_and_undo(mistake: Mistake) -> Heal:
+    undo = _undo(mistake)
+
+    async def heal(target: Target) -> None:
+        await power_on(target)
+        if mistake.outlasts:
+            for cluster in target.clusters:
+                target.record(RestoreStarted(monotonic(), target.trial, target.name))
+                await bring_up(target.lab, cluster, Silent())
+        await undo(target)
+
+    return heal
+
+
+def _alone(mistake: Mistake) -> Fault:
+    return Fault(
+        name=mistake.name,
+        family="people",
+        stack=mistake.stack,
+        scope="cluster",
+        needs=(Runner, Power),
+        does=mistake.does,
+        expect=mistake.alone,
+        proves=mistake.proves,
+        apply=_apply(mistake, lose_primary=False),
+        heal=_undo(mistake),
+        heal_rank=HealRank.CLUSTER,
+        returns=waits_for_healing if mistake.stale or mistake.halts else comes_back,
+        unfit=needs_standby,
+        gives_up="in order",
+        promises=("told",) if mistake.told else (),
+    )
+
+
+def _then_primary(mistake: Mistake) -> Fault:
+    return Fault(
+        name=f"{mistake.name}-then-primary",
+        family="people",
+        stack=mistake.stack,
+        scope="node",
+        needs=(Runner, Power),
+        does=f"{mistake.does}; then cuts the primary's power",
+        expect=mistake.then_primary,
+        proves=mistake.proves,
+        apply=_apply(mistake, lose_primary=True),
+        heal=_restore_and_undo(mistake),
+        heal_rank=None,
+        returns=waits_for_healing if mistake.blocks else survives,
+        unfit=needs_standby,
+        role="primary",
+        predicts=None if mistake.blocks else "failover",
+    )
+
+
+def faults_of(mistakes: Sequence[Mistake]) -> tuple[Fault, ...]:
+    """Return each alone and, where that is tried, with the loss of the primary after it."""
+    return tuple(
+        fault
+        for mistake in mistakes
+        for fault in (_alone(mistake), *((_then_primary(mistake),) if mistake.then_primary else ()))
+    )
+
+
+# What administrators leave behind: paused replay, constraints, slots, files
+
+RAISE = """\
+sql -c 'alter system set max_connections = 150'
+pcs resource restart "$instance-clone" --wait=100
+"""
+# A primary that had more can be followed by nobody who has less, so the others get as much.
+RAISE_THERE = """\
+settings="$data/postgresql.auto.conf"
+grep -q "^max_connections = '150'" "$settings" && exit
+echo "max_connections = '150'" >> "$settings"
+! serves || pcs resource restart "$instance-clone" "$(crm_node -n)" --wait=100
+"""
+
+# A consumer of changes that is off keeps WAL until the limit, here a small one, and then loses it.
+SLOT = """\
+sql -c "alter system set max_slot_wal_keep_size = '32MB'" -c 'alter system set wal_keep_size = 0' \\
+    -c 'select pg_reload_conf()' -c "select pg_create_logical_replication_slot('tuchanka_people', 'pgoutput')"
+for i in 1 2 3 4 5 6; do
+    sql -c "select pg_logical_emit_message(false, 'tuchanka', 'x')" -c 'select pg_switch_wal()'
+done
+sql -c checkpoint
+"""
+# All but the newest file: the last checkpoint needs one of them, the standbys don't.
+DELETE_WAL = """\
+for i in 1 2 3; do
+    sql -c "select pg_logical_emit_message(false, 'tuchanka', 'x')" -c 'select pg_switch_wal()'
+done
+newest=$(sql -c 'select pg_walfile_name(pg_current_wal_lsn())') position=$(sql -c 'select pg_current_wal_lsn()')
+for i in $(seq 100); do
+    [ "$(sql -c "select count(*) from pg_stat_replication where flush_lsn < '$position'")" != 0 ] || break
+    sleep 0.1
+done
+cd "$data/pg_wal"
+ls | grep -xE '[0-9A-F]{24}' | sed "/^$newest$/,\\$ d" | xargs rm
+"""
+DROP_SLOT = """\
+serves || exit 0
+sql -c 'alter system reset max_slot_wal_keep_size' -c 'alter system reset wal_keep_size' \\
+    -c 'select pg_reload_conf()' \\
+    -c "select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = 'tuchanka_people'"
+"""
+
+
+# The folder is beside the cluster's own, as that of another disk would be.
+MAKE_FOLDER = "install -d -o postgres -g postgres -m 700 /srv/tuchanka-people"
+MAKE_TABLESPACE = """\
+[ "$(sql -c "select count(*) from pg_tablespace where spcname = 'tuchanka_people'")" = 1 ] ||
+    sql -c "create tablespace tuchanka_people location '/srv/tuchanka-people'"
+sql -c 'create table if not exists tuchanka_outside tablespace tuchanka_people as select generate_series(1, 100000) n'
+"""
+DROP_TABLESPACE = """\
+! is_primary || sql -c 'drop table if exists tuchanka_outside' -c 'drop tablespace if exists tuchanka_people'
+"""
+
+# What applications, reports and backup clients do to a server that works
+
+TABLE = """\
+sql -c 'create table if not exists tuchanka_people as select generate_series(1, 1000) n'
+sleep 1
+"""
+# The report has read the table when the table changes; the standby can't replay that while the report goes on.
+REPORT = """\
+begin <<'END'
+$PSQL -d heartbeat <<'SQL'
+begin isolation level repeatable read;
+select count(*) from tuchanka_people;
+select pg_sleep(900);
+SQL
+END
+sleep 2
+"""
+ALTER = """\
+sql -c 'alter table tuchanka_people add column if not exists more int default 1'
+sleep 2
+"""
+CROWD = """\
+begin <<'END'
+for i in $(seq 130); do $PSQL -d postgres -c 'select pg_sleep(40)' & done
+wait
+END
+sleep 3
+"""
+# The client has to be there, and to have been sent something, before the primary stops.
+STREAM = """\
+begin <<'END'
+exec python3 - "$PORT" <<'PROGRAM'
+@program@
+PROGRAM
+END
+for i in $(seq 100); do
+    sql -c 'select application_name from pg_stat_replication' | grep -q tuchanka-people && exit 0
+    sleep 0.1
+done
+echo 'the client does not stream' >&2
+exit 1
+""".replace("@program@", text_of("wal_client"))
+KILLER = """\
+begin <<'END'
+for i in $(seq 6); do
+    $PSQL -d postgres -c "copy (select 1) to program 'kill -9 \\$PPID'"
+    sleep 2
+done
+END
+"""
+
+
+# Settings, logins and passwords that somebody changes on a running cluster
+
+TYPO = """\
+edit pg_hba.conf
+echo 'host app app 10.0.0.0/33 trust' >> "$config/pg_hba.conf"
+reload
+"""
+HARDEN = """\
+edit pg_hba.conf
+sed -i '/^local *all *all/s/peer/scram-sha-256/' "$config/pg_hba.conf"
+reload
+"""
+LIBRARY = """\
+edit postgresql.conf
+echo "shared_preload_libraries = 'my_audit'" >> "$config/postgresql.conf"
+reload
+"""
+# What a restart of the network leaves out, for only the cluster knows of it.
+DROP_ADDRESSES = """\
+ip -oneline -4 address show secondary | while read -r _ card _ address _; do
+    ip address delete "$address" dev "$card"
+done
+"""
+GIVE_BACK = """\
+! is_primary || sql -f - <<END
+alter role replicator password '$secret';
+END
+"""
+
+
+MISTAKES = (
+    Mistake(
+        name="replay-paused",
+        does="pauses the replay of a standby, for a report, and forgets it",
+        steps=(("standby", "sql -c 'select pg_wal_replay_pause()'"),),
+        undo="! serves || sql -c 'select pg_wal_replay_resume() where pg_is_in_recovery()'",
+        alone="nothing that clients of the primary notice; an alarm says since when the standby stands",
+        then_primary="the promotion ends the pause, and loses nothing that had arrived",
+        stale=True,
+        proves="that a standby which shows old data isn't called healthy, and takes over all the same",
+    ),
+    Mistake(
+        name="constraint-left",
+        does="bans the instance from the standby's node (pcs resource ban), and forgets the constraint",
+        steps=(("standby", 'crm_resource --ban --resource="$instance-clone" --node="$(crm_node -n)" --promoted'),),
+        undo='! systemctl --quiet is-active pacemaker || crm_resource --clear --resource="$instance-clone"',
+        alone="nothing that clients notice; an alarm names the constraint",
+        then_primary="nobody takes over before the constraint is gone; the alarm was there before",
+        blocks=True,
+        stack="pacemaker",
+        proves="that a failover which can't happen is known before it is needed",
+    ),
+    Mistake(
+        name="slot-forgotten",
+        does="makes a logical replication slot that nobody reads, and writes more WAL than may be kept for it",
+        steps=(("primary", SLOT),),
+        undo=DROP_SLOT,
+        alone="nothing that other clients notice; an alarm names the slot",
+        proves="that a consumer which is off neither fills the disk nor loses its place unseen",
+    ),
+    Mistake(
+        name="foreign-file",
+        does="leaves a file of root's in the primary's data directory",
+        steps=(("primary", '(umask 077; echo mine > "$data/postgresql.conf.people")'),),
+        undo='rm -f "$data/postgresql.conf.people"',
+        alone="nothing that clients notice; an alarm names the file and its node",
+        proves="that a file over which every copy of the data would fail is found before one is needed",
+    ),
+    Mistake(
+        name="wal-deleted",
+        does="deletes the older files of the primary's pg_wal by hand, to have room",
+        steps=(("primary", DELETE_WAL),),
+        undo="! is_primary || sql -c checkpoint",
+        alone="nothing that clients notice; an alarm says that the server would not start again after a crash",
+        then_primary="a standby takes over; the lost node's data is replaced by a copy",
+        stack="pacemaker",
+        proves="that data which can't recover is known, and that no restore trusts it",
+    ),
+    Mistake(
+        name="settings-unequal",
+        does="raises max_connections on the primary alone, and restarts the instance",
+        steps=(("primary", RAISE),),
+        undo=RAISE_THERE,
+        alone="the restart's outage; an alarm says that the standby can't replay, nor be promoted, and why",
+        then_primary="the standby gets the setting, and takes over some seconds later; the alarm was there before",
+        stale=True,
+        stack="pacemaker",
+        proves="that a standby which can't replay isn't called healthy, and takes over all the same",
+    ),
+    Mistake(
+        name="report",
+        does="reads a table on a standby for long, while the table is altered on the primary",
+        steps=(("primary", TABLE), ("standby", REPORT), ("primary", ALTER)),
+        undo="end; ! is_primary || sql -c 'drop table if exists tuchanka_people'",
+        alone="nothing that clients of the primary notice; readers of the standby see older data",
+        then_primary="a standby takes over as quickly as without the report",
+        told=False,
+        proves="that a query in the way of a promotion is ended by it",
+    ),
+    Mistake(
+        name="connections-taken",
+        does="takes every connection of the primary, those for superusers, too, for 40 s",
+        steps=(("primary", CROWD),),
+        undo="end",
+        alone="who is connected is served, and nobody is fenced",
+        proves='that "too many clients" is taken for the answer of a living server',
+        told=False,
+    ),
+    Mistake(
+        name="backend-killed",
+        does="kills a backend of the primary six times in 12 s, as the lack of memory or a bug does",
+        steps=(("primary", KILLER),),
+        undo="end",
+        alone="the server recovers each time; nobody is fenced, and it serves when the killing ends",
+        proves="that one query which is asked again and again doesn't take the cluster down",
+        told=False,
+    ),
+    Mistake(
+        name="wal-client-behind",
+        does="has a backup client confirm whole WAL segments only, and switches over",
+        steps=(("primary", STREAM),),
+        undo="end",
+        alone="the switchover ends the client, and takes no longer than without it",
+        proves="that a client which never confirms the last of the WAL doesn't hold up the primary's stop",
+        told=False,
+        switches=True,
+    ),
+    Mistake(
+        name="tablespace-outside",
+        does="makes a tablespace outside of the data directory, with a table",
+        steps=(("all", MAKE_FOLDER), ("primary", MAKE_TABLESPACE)),
+        undo=DROP_TABLESPACE,
+        alone="nothing that clients notice",
+        then_primary="a standby takes over, with the table; the lost node is restored with its tablespace",
+        proves="that a restore knows of data outside of the data directory",
+        told=False,
+        outlasts=True,
+    ),
+    Mistake(
+        name="hba-typo",
+        does="writes a line with a typing error into the primary's pg_hba.conf, and reloads it",
+        steps=(("primary", TYPO),),
+        undo="put_back pg_hba.conf",
+        alone="nothing that clients notice; an alarm names the file, the line and the node",
+        proves="that a file is found that keeps a server from its next start, while the server still runs",
+    ),
+    Mistake(
+        name="settings-contradict",
+        does="sets wal_level = minimal on the primary, for its next restart, which max_wal_senders doesn't allow",
+        steps=(("primary", "sql -c 'alter system set wal_level = minimal'; reload"),),
+        undo="! serves || sql -c 'alter system reset wal_level'; reload",
+        alone="nothing that clients notice; an alarm quotes what PostgreSQL would say at its start",
+        stack="pacemaker",
+        proves="that settings which only fail together are found before a restart or a switchover needs them",
+    ),
+    Mistake(
+        name="addresses-removed",
+        does="removes the floating addresses from the primary's node, as a restart of its network does",
+        steps=(("primary", DROP_ADDRESSES),),
+        undo="true",
+        alone="clients reach nobody until the cluster sees that and puts them back",
+        told=False,
+        proves="that an address doesn't stay away, and that nothing else is restarted for it",
+    ),
+    Mistake(
+        name="commits-wait",
+        does="has commits wait for a synchronous standby that doesn't exist (synchronous_standby_names)",
+        steps=(("primary", "sql -c \"alter system set synchronous_standby_names = 'nobody'\"; reload"),),
+        undo="! is_primary || sql -c 'alter system reset synchronous_standby_names'; reload",
+        alone="no commit comes to its end before the setting is taken back; an alarm names it",
+        halts=True,
+        proves="that a primary which answers, and acknowledges nothing, isn't called healthy",
+    ),
+    Mistake(
+        name="login-hardened",
+        does="asks for a password on the local socket, on all nodes (CIS: no peer), and reloads that",
+        steps=(("all", HARDEN),),
+        undo="put_back pg_hba.conf",
+        alone="nothing that clients notice, and nobody is fenced: a server that refuses a login is alive",
+        proves="that the cluster doesn't depend on a line that administrators harden",
+        told=False,
+    ),
+    Mistake(
+        name="password-changed",
+        does="gives the role by which standbys connect another password",
+        steps=(("primary", "sql -c \"alter role replicator password 'rotated'\""),),
+        undo=GIVE_BACK,
+        alone="nothing that clients notice; an alarm says that standbys could not connect again",
+        proves="that a login is tried before it is needed",
+    ),
+    Mistake(
+        name="library-missing",
+        does="has shared_preload_libraries name a library that is not installed, for the next restart",
+        steps=(("all", LIBRARY),),
+        undo="put_back postgresql.conf",
+        alone="nothing that clients notice; an alarm names the library",
+        proves="that what keeps a server from its next start is found before that",
+    ),
+)
+
+FAULTS = faults_of(MISTAKES)

@@ -1,0 +1,65 @@
+"""What else a takeover needs than the standby's data, taken away: names, and shared memory.
+
+Nobody misses it while the primary is there, so each is tried with the loss of the primary after it.
+"""
+
+from tuchanka.trials.faults.people.mistakes import Mistake, faults_of
+
+HOSTS = """\
+[ -e /run/tuchanka-hosts ] || cp /etc/hosts /run/tuchanka-hosts
+printf '127.0.0.1 localhost\\n127.0.1.1 %s\\n' "$(hostname)" > /etc/hosts
+systemctl restart corosync-qdevice
+sleep 5
+"""
+GIVE_BACK_HOSTS = "[ ! -e /run/tuchanka-hosts ] || { cp /run/tuchanka-hosts /etc/hosts; rm /run/tuchanka-hosts; }"
+
+# Another program's cache, in a memory of a size that is filled in a moment.
+FILL = """\
+used=$(df --block-size=1M --output=used /dev/shm | tail -n 1)
+mount -o "remount,size=$((used + 48))M" /dev/shm
+cat /dev/zero > /dev/shm/tuchanka-people 2>/dev/null || true
+sleep 5
+"""
+
+# The names are those that the server's processes have mapped; logind takes all files of a user.
+REMOVE_SEGMENTS = """\
+for pid in $(pgrep -P "$(head -n 1 "$data/postmaster.pid")"); do
+    grep -o '/dev/shm/PostgreSQL[.0-9]*' "/proc/$pid/maps" || true
+done | sort -u | xargs rm -f
+"""
+
+MISTAKES = (
+    Mistake(
+        name="hosts-rewritten",
+        does="writes /etc/hosts of a standby anew, without the other machines, as cloud-init does at a boot",
+        steps=(("standby", HOSTS),),
+        undo=GIVE_BACK_HOSTS,
+        alone="nothing that clients notice",
+        then_primary="a standby takes over, with the witness's vote",
+        told=False,
+        stack="pacemaker",
+        proves="that a takeover needs no name of another machine",
+    ),
+    Mistake(
+        name="shm-full",
+        does="fills /dev/shm of a standby",
+        steps=(("standby", FILL),),
+        undo="rm -f /dev/shm/tuchanka-people",
+        alone="nothing that clients notice; an alarm names /dev/shm",
+        then_primary="a standby takes over: the cluster's daemons have got room there",
+        stack="pacemaker",
+        proves="that another program's memory keeps nobody from taking over",
+    ),
+    Mistake(
+        name="shm-removed",
+        does="removes what the primary's server has in /dev/shm, as logind does after a job (RemoveIPC)",
+        steps=(("primary", REMOVE_SEGMENTS),),
+        undo="true",
+        alone="new connections are refused until the next monitor; then the server is started again",
+        told=False,
+        stack="pacemaker",
+        proves="that a server which lets nobody in isn't taken for one that works",
+    ),
+)
+
+FAULTS = faults_of(MISTAKES)

@@ -1,0 +1,172 @@
+"""Faults of power: machines, sites and clusters that lose it."""
+
+import asyncio
+import time
+
+from tuchanka.machines.base import Machine, Power, make_ready
+from tuchanka.trials.faults.conditions import survives, survives_without_device
+from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
+from tuchanka.waiting import together
+
+# In a blackout: how long the primary outlives its standbys, and how long a machine waits for the one before it.
+STALE_S = 1.0
+STAGGER_S = 2.0
+
+
+async def power_off(target: Target) -> float:
+    """Cut the power of every machine of the target; returns when the first one's went."""
+    return min(await together(*(machine.power_off() for machine in target.machines)))
+
+
+async def power_on(target: Target) -> None:
+    """Switch every machine of the target on, and wait until all take commands."""
+    await together(*map(make_ready, target.machines))
+
+
+async def reset(target: Target) -> float:
+    """Press the reset button of every machine of the target; one that is off is switched on."""
+    went: list[float] = []
+
+    async def press(machine: Machine) -> None:
+        if await machine.power_state() == "on":
+            went.append(await machine.reset())
+        else:
+            await machine.power_on()
+
+    await together(*(press(machine) for machine in target.machines))
+    return min(went, default=time.monotonic())
+
+
+async def lose_bmcs(target: Target) -> None:
+    """Take the power of the BMCs of the target's machines, too, where the topology gives them one."""
+    have = target.lab.topology.bmcs
+    await together(*(machine.set_bmc("off") for machine in target.machines if machine.name in have))
+
+
+async def restore_bmcs(target: Target) -> None:
+    """Let the BMCs of the target's machines work again; safe where there is none."""
+    for machine in target.machines:
+        if await machine.bmc() not in {None, "works"}:
+            await machine.set_bmc("works")
+
+
+async def site_power_off(target: Target) -> float:
+    """Cut the power of the machines and of their BMCs, of these first: none answers for a machine that is off."""
+    await lose_bmcs(target)
+    return await power_off(target)
+
+
+async def site_power_on(target: Target) -> None:
+    """Give the power back, to the BMCs first."""
+    await restore_bmcs(target)
+    await power_on(target)
+
+
+async def black_out(target: Target) -> float:
+    """Cut the power of the BMCs and the standbys, and of the primary a moment later: a standby's data is stale."""
+    await lose_bmcs(target)
+    standbys = [machine for machine in target.machines if machine.name != target.primary]
+    others = [machine for machine in target.machines if machine.name == target.primary]
+    went = min([await machine.power_off() for machine in standbys], default=time.monotonic())
+    if others:
+        await asyncio.sleep(STALE_S)
+        await others[0].power_off()
+    return went
+
+
+async def power_on_staggered(target: Target) -> None:
+    """Switch the machines on one after another, the primary of before last: stale data comes first."""
+    await restore_bmcs(target)
+    off = [machine for machine in target.machines if await machine.power_state() == "off"]
+    for number, machine in enumerate(sorted(off, key=lambda one: one.name == target.primary)):
+        await asyncio.sleep(STAGGER_S if number else 0)
+        await make_ready(machine)
+
+
+async def reboot_in_turn(target: Target) -> float:
+    """Reboot the standbys one after another, and the primary as soon as the last of them takes commands."""
+    began = time.monotonic()
+    for machine in sorted(target.machines, key=lambda one: one.name == target.primary):
+        began = time.monotonic()
+        await machine.shut_down()
+        await make_ready(machine)
+    return began
+
+
+def starts_itself(target: Target) -> bool:
+    """Say whether nobody has to start the cluster."""
+    return target.cluster is not None and (
+        target.cluster.start_on_boot or target.cluster.traits.always_starts_on_boot
+    )
+
+
+FAULTS = (
+    Fault(
+        name="blackout",
+        family="power",
+        scope="cluster",
+        needs=(Power,),
+        does=f"cuts the power of all nodes and BMCs, the primary's {STALE_S:g} s later; they come back one by one",
+        expect="nothing serves until a person starts the cluster; then the most advanced copy becomes primary",
+        proves="that a cold start never makes a stale node primary, whichever is back first",
+        apply=black_out,
+        heal=power_on_staggered,
+        heal_rank=None,
+        returns=waits_for_healing,
+    ),
+    Fault(
+        name="power-off",
+        family="power",
+        scope="node",
+        needs=(Power,),
+        does="takes the link down, then kills the machine's first process, so that no socket is closed in good order",
+        expect="the cluster notices the silence, waits until the watchdog must have fired, and promotes a standby",
+        proves="what a power loss costs: the time until a standby serves, and the commits it never received",
+        apply=power_off,
+        heal=power_on,
+        heal_rank=HealRank.POWER,
+        returns=survives,
+        predicts="failover",
+    ),
+    Fault(
+        name="reboots-in-turn",
+        family="power",
+        scope="cluster",
+        needs=(Power,),
+        does="reboots the standbys, and the primary as soon as they answer again, as for a new kernel",
+        expect="with start_on_boot the copy with all commits serves once all are back; else it waits for a person",
+        proves="that nodes which aren't restored yet take over nothing, and what it costs not to wait for them",
+        apply=reboot_in_turn,
+        heal=power_on,
+        heal_rank=None,
+        returns=starts_itself,
+    ),
+    Fault(
+        name="reset",
+        family="power",
+        scope="node",
+        needs=(Power,),
+        does="cuts the power and switches the machine on again at once",
+        expect="as a power loss; the machine is back sooner than it is missed, and waits for a person",
+        proves="that a node which comes back during the failover disturbs nobody",
+        apply=reset,
+        heal=power_on,
+        heal_rank=HealRank.POWER,
+        returns=survives,
+        predicts="failover",
+    ),
+    Fault(
+        name="site-power-off",
+        family="power",
+        scope="site",
+        needs=(Power,),
+        does="cuts the power of a site: of its machines and of their BMCs",
+        expect="as a power loss without a device: the others wait until the watchdogs must have fired, then promote",
+        proves="that devices which die with their nodes cost no more than to have none",
+        apply=site_power_off,
+        heal=site_power_on,
+        heal_rank=None,
+        returns=survives_without_device,
+        predicts="failover without device",
+    ),
+)

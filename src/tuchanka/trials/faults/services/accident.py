@@ -1,0 +1,120 @@
+"""Rows are deleted by mistake, and looked at as they were a moment before."""
+
+import math
+import time
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from itertools import pairwise
+
+from tuchanka.cluster.archive.restore import Aside
+from tuchanka.cluster.archive.restore import Target as PointInTime
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.machines.base import Machine, Power, Runner
+from tuchanka.manage.operations import archive
+from tuchanka.measure.events import PointRestored
+from tuchanka.topology.types import Instance
+from tuchanka.trials.faults.conditions import needs_standby
+from tuchanka.trials.faults.fault import Fault, HealRank, Target
+from tuchanka.trials.faults.marks import has_mark, mark, unmark
+from tuchanka.trials.faults.services.archive import wait_for_backup
+from tuchanka.trials.faults.services.servers import machines_on
+from tuchanka.trials.faults.storage import ask, copies, primary_machine
+
+NAME, PORT = "accident", 5499
+# Each row is a commit of its own. They are written for about four seconds: some on either side of the time.
+WRITE = """\
+DROP TABLE IF EXISTS tuchanka_accident;
+CREATE TABLE tuchanka_accident (begun timestamptz);
+DO $$ BEGIN
+    FOR i IN 1..80 LOOP
+        INSERT INTO tuchanka_accident VALUES (clock_timestamp());
+        COMMIT;
+        PERFORM pg_sleep(0.05);
+    END LOOP;
+END $$;
+"""
+ROWS = "SELECT extract(epoch FROM begun) FROM tuchanka_accident ORDER BY begun"
+DELETE = "SELECT extract(epoch FROM clock_timestamp()); DELETE FROM tuchanka_accident"
+DROP = "DROP TABLE IF EXISTS tuchanka_accident"
+
+
+def differences(begun: Sequence[float], at: float, found: Collection[float]) -> tuple[int, int, int]:
+    """Return how many rows were acknowledged by ``at``, how many of them weren't found, and how many too many were.
+
+    ``begun`` is when each row's commit began, in order, and last when something was done after all of them: a row had
+    been acknowledged when the next one began. The one that was under way at that time may be there or not.
+    """
+    acknowledged = {row for row, following in pairwise(begun) if following <= at}
+    later = {row for row in begun if row > at}
+    return len(acknowledged), len(acknowledged.difference(found)), len(later.intersection(found))
+
+
+async def have_accident(target: Target) -> float:
+    """Delete rows, and restore the instance aside on the target, as it was the second before."""
+    return min(
+        [
+            await _delete_and_restore(target, machine, instance)
+            for machine in target.machines
+            for instance, _ in copies(target, machine)
+        ]
+    )
+
+
+async def _delete_and_restore(target: Target, machine: Machine, instance: Instance) -> float:
+    await wait_for_backup(target, machine, instance)
+    primary, aside = await primary_machine(target, machine, instance), _aside(machine, instance)
+    mark(target.lab, NAME, machine.name)
+    await ask(primary, instance, WRITE)
+    begun = await _times(primary, instance, ROWS)
+    struck = time.monotonic()
+    deleted = await _times(primary, instance, DELETE)
+    at = math.floor(deleted[0]) - 1
+    point = PointInTime("time", at=datetime.fromtimestamp(at, UTC))
+    began = time.monotonic()
+    await archive.restore_aside(target.lab, instance, point, aside, Silent())
+    seconds = time.monotonic() - began
+    found = await _times(machine, replace(instance, port=PORT), ROWS)
+    rows, missing, surplus = differences([*begun, *deleted], at, found)
+    target.record(
+        PointRestored(time.monotonic(), instance.name, machine.name, at, rows, missing, surplus, round(seconds, 2))
+    )
+    return struck
+
+
+async def _times(machine: Machine, instance: Instance, sql: str) -> list[float]:
+    _, answer = await ask(machine, instance, sql)
+    return [float(line) for line in answer.split()]
+
+
+def _aside(machine: Machine, instance: Instance) -> Aside:
+    return Aside(instance.name, instance.postgresql, machine.name, PORT, instance.paths.found)
+
+
+async def forget(target: Target) -> None:
+    """Take away what accidents have left: the servers aside, and the table. Nobody else's server is touched."""
+    lab = target.lab
+    for machine in await machines_on(machine for machine in target.machines if has_mark(lab, NAME, machine.name)):
+        for instance, _ in copies(target, machine):
+            await archive.discard_aside(lab, instance, machine.name, Silent())
+            await ask(await primary_machine(target, machine, instance), instance, DROP)
+        unmark(lab, NAME, machine.name)
+
+
+FAULTS = (
+    Fault(
+        name=NAME,
+        family="services",
+        scope="node",
+        needs=(Runner, Power),
+        does="deletes rows, and restores the instance beside the cluster, on a standby, as it was the second before",
+        expect="the service goes on; exactly the rows are there that had been acknowledged by then",
+        proves="that any second can be looked at again, how long that takes, and that it costs the service nothing",
+        apply=have_accident,
+        heal=forget,
+        heal_rank=HealRank.DATA,
+        unfit=needs_standby,
+        role="standby",
+        promises=("unhindered", "point in time"),
+    ),
+)

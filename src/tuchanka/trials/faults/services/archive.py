@@ -1,0 +1,394 @@
+"""Faults of the archive's store, and those that only an archive brings a copy back from."""
+
+import asyncio
+import contextlib
+import time
+from dataclasses import replace
+
+from tuchanka.cluster.archive.backup import must_be_archived
+from tuchanka.cluster.archive.contents import info
+from tuchanka.cluster.archive.pgbackrest import Unavailable
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.errors import LabError, MachineError, RestoreRefused
+from tuchanka.instance_paths import PG_SOCKETS
+from tuchanka.machines.base import Machine, Pause, Power, Runner, make_ready
+from tuchanka.manage.operations.archive import plan_total_loss, recover
+from tuchanka.measure.events import CopiesLost, RestoreStarted
+from tuchanka.topology.types import STORE, Instance
+from tuchanka.trials.faults.conditions import needs_standby, survives
+from tuchanka.trials.faults.fault import Apply, Fault, Heal, HealRank, Target, waits_for_healing
+from tuchanka.trials.faults.inside import run_inside
+from tuchanka.trials.faults.inside.store_object import NOT_NOTICED, NOTHING_TO_DAMAGE
+from tuchanka.trials.faults.machine import pause, resume
+from tuchanka.trials.faults.marks import has_mark, mark, unmark
+from tuchanka.trials.faults.power import power_off, power_on
+from tuchanka.trials.faults.resources import empty_disks, fill
+from tuchanka.trials.faults.services.servers import NEEDS, apply_script, heal_script, machines_on, that_run
+from tuchanka.trials.faults.storage import ask, copies, on_data, primary_machine
+from tuchanka.waiting import together, wait_until
+
+BACKUP_S = 180.0
+
+
+def store_of(target: Target) -> Machine:
+    """Return the machine that is the store of the archive.
+
+    Raises:
+        LabError: the archive has another one.
+    """
+    archive = target.lab.topology.archive
+    if archive is None or not archive.store:
+        raise LabError("no machine of the lab is the store of the archive", where=target.name)
+    return target.lab.machine(archive.store)
+
+
+async def wait_for_backup(target: Target, machine: Machine, instance: Instance) -> None:
+    """Wait for the first backup of an instance, as a machine is told: a new lab's archive begins with it.
+
+    Raises:
+        LabError: the instance isn't archived.
+        DeadlineExceeded: there is no backup after ``BACKUP_S``.
+    """
+    must_be_archived(target.lab, instance)
+    why = ""
+
+    async def has_backup() -> bool:
+        nonlocal why
+        try:
+            return bool((await info(machine, instance.name)).backups)
+        except Unavailable as error:
+            why = str(error)
+            return False
+
+    await wait_until(
+        has_backup,
+        deadline_s=BACKUP_S,
+        interval_s=1.0,
+        what=f"the first backup of {instance.name}",
+        why_not=lambda: why or "its archive has none",
+        hint="see 'tuchanka archive status'",
+    )
+
+
+# A standby is away for longer than the primary keeps WAL for it
+
+# 16 MiB of WAL that can't be compressed to nothing. It belongs to no transaction, so no commit waits for a standby.
+WRITE = """\
+DO $$ BEGIN
+    FOR i IN 1..16 LOOP
+        PERFORM pg_logical_emit_message(false, 'tuchanka',
+            (SELECT string_agg(md5(random()::text || i), '') FROM generate_series(1, 32768)));
+    END LOOP;
+END $$
+"""
+FILE = "SELECT right(pg_walfile_name(pg_current_wal_insert_lsn()), 16)"
+CHUNKS = "SELECT 4 + ceil(pg_size_bytes(current_setting('wal_keep_size')) / 16777216.0)::int"
+OLDEST = "SELECT min(right(name, 16)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'"
+# The first checkpoint still needs the WAL since the one before.
+CHECKPOINT = "CHECKPOINT"
+GONE_S = 180.0
+
+
+async def stay_away(target: Target) -> float:
+    """Cut a standby's power, and write on the primary until it has removed what the standby needs next."""
+    went = await power_off(target)
+    for machine in target.machines:
+        for instance, _ in copies(target, machine):
+            await outrun(await primary_machine(target, machine, instance), instance)
+    return went
+
+
+async def outrun(primary: Machine, instance: Instance) -> None:
+    """Write WAL until the primary hasn't the file any more that it writes now."""
+    _, file = await ask(primary, instance, FILE)
+    _, chunks = await ask(primary, instance, CHUNKS)
+    for _ in range(int(chunks)):
+        await ask(primary, instance, WRITE)
+
+    async def is_gone() -> bool:
+        await ask(primary, instance, CHECKPOINT)
+        return (await ask(primary, instance, OLDEST))[1] > file
+
+    hint = "log that waits for the archive is kept: 'tuchanka archive status'"
+    await wait_until(is_gone, deadline_s=GONE_S, interval_s=1.0, what=f"the removal of {file} there", hint=hint)
+
+
+# The store fails
+
+NOT_DAMAGED = {
+    NOTHING_TO_DAMAGE: "the store has no log of an archive",
+    NOT_NOTICED: "the store serves a damaged object as if it were sound",
+}
+DONE_S = 120.0
+
+
+async def damage_object(target: Target) -> float:
+    """Damage the newest WAL file in the archive, and see that the store notices when it is read.
+
+    Raises:
+        MachineError: the store has no such file, or doesn't notice.
+    """
+    for machine in target.machines:
+        await _tell(machine, "damage")
+    return time.monotonic()
+
+
+async def delete_damaged(target: Target) -> None:
+    """Delete the damaged object, and have the keepers look again at all since the last backup; safe to repeat.
+
+    Nothing brings the object back, but the primary may still have the file, and gives it to the archive then;
+    otherwise its keeper makes a new backup.
+    """
+    forgotten = False
+    for machine in await that_run(STORE, target):
+        forgotten = bool((await _tell(machine, "forget")).strip()) or forgotten
+    if not forgotten:
+        return
+    topology = target.lab.topology
+    for cluster in topology.clusters:
+        # Up to where the archive is whole, as a keeper remembers it.
+        known = [f"{PG_SOCKETS}/{instance.name}.archive-whole" for instance in cluster.instances]
+        for node in await machines_on(target.lab.nodes(cluster)):
+            await node.run(["rm", "-f", *known])
+
+
+async def _tell(machine: Machine, verb: str) -> str:
+    done = await run_inside(machine, "store_object", verb, timeout=DONE_S)
+    if done.status != 0:
+        why = NOT_DAMAGED.get(done.status) or done.stderr.strip().rpartition("\n")[2] or "it doesn't say why"
+        raise MachineError(f"can't {verb} an object: {why}", where=machine.name, hint="see 'tuchanka archive status'")
+    return done.stdout
+
+
+CONF = "/etc/swift/proxy-server.conf"
+KEPT = f"{CONF}.tuchanka-kept"
+# The new key is nobody's. What is kept is the file before the first of several such faults.
+REVOKE = f"""\
+umask 077
+[ -e {KEPT} ] || {{ cp -p {CONF} {KEPT}.new && mv {KEPT}.new {KEPT}; }}
+key=$(head -c 24 /dev/urandom | base64 | tr -d '/+=')
+cp -p {KEPT} {CONF}.new
+sed -i "s/^\\(user_[^ ]* = \\)[^ ]*/\\1$key/" {CONF}.new
+chown --reference={KEPT} {CONF}.new
+mv {CONF}.new {CONF}
+systemctl restart swift-proxy.service
+"""
+ALLOW = f"""\
+rm -f {KEPT}.new {CONF}.new
+[ -e {KEPT} ] || exit 0
+cp -p {KEPT} {CONF}.new
+mv {CONF}.new {CONF}
+systemctl restart swift-proxy.service
+rm {KEPT}
+"""
+
+
+RATE = "16kbit"
+# Whatever it sends waits in line, so that nothing of it is lost: slow, and not broken.
+SLOW = f"""\
+for device in $(ip -oneline link show up | awk -F'[ :@]+' '$2 != "lo" {{ print $2 }}'); do
+    tc qdisc replace dev "$device" root tbf rate {RATE} burst 4kb limit 1mb
+done
+"""
+FAST = """\
+tc qdisc show | awk '$2 == "tbf" && $4 == "dev" { print $5 }' | while read -r device; do
+    tc qdisc del dev "$device" root
+done
+"""
+
+
+# The first push has failed by then, with every profile but the slowest, and WAL waits.
+WITHOUT_STORE_S = 5.0
+SWITCH = "SELECT pg_switch_wal()"
+
+
+async def store_then_primary(target: Target) -> float:
+    """Cut the store's power, have the primary begin a new WAL file, and cut its power some seconds later."""
+    await store_of(target).power_off()
+    for machine in target.machines:
+        for instance, _ in copies(target, machine):
+            # A standby refuses it, and nothing waits there.
+            await ask(machine, instance, SWITCH, check=False)
+    await asyncio.sleep(WITHOUT_STORE_S)
+    return await power_off(target)
+
+
+async def both_on(target: Target) -> None:
+    """Switch the store and the node on."""
+    await make_ready(store_of(target))
+    await power_on(target)
+
+
+# Every copy of a cluster is lost at once
+
+TOTAL_LOSS = "total-loss"
+# A server that is killed is started again at once, but not without its control file. What lies beside the data an
+# earlier restore has put there.
+LOSE = """\
+for data; do rm -f "$data/global/pg_control"; done
+pkill -KILL -x postgres
+for data; do rm -rf "$data" "$data".*; done
+"""
+# A node that was fenced meanwhile has left half of it.
+DELETE = 'for data; do [ -e "$data/global/pg_control" ] || rm -rf "$data" "$data".*; done'
+MOST_S = 300.0
+"""With a longer timeout of the archive nothing need be archived by the time of the loss."""
+
+
+async def lose_everything(target: Target) -> float:
+    """Remove every data directory of the cluster, once WAL that is written now is old enough to be archived."""
+    archive = target.lab.topology.archive
+    timeout = float(archive.timeout_s) if archive else 0.0
+    for cluster in target.clusters:
+        for instance in cluster.instances:
+            await wait_for_backup(target, target.lab.machine(instance.home), instance)
+        await asyncio.sleep(min(timeout, MOST_S))
+        mark(target.lab, TOTAL_LOSS, cluster.name)
+    # All instances: a cluster of which a copy is left isn't lost.
+    lost = await on_data(LOSE)(replace(target, instance=None))
+    for cluster in target.clusters:
+        for instance in cluster.instances:
+            target.record(CopiesLost(lost, instance.name, timeout))
+    return lost
+
+
+async def bring_back(target: Target) -> None:
+    """Restore clusters from their archives of which nothing is left; one with a copy is left to its own restore."""
+    lab = target.lab
+    for cluster in target.clusters:
+        if not has_mark(lab, TOTAL_LOSS, cluster.name):
+            continue
+        nodes = replace(target, machines=tuple(lab.nodes(cluster)), instance=None)
+        await together(*map(make_ready, nodes.machines))
+        await on_data(DELETE)(nodes)
+        target.record(RestoreStarted(time.monotonic(), target.trial, cluster.name))
+        with contextlib.suppress(RestoreRefused):  # the loss was cut short: a copy is left
+            await recover(lab, await plan_total_loss(lab, cluster, Silent()), Silent())
+        unmark(lab, TOTAL_LOSS, cluster.name)
+
+
+def _of_store(
+    name: str,
+    apply: Apply,
+    heal: Heal,
+    heal_rank: HealRank | None,
+    *,
+    does: str,
+    proves: str,
+    needs: tuple[type, ...] = NEEDS,
+    expect: str = "nothing that clients notice: log waits on the primary, and goes to the archive after the healing",
+) -> Fault:
+    return Fault(
+        name=name,
+        family="services",
+        scope="service",
+        needs=needs,
+        does=does,
+        expect=expect,
+        proves=proves,
+        apply=apply,
+        heal=heal,
+        heal_rank=heal_rank,
+        predicts="unnoticed",
+    )
+
+
+FAULTS = (
+    Fault(
+        name="standby-away",
+        family="services",
+        scope="node",
+        needs=(Power, Runner),
+        does="cuts a standby's power, and writes more log than the primary keeps for it (wal_keep_size)",
+        expect="writes go on; the restore of the standby takes the log from the archive, and copies no data",
+        proves="how long a standby takes to come back that can't catch up from the primary, and by which method",
+        apply=stay_away,
+        heal=power_on,
+        heal_rank=None,
+        returns=survives,
+        unfit=needs_standby,
+        role="standby",
+    ),
+    _of_store(
+        "store-corrupted",
+        damage_object,
+        delete_damaged,
+        HealRank.DATA,
+        does="changes a byte of the newest file of the log in the archive, on the store's disk, and reads it",
+        expect="archiving goes on; once the object is deleted, the primary archives it again, or a backup is made",
+        proves="that damage in the store is noticed, stops nothing, and is made up for",
+    ),
+    _of_store(
+        "store-forbidden",
+        apply_script(REVOKE),
+        heal_script(STORE, ALLOW),
+        HealRank.PROCESSES,
+        does="changes the key in the store, and starts its front anew: every request is refused",
+        proves="that a revoked key stops the archive alone, and that it goes on when the key is back",
+    ),
+    _of_store(
+        "store-full",
+        fill("data"),
+        empty_disks,
+        None,
+        does="fills the store's data disk to the last block",
+        proves="that a store that refuses everything new costs the database nothing, and takes it when it has room",
+    ),
+    _of_store(
+        "store-hung",
+        pause,
+        resume,
+        HealRank.RUNNING,
+        does="freezes the machine with the store: its kernel takes connections, and nothing there answers",
+        proves="that whatever asks the store has a deadline of its own",
+        needs=(Pause,),
+    ),
+    _of_store(
+        "store-off",
+        power_off,
+        power_on,
+        HealRank.POWER,
+        does="cuts the power of the machine with the store",
+        proves="that no commit waits for the archive",
+        needs=(Power,),
+    ),
+    Fault(
+        name="store-then-primary",
+        family="services",
+        scope="node",
+        needs=(Power, Runner),
+        does=f"cuts the store's power, and {WITHOUT_STORE_S:g} s later the primary's, where log waits by then",
+        expect="as a power loss without an archive; the new primary archives what the old one could not",
+        proves="that a promotion doesn't wait for the store, and that log on a lost node isn't lost to the archive",
+        apply=store_then_primary,
+        heal=both_on,
+        heal_rank=None,
+        returns=survives,
+        role="primary",
+        predicts="failover",
+    ),
+    _of_store(
+        "store-slow",
+        apply_script(SLOW),
+        heal_script(STORE, FAST),
+        HealRank.RESOURCES,
+        does=f"limits what the machine with the store sends to {RATE}/s: it answers, and each answer takes seconds",
+        proves="that a store which is neither there nor away is given up in time, again and again",
+    ),
+    Fault(
+        name=TOTAL_LOSS,
+        family="services",
+        scope="cluster",
+        needs=NEEDS,
+        does="waits for the archive's timeout while writes go on, and removes every data directory of the cluster",
+        expect="nothing serves until the cluster is restored from its archive, which is the healing",
+        proves="how long a cluster takes to come back from nothing, and how much of the last minutes is lost",
+        apply=lose_everything,
+        heal=bring_back,
+        heal_rank=HealRank.CLUSTER,
+        returns=waits_for_healing,
+        # A recovery ends where the archive ends, so the new timeline may begin before what was seen last.
+        exempt=("commits", "commits in place", "timelines"),
+        promises=("lost log",),
+    ),
+)

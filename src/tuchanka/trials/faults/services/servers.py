@@ -1,0 +1,213 @@
+"""Faults of the services around the clusters: each fails alone, and before the primary is lost."""
+
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from tuchanka.machines.base import Machine, Power, Runner
+from tuchanka.services.zabbix.names import ZABBIX
+from tuchanka.topology.types import DIRECTORY, KDC
+from tuchanka.trials.faults.conditions import survives
+from tuchanka.trials.faults.fault import Apply, Fault, Heal, HealRank, Target
+from tuchanka.trials.faults.power import power_off, power_on
+from tuchanka.waiting import together
+
+NEEDS = (Runner, Power)
+
+
+async def machines_on(machines: Iterable[Machine]) -> tuple[Machine, ...]:
+    """Return those that are on, ready to be told something."""
+    found = [machine for machine in machines if await machine.power_state() == "on"]
+    for machine in found:
+        await machine.wait_ready()
+    return tuple(found)
+
+
+async def that_run(service: str, target: Target) -> tuple[Machine, ...]:
+    """Return the machines of the target that run the service and are on, ready to be told something."""
+    running = {machine.name for machine in target.lab.topology.services if service in machine.runs}
+    return await machines_on(machine for machine in target.machines if machine.name in running)
+
+
+def all_that_run(service: str, target: Target) -> list[Machine]:
+    """Return the machines of the lab that run the service."""
+    lab = target.lab
+    return [lab.machine(machine.name) for machine in lab.topology.services if service in machine.runs]
+
+
+async def run_on_all(machines: Iterable[Machine], script: str) -> float:
+    """Have all machines run a script; return when they had, in seconds of CLOCK_MONOTONIC."""
+    await together(*(machine.run(["sh", "-e"], stdin=script.encode()) for machine in machines))
+    return time.monotonic()
+
+
+def apply_script(script: str) -> Apply:
+    """Return what has the machines of a target run a script."""
+
+    async def act(target: Target) -> float:
+        return await run_on_all(target.machines, script)
+
+    return act
+
+
+def heal_script(service: str, script: str) -> Heal:
+    """Return what has those machines of a target run a script that run the service."""
+
+    async def act(target: Target) -> None:
+        await run_on_all(await that_run(service, target), script)
+
+    return act
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """A way in which a service fails: a script does it on its machine."""
+
+    name: str
+    does: str
+    script: str
+    proves: str
+
+
+def failures(service: str, correct: str, expect: str, *ways: Failure) -> tuple[Fault, ...]:
+    """Return the faults of a service, each alone and followed by the loss of the primary.
+
+    The script ``correct`` takes back any of them, and is safe where the service runs.
+    """
+    heal = heal_script(service, correct)
+
+    async def heal_both(target: Target) -> None:
+        await run_on_all(all_that_run(service, target), correct)
+        await power_on(target)
+
+    return tuple(
+        fault for way in ways for fault in (_alone(way, expect, heal), _then_primary(way, service, heal_both))
+    )
+
+
+def _alone(way: Failure, expect: str, heal: Heal) -> Fault:
+    return Fault(
+        name=way.name,
+        family="services",
+        scope="service",
+        needs=NEEDS,
+        does=way.does,
+        expect=expect,
+        proves=way.proves,
+        apply=apply_script(way.script),
+        heal=heal,
+        heal_rank=HealRank.PROCESSES,
+        predicts="unnoticed",
+    )
+
+
+def _then_primary(way: Failure, service: str, heal: Heal) -> Fault:
+    async def fail(target: Target) -> float:
+        await run_on_all(all_that_run(service, target), way.script)
+        return await power_off(target)
+
+    return Fault(
+        name=f"{way.name}-then-primary",
+        family="services",
+        scope="node",
+        needs=NEEDS,
+        does=f"{way.does}; then cuts the primary's power",
+        expect="what happens with a service that works",
+        proves="that neither a promotion nor a standby that looks for its new primary waits for it",
+        apply=fail,
+        heal=heal,
+        heal_rank=None,
+        returns=survives,
+        role="primary",
+        predicts="failover",
+    )
+
+
+def _stop(unit: str) -> str:
+    return f"systemctl stop {unit}\n"
+
+
+def _freeze(unit: str) -> str:
+    return f"systemctl kill --signal=STOP {unit}\n"
+
+
+def _wake(unit: str) -> str:
+    return f"systemctl kill --signal=CONT {unit} 2> /dev/null || true\n"
+
+
+def _start(unit: str) -> str:
+    return f"systemctl start {unit}\n"
+
+
+SLAPD, KRB5_KDC, ZABBIX_SERVER = "slapd.service", "krb5-kdc.service", "zabbix-server.service"
+SKEW_DROP_IN = f"/run/systemd/system/{KRB5_KDC}.d/skew.conf"
+# Twice what Kerberos bears by default.
+SKEW_MINUTES = 10
+SKEW = f"""\
+mkdir -p {SKEW_DROP_IN.rpartition("/")[0]}
+library=$(dpkg --listfiles libfaketime | grep /libfaketime.so.1)
+printf '[Service]\\nEnvironment=LD_PRELOAD=%s FAKETIME=+{SKEW_MINUTES}m\\n' "$library" > {SKEW_DROP_IN}
+systemctl daemon-reload
+systemctl restart {KRB5_KDC}
+"""
+UNSKEW = f"""\
+if [ -e {SKEW_DROP_IN} ]; then
+    rm {SKEW_DROP_IN}
+    systemctl daemon-reload
+    systemctl stop {KRB5_KDC}
+fi
+"""
+
+FAULTS = (
+    *failures(
+        DIRECTORY,
+        _wake(SLAPD) + _start(SLAPD),
+        "nobody logs in by the directory's password, and services notice nothing",
+        Failure(
+            "directory-off",
+            "stops the directory",
+            _stop(SLAPD),
+            "that services don't depend on the directory, and that nobody loses a role with it",
+        ),
+        Failure(
+            "directory-hung",
+            "freezes the directory, which takes connections then, and answers none",
+            _freeze(SLAPD),
+            "that a login which waits for the directory is given up in time",
+        ),
+    ),
+    *failures(
+        KDC,
+        _wake(KRB5_KDC) + UNSKEW + _start(KRB5_KDC),
+        "nothing that clients notice: standbys have their tickets for a day, and a password after that",
+        Failure(
+            "kdc-off",
+            "stops the KDC",
+            _stop(KRB5_KDC),
+            "that neither replication nor a service asks the KDC for anything",
+        ),
+        Failure(
+            "kdc-hung",
+            "freezes the KDC, which takes questions then, and answers none",
+            _freeze(KRB5_KDC),
+            "that nothing waits for a KDC that doesn't answer",
+        ),
+        Failure(
+            "kdc-skewed",
+            f"gives the KDC a clock that is {SKEW_MINUTES} minutes ahead, so that nobody gets or takes its tickets",
+            SKEW,
+            "that tickets which nobody takes keep no standby from the primary",
+        ),
+    ),
+    *failures(
+        ZABBIX,
+        _start(ZABBIX_SERVER),
+        "nothing that clients notice; nobody on duty hears of anything, and 'tuchanka alarms' says so",
+        Failure(
+            "monitor-off",
+            "stops the Zabbix server",
+            _stop(ZABBIX_SERVER),
+            "that nothing depends on being watched",
+        ),
+    ),
+)

@@ -1,0 +1,1 @@
+"""The user interfaces: command line, terminal views, live page, reports and diagrams."""

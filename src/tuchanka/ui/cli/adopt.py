@@ -1,0 +1,47 @@
+"""``tuchanka adopt``: the topology of a cluster that exists."""
+
+from dataclasses import asdict
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tuchanka.errors import InputError
+from tuchanka.manage.adopt.survey import survey
+from tuchanka.topology.values import SSH_HOST
+from tuchanka.ui.cli.context import run
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show_json
+from tuchanka.ui.cli.progress import TerminalProgress
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command()(adopt)
+
+
+def adopt(
+    context: typer.Context,
+    hosts: Annotated[list[str], typer.Argument(metavar="HOST...", help="The nodes, as ssh calls them.")],
+    ssh_config: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="As for ssh -F.", show_default="~/.ssh/config")
+    ] = None,
+) -> None:
+    """Read your cluster by SSH, change nothing, and print its topology: [bold]tuchanka adopt pg1 pg2 > my.toml[/].
+
+    Exit status 1 if a part of it could not be seen.
+    """
+    for host in hosts:
+        if not SSH_HOST.fullmatch(host):
+            raise InputError(f"{host!r} is no host", hint="write NAME or USER@NAME; a port belongs in ~/.ssh/config")
+    with TerminalProgress().console.status(f"reading {', '.join(hosts)}"):
+        adoption = run(survey(hosts, str(ssh_config.absolute()) if ssh_config else None))
+    if settings(context).json:
+        risks = [asdict(risk) for risk in adoption.risks]
+        show_json({"topology": adoption.text, "notes": adoption.notes, "risks": risks, "whole": adoption.whole})
+    else:
+        typer.echo(adoption.text, nl=False)
+        for line in (*(f"{risk.what}; {risk.todo}" for risk in adoption.risks), *adoption.unseen):
+            typer.echo(f"tuchanka: warning: {line}", err=True)
+    if not adoption.whole:
+        raise typer.Exit(1)

@@ -1,0 +1,63 @@
+"""The command that judges histories of transactions."""
+
+import json
+from pathlib import Path
+from typing import Annotated
+
+import typer
+from rich.console import Console
+
+from tuchanka.errors import UnknownName
+from tuchanka.files import printable
+from tuchanka.measure.analysis.transactions.judge import MODELS, Judge
+from tuchanka.measure.analysis.transactions.reading import read_history
+from tuchanka.measure.analysis.transactions.story import as_data, example, folded, often
+from tuchanka.ui.cli.options import settings
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command()(anomalies)
+
+
+def anomalies(
+    context: typer.Context,
+    histories: Annotated[
+        list[Path], typer.Argument(metavar="HISTORY...", help="JSON lines or Jepsen's EDN, packed by gzip or not.")
+    ],
+    model: Annotated[
+        str, typer.Option(metavar="MODEL", help=f"What the database promises: {', '.join(MODELS)}.")
+    ] = "strict-serializable",
+) -> None:
+    """Say whether recorded transactions keep a database's promise, and show those that don't.
+
+    Exit status 1 if one doesn't.
+    """
+    if model not in MODELS:
+        raise UnknownName("model", model, list(MODELS))
+    held = True
+    for path in histories:
+        with Console(stderr=True).status("reading the history") as status:
+            history = read_history(path)
+            status.update(f"judging {len(history.transactions):,} transactions")
+            found = Judge(history).check(model)
+        held &= not found
+        if settings(context).json:
+            data = {
+                "history": str(path),
+                "model": model,
+                "valid": not found,
+                "anomalies": [one.name for one in found],
+                "transactions": len(history.transactions),
+                "found": [as_data(history, one) for one in found],
+            }
+            typer.echo(json.dumps(data))
+            continue
+        count = f"{len(history.transactions):,} transactions"
+        typer.echo(f"{printable(str(path))}: {count}, {model} {'is broken' if found else 'holds'}")
+        for one in found:
+            typer.echo("\n".join(folded(f"{one.words} ({one.name}{often(one.times)})")))
+            for line in example(history, one.example).lines():
+                typer.echo(f"  {line}")
+    if not held:
+        raise typer.Exit(1)

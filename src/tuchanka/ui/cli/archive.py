@@ -1,0 +1,252 @@
+"""``tuchanka archive``: what the archive has, backups, and getting something back from it."""
+
+import time
+from collections.abc import Sequence
+from contextlib import nullcontext
+from dataclasses import asdict
+from typing import Annotated
+
+import typer
+from rich.table import Table
+from rich.text import Text
+
+from tuchanka.cluster.archive import pgbackrest
+from tuchanka.cluster.archive.contents import ArchiveStatus
+from tuchanka.cluster.archive.restore import Aside, Target, make_target
+from tuchanka.cluster.contract.stack import primary_node
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import InputError, TuchankaError
+from tuchanka.manage.operations import archive
+from tuchanka.manage.operations.archive import archived_instances
+from tuchanka.sizes import size
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.ui.cli.context import held_deployment, open_made, run, tell
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.progress import TerminalProgress
+from tuchanka.waiting import apart
+
+archive_app = typer.Typer(no_args_is_help=True, help="The archive of WAL and backups.")
+OneInstance = Annotated[str, typer.Argument(help="An instance.")]
+AnyInstance = Annotated[str | None, typer.Argument(help="An instance.", show_default="all")]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Only print what would be done.")]
+Yes = Annotated[bool, typer.Option("--yes", help="Do not ask.")]
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.add_typer(archive_app, name="archive")
+
+
+@archive_app.command("status")
+def archive_status(context: typer.Context, instance: AnyInstance = None) -> None:
+    """Show what the archive has, what waits for it, and its gaps; exit status 1 if it isn't whole."""
+    lab = open_made(context)
+    seen, failed = run(apart(*(archive.read_status(lab, *pair) for pair in archived_instances(lab, instance))))
+    _print(context, seen, failed)
+
+
+def _print(context: typer.Context, seen: Sequence[ArchiveStatus], failed: Sequence[TuchankaError] = ()) -> None:
+    """Show the archives; ``failed`` is why others can't be shown."""
+    if failed and not seen:
+        tell(failed)
+    if settings(context).json:
+        show_json([{**asdict(status), "findings": status.findings} for status in seen])
+    else:
+        show(_table(seen))
+        for status in seen:
+            for gap in status.gaps:
+                made_up = "; a later backup makes up for it" if gap.known else ""
+                show(f"{status.instance}: missing from {gap.first} to {gap.last}, {gap.files} files{made_up}")
+            for finding in status.findings:
+                show(Text(f"{status.instance}: {finding}", "red"))
+    tell(failed)
+    if any(status.findings for status in seen):
+        raise typer.Exit(1)
+
+
+def _table(seen: Sequence[ArchiveStatus]) -> Table:
+    table = Table(box=None, padding=(0, 1), header_style="dim")
+    for name in ("instance", "primary", "last WAL", "waits", "backups", "newest", "restores from"):
+        table.add_column(name)
+    for status in seen:
+        last, first = (status.serving[-1], status.serving[0]) if status.serving else (None, None)
+        table.add_row(
+            status.instance,
+            status.node,
+            "-" if status.age_s is None else f"{status.age_s:.0f} s ago",
+            size(status.waiting_bytes) if status.waiting else "-",
+            str(len(status.serving)),
+            f"{last.kind}, {_ago(last.ended)}" if last else "-",
+            f"{_time(first.ended)}" if first else "-",
+        )
+    return table
+
+
+def _ago(then: int) -> str:
+    seconds = max(time.time() - then, 0)
+    return f"{seconds / 3600:.1f} h ago" if seconds >= 3600 else f"{seconds / 60:.0f} min ago"
+
+
+def _time(then: int) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(then))
+
+
+@archive_app.command("backup")
+def archive_backup(
+    context: typer.Context,
+    instance: OneInstance,
+    full: Annotated[bool, typer.Option("--full", help="A full one, not only what differs.")] = False,
+    dry_run: DryRun = False,
+) -> None:
+    """Make a backup now: [bold]tuchanka archive backup krogan2 --full[/]."""
+    # The lab isn't held: a backup may take hours, and a node may have to be repaired meanwhile.
+    lab = open_made(context)
+    cluster, kept = archived_instances(lab, instance)[0]
+    node = run(primary_node(lab, cluster, kept))
+    kind: pgbackrest.Kind = "full" if full else "diff"
+    if dry_run:
+        show(f"would make a {kind} backup of {instance}, by {node}")
+        return
+    with TerminalProgress() as progress:
+        made = run(archive.back_up(lab, kept, node, kind, progress))
+    if settings(context).json:
+        show_json({"instance": instance, "by": node, **asdict(made)})
+    else:
+        took = f"in {made.ended - made.begun} s"
+        show(f"{instance}: {made.label} ({made.kind}), {size(made.size)}, {size(made.stored)} stored, {took}")
+
+
+@archive_app.command("verify")
+def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None:
+    """Read everything that the archive has, compare it with its hashes, and look for gaps; exit status 1 if any."""
+    lab = open_made(context)
+    with TerminalProgress() as progress:
+        found = run(archive.verify(lab, instance, progress))
+    seen, damaged, failed = found.seen, found.damaged, found.failed
+    if not settings(context).json:
+        for name, lines in damaged.items():
+            for line in lines:
+                show(Text(f"{name}: {line}", "red"))
+    if any(damaged.values()) and settings(context).json:
+        show_json([{"instance": name, "damaged": lines} for name, lines in damaged.items()])
+        raise typer.Exit(1)
+    _print(context, seen, failed)
+    if any(damaged.values()):
+        raise typer.Exit(1)
+
+
+@archive_app.command("restore")
+def archive_restore(
+    context: typer.Context,
+    instance: OneInstance,
+    at: Annotated[str | None, typer.Option("--at", help="Up to this time.", show_default=False)] = None,
+    lsn: Annotated[str | None, typer.Option("--lsn", help="Up to this position.", show_default=False)] = None,
+    latest: Annotated[bool, typer.Option("--latest", help="Up to the end of the archive.")] = False,
+    timeline: Annotated[
+        int | None,
+        typer.Option("--timeline", min=1, help="On this timeline.", show_default="the one of that time"),
+    ] = None,
+    aside: Annotated[
+        str | None,
+        typer.Option("--aside", help="NODE:PORT of a server beside it.", show_default="the instance itself"),
+    ] = None,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+) -> None:
+    """Get an earlier state back: [bold]tuchanka archive restore krogan2 --at 2026-11-27T14:05 --aside NODE:5499[/].
+
+    With --aside the service goes on, and a server beside it has that state. Without it, the whole instance goes back.
+    """
+    # Beside the cluster, the lab isn't held: the copy may take hours, and a node may have to be repaired meanwhile.
+    with held_deployment(context) if aside is None else nullcontext(open_made(context)) as lab:
+        zone = lab.topology.timezone
+        target = make_target(at=at, position=lsn, latest=latest, timezone=zone, timeline=timeline)
+        cluster, kept = archived_instances(lab, instance)[0]
+        if aside is not None:
+            place = _aside(cluster, kept, aside)
+            with lab.folder.part_locked(f"{place.unit}-{place.node}", f"archive restore {instance} --aside"):
+                _restore_aside(context, lab, kept, target, place, dry_run=dry_run)
+        else:
+            _restore_all(context, lab, cluster, kept, target, dry_run=dry_run, yes=yes)
+
+
+def _aside(cluster: Cluster, instance: Instance, words: str) -> Aside:
+    node, separator, port = words.partition(":")
+    if not separator or not port.isdecimal() or not 1024 <= int(port) <= 65535:
+        raise InputError(f"{words!r} isn't NODE:PORT", hint=f"write it like {instance.home}:5499")
+    if node not in instance.nodes:
+        raise InputError(f"{instance.name} has no node {node!r}", hint=f"choose from: {', '.join(instance.nodes)}")
+    return Aside(instance.name, instance.postgresql, node, int(port), instance.paths.found)
+
+
+def _restore_aside(
+    context: typer.Context,
+    lab: Deployment,
+    instance: Instance,
+    target: Target,
+    aside: Aside,
+    *,
+    dry_run: bool,
+) -> None:
+    began = time.monotonic()
+    if dry_run:
+        run(archive.check_aside(lab, instance, target, aside))
+        show(f"would restore {instance.name} up to {target} beside the cluster, on {aside.node}, port {aside.port}")
+        return
+    with TerminalProgress() as progress:
+        position, last = run(archive.restore_aside(lab, instance, target, aside, progress))
+    took = time.monotonic() - began
+    if settings(context).json:
+        show_json({**asdict(aside), "position": position, "last_commit": last, "seconds": round(took, 2)})
+        return
+    until = f", last commit {last}" if last else ""
+    show(f"{instance.name} as it was: {aside.node}, port {aside.port}, at {position}{until}; {took:.1f} s")
+    show(f"  look at it:  tuchanka exec {aside.node} -- runuser -u postgres -- psql -p {aside.port}")
+    show(f"  take it away:  tuchanka archive discard {instance.name} {aside.node}")
+
+
+def _restore_all(
+    context: typer.Context,
+    lab: Deployment,
+    cluster: Cluster,
+    instance: Instance,
+    target: Target,
+    *,
+    dry_run: bool,
+    yes: bool,
+) -> None:
+    plan = run(archive.plan_point_in_time(lab, cluster, instance, target))
+    steps = plan.steps
+    for line in plan.outside:
+        typer.echo(f"{instance.name}: {line}", err=True)
+    if dry_run:
+        for number, step in enumerate(steps, 1):
+            show(f"{number}. {step.text}")
+        return
+    sure(f"{steps[0].text} and set {instance.name} back to {target}; this gives up {plan.discards}", yes=yes)
+    with TerminalProgress() as progress:
+        remarks = run(archive.recover(lab, plan, progress))
+    for line in remarks:
+        typer.echo(f"{instance.name}: {line}", err=True)
+    if settings(context).json:
+        show_json([asdict(step) for step in steps])
+
+
+@archive_app.command("discard")
+def archive_discard(
+    context: typer.Context,
+    instance: OneInstance,
+    node: Annotated[str, typer.Argument(help="The node where it stands.")],
+) -> None:
+    """Delete a server that was restored with --aside: [bold]tuchanka archive discard krogan2 tuchanka2b[/]."""
+    with held_deployment(context) as lab:
+        cluster = lab.topology.cluster_with_instance(instance)
+        cluster.node(node)
+        kept = cluster.instance(instance)
+        with TerminalProgress() as progress:
+            there = run(archive.discard_aside(lab, kept, node, progress))
+    if settings(context).json:
+        show_json({"instance": instance, "node": node, "discarded": there})
+    elif not there:
+        show(f"{instance}: nothing stands aside on {node}")

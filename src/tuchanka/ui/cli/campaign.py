@@ -1,0 +1,379 @@
+"""Commands that run trials: demo, test and patience."""
+
+import shlex
+import time
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import asdict, replace
+from datetime import UTC, datetime
+from pathlib import Path
+from random import SystemRandom
+from typing import Annotated
+
+import typer
+from rich.table import Table
+
+from tuchanka.cluster.contract.stack import journal_rules
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.errors import HostError, InputError
+from tuchanka.files import write_atomically
+from tuchanka.machines.doctor import require_host
+from tuchanka.machines.providers import registry
+from tuchanka.manage.install import pipeline
+from tuchanka.measure.analysis.patience import KINDS, Kind, shares
+from tuchanka.measure.events import CampaignPlanned, Clock, Event
+from tuchanka.measure.events.history import FILE, load
+from tuchanka.measure.load.config import Load
+from tuchanka.measure.transactions.work import wanted_by
+from tuchanka.topology.remarks import counted
+from tuchanka.topology.types import Cluster, Topology
+from tuchanka.trials.campaign.history import History
+from tuchanka.trials.campaign.patience import interrupt_all, kept
+from tuchanka.trials.campaign.plan import (
+    CampaignOptions,
+    check_clock,
+    durations,
+    in_words,
+    left_s,
+    make_plan,
+    plan_of,
+    predicted_s,
+    to_event,
+    trial_s,
+    undone,
+    used_s,
+)
+from tuchanka.trials.campaign.runner import Todo, run_campaign, side_by_side
+from tuchanka.trials.faults import drills
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.fault import find
+from tuchanka.trials.faults.targets import ROLES, kind_of, resolve, unfit
+from tuchanka.ui.cli.context import choose, held_deployment, held_lab, is_built_from, lab_path, read_topology, run
+from tuchanka.ui.cli.faults import why_not
+from tuchanka.ui.cli.options import called, lab_options, seconds_of, settings
+from tuchanka.ui.cli.output import Agreed, confirm, new_folder, show, show_json
+from tuchanka.ui.cli.progress import TerminalProgress
+from tuchanka.ui.cli.refuse import refuse_errors
+from tuchanka.ui.cli.reports import LoadText, Out, show_report
+from tuchanka.ui.cli.watchers import on_the_page
+from tuchanka.ui.report.patience import limit_lines, patience_chart
+from tuchanka.ui.report.runs import TOPOLOGY
+from tuchanka.ui.report.write import write_reports
+
+
+def show_plan(context: typer.Context, topology: Topology, todo: Todo, done: Sequence[Event]) -> None:
+    """Show how often each fault is to be tried on each cluster, and how long all of it should take."""
+    options, trials = todo.options, todo.trials
+    names = list(dict.fromkeys(one.cluster for one in trials))
+    faults = list(dict.fromkeys(one.fault for one in trials))
+    predicted = predicted_s(topology, CATALOGUE, trials)
+    measured = durations(done)
+    parallel = side_by_side(len(names))
+    seconds = left_s(trials, predicted, measured, parallel=parallel)
+    endless = options.duration_s is not None and options.rounds is None
+    if options.duration_s is not None:
+        seconds = min(seconds, max(0.0, options.duration_s - todo.used_s))
+    if settings(context).json:
+        show_json(
+            {
+                "seed": options.seed,
+                "command": todo.command,
+                "side_by_side": parallel,
+                "duration_s": options.duration_s,
+                "estimate_s": round(seconds, 1),
+                "trials": [
+                    asdict(one) | {"estimate_s": round(trial_s(one, predicted.get(one.fault), measured), 1)}
+                    for one in trials
+                ],
+            }
+        )
+        return
+    table = Table("fault", *names, title="The plan", title_justify="left")
+    counts = Counter((one.fault, one.cluster) for one in trials)
+    for fault in faults:
+        cells = [counts[fault, name] for name in names]
+        table.add_row(fault, *("once, then as drawn" if count and endless else str(count or "") for count in cells))
+    show(table)
+    number = "until the time is over" if endless else counted(len(trials), "trial")
+    show(
+        f"{number}, target {options.target}, seed {options.seed}, {parallel} at a time: about {in_words(seconds)}\n"
+        f"again: {todo.command}"
+    )
+
+
+DEMO_CLUSTER = "tuchanka2"
+GO_ON = {
+    "its state now": "status",
+    "the same, live": "mon",
+    "all faults: {took}": f"test {DEMO_CLUSTER}",
+    "log in": f"ssh {DEMO_CLUSTER}a",
+    "take it all away": "destroy",
+}
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.command()(demo)
+    app.command("test")(try_faults)
+    app.command()(patience)
+
+
+def demo(context: typer.Context, out: Out = None) -> None:
+    """Build tuchanka2, cut its primary's power, watch it fail over, repair it, and report."""
+    folder = new_folder(out, "demo")
+    topology, _ = read_topology(context)
+    choose(topology, [DEMO_CLUSTER])
+    refuse_errors(topology, existing=is_built_from(context, topology))
+    require_host(topology.provider, state=lab_path(context))
+    options = CampaignOptions((DEMO_CLUSTER,), ("power-off",), "primary", seed=0)
+    plan = make_plan(topology, CATALOGUE, options)
+    recovered = _carry_out(context, Todo(options, plan, "tuchanka demo"), folder)
+    if not settings(context).json:
+        show(f"\nThe lab is still running; its state is in {lab_path(context)}. Go on with:")
+        here = lab_options(settings(context))
+        once = _options_of(topology, [DEMO_CLUSTER], None, "primary", 1, None, 0, None)
+        every = make_plan(topology, CATALOGUE, once)
+        took = in_words(left_s(every, predicted_s(topology, CATALOGUE, every), {}, parallel=1))
+        for what, command in GO_ON.items():
+            show(f"  {what.format(took=took):<25}{called()} {command}{here}")
+    if not recovered:
+        raise typer.Exit(1)
+
+
+def try_faults(
+    context: typer.Context,
+    clusters: Annotated[list[str] | None, typer.Argument(help="Clusters.", show_default="all")] = None,
+    fault: Annotated[list[str] | None, typer.Option(help="A fault; may be repeated.", show_default="all")] = None,
+    target: Annotated[
+        str | None, typer.Option(help="primary, standby, random, a node or a site.", show_default="primary")
+    ] = None,
+    rounds: Annotated[
+        int | None, typer.Option(min=1, help="How often each fault is tried.", show_default="once")
+    ] = None,
+    duration: Annotated[
+        str | None, typer.Option(help="Try faults for so long: 90s, 20m, 1h30m.", show_default="no limit")
+    ] = None,
+    seed: Annotated[int | None, typer.Option(help="Seed of the random choices.", show_default="drawn")] = None,
+    load_: LoadText = None,
+    workload: Annotated[
+        str | None,
+        typer.Option(
+            metavar="KIND[:TPS]",
+            help="Transactions that are judged: append or bank; see 'tuchanka anomalies'.",
+            show_default="none",
+        ),
+    ] = None,
+    isolation: Annotated[
+        str | None,
+        typer.Option(metavar="LEVEL", help="Isolation of --workload, or all.", show_default="the server's own"),
+    ] = None,
+    stop_on_failure: Annotated[bool, typer.Option("--stop-on-failure", help="End with a failed trial.")] = False,
+    resume_: Annotated[bool, typer.Option("--resume", help="Go on with the run in --out.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan.")] = False,
+    yes: Agreed = None,
+    out: Out = None,
+) -> None:
+    """Measure faults, from healthy to healthy: [bold]tuchanka test tuchanka2 --fault power-off --rounds 5[/]."""
+    topology, _ = read_topology(context)
+    refuse_errors(topology, existing=is_built_from(context, topology))
+    if resume_:
+        if out is None or any(
+            one is not None for one in (clusters, fault, target, rounds, duration, seed, load_, workload, isolation)
+        ):
+            raise InputError(
+                "--resume goes on with the plan of a run",
+                hint="name its folder with --out, and leave what was to be done out",
+            )
+        folder = out.absolute()
+        todo = _left_of(folder, topology, stop_on_failure=stop_on_failure)
+    else:
+        folder = new_folder(out, "test")
+        options = _options_of(topology, clusters, fault, target or "primary", rounds, duration, seed, load_)
+        options = replace(options, workload=wanted_by(workload, isolation))
+        todo = Todo(options, make_plan(topology, CATALOGUE, options), command_line(options), stop_on_failure)
+    if topology.on_servers:
+        drills.refuse_forbidden(topology, todo.options.faults, datetime.now(UTC))
+        if todo.options.load or todo.options.workload:
+            raise InputError("--load and --workload are for labs", hint="'tuchanka measure' has both for servers")
+    if dry_run:
+        show_plan(context, topology, todo, load(folder / FILE) if resume_ else [])
+        return
+    if topology.on_servers:
+        confirm(todo.options.clusters, yes or (), f"try {', '.join(todo.options.faults)} on")
+        todo = replace(todo, stop_on_failure=True)
+    else:
+        require_host(topology.provider, state=lab_path(context))
+    if not _carry_out(context, todo, folder, plan=True):
+        raise typer.Exit(1)
+
+
+def _options_of(
+    topology: Topology,
+    clusters: list[str] | None,
+    faults: list[str] | None,
+    target: str,
+    rounds: int | None,
+    duration: str | None,
+    seed: int | None,
+    load_: str | None,
+) -> CampaignOptions:
+    """Return what was asked for, checked as far as it can be before any machine is touched.
+
+    Raises:
+        UnknownName: there is no such cluster, fault or target.
+    """
+    chosen = choose(topology, clusters or _around(topology, target))
+    names = _available(topology, faults)
+    for cluster in chosen if target not in ROLES else ():
+        for fault in map(CATALOGUE.__getitem__, names):
+            if not unfit(fault, topology, cluster):
+                resolve(fault, topology, cluster, cluster.instances[0].name, target, {}, SystemRandom())
+    return CampaignOptions(
+        clusters=tuple(cluster.name for cluster in chosen),
+        faults=names,
+        target=target,
+        seed=SystemRandom().randrange(1_000_000) if seed is None else seed,
+        rounds=rounds,
+        duration_s=None if duration is None else seconds_of(duration),
+        load=None if load_ is None else Load.of(load_),
+    )
+
+
+def _available(topology: Topology, named: list[str] | None) -> tuple[str, ...]:
+    """Return the faults of these names, or all that this host can inject.
+
+    Raises:
+        UnknownName: there is no such fault.
+        HostError: one was named that this host can't inject.
+    """
+    if topology.on_servers:
+        return tuple(dict.fromkeys(find(CATALOGUE, name).name for name in named or topology.drills.allow))
+    lacking = registry.kind(topology.provider).missing()
+    for name in named or ():
+        if absent := why_not(find(CATALOGUE, name), lacking):
+            raise HostError(f"not on this host: {absent}", where=name, hint="see 'tuchanka fault list'")
+    return tuple(dict.fromkeys(named or (one.name for one in CATALOGUE.values() if not why_not(one, lacking))))
+
+
+def _around(topology: Topology, target: str) -> list[str] | None:
+    """Return the clusters that a named target belongs to; ``None``: all of them."""
+    if target in ROLES:
+        return None
+    if kind_of(topology, target) == "site":
+        return [cluster.name for cluster in topology.clusters if any(node.site == target for node in cluster.nodes)]
+    return [topology.cluster_of(target).name]
+
+
+def command_line(options: CampaignOptions) -> str:
+    """Return the command that does the same again."""
+    words = ["tuchanka", "test", *options.clusters]
+    for fault in options.faults:
+        words += ["--fault", fault]
+    words += ["--target", options.target, "--seed", str(options.seed)]
+    words += ["--rounds", str(options.rounds)] if options.rounds is not None else []
+    words += ["--duration", f"{options.duration_s:g}s"] if options.duration_s is not None else []
+    words += ["--load", str(options.load)] if options.load else []
+    words += ["--workload", str(options.workload)] if options.workload else []
+    return shlex.join(words)
+
+
+def _left_of(folder: Path, topology: Topology, *, stop_on_failure: bool) -> Todo:
+    """Return what is left of an interrupted run.
+
+    Raises:
+        InputError: there is none, or it can't be continued.
+    """
+    events = load(folder / FILE)
+    options, plan = plan_of(events, where=str(folder))
+    check_clock(events, time.monotonic(), where=str(folder))
+    choose(topology, list(options.clusters))
+    for name in options.faults:
+        find(CATALOGUE, name)
+    command = next(event.command for event in events if isinstance(event, CampaignPlanned))
+    return Todo(options, undone(plan, events), command, stop_on_failure, used_s(events))
+
+
+def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool = False) -> bool:
+    """Run the trials and write and show the reports; return whether all of them recovered."""
+    on_servers = read_topology(context)[0].on_servers
+    with (
+        held_deployment(context) if on_servers else held_lab(context, make=True) as lab,
+        TerminalProgress() as progress,
+    ):
+        if on_servers:  # by what all administrators share
+            drills.refuse_forbidden(lab.topology, todo.options.faults, datetime.now(UTC))
+        if plan and todo.trials and not settings(context).json:
+            show_plan(context, lab.topology, todo, load(folder / FILE) if (folder / FILE).exists() else [])
+        clusters = choose(lab.topology, list(todo.options.clusters))
+        if todo.trials and isinstance(lab, Lab):
+            run(_make(lab, clusters, progress))
+        time_left = todo.options.duration_s and todo.options.duration_s - todo.used_s
+        with History(folder / FILE) as history, on_the_page(context, folder, duration_s=time_left):
+            # The report draws the clusters, and it is needed to repeat the run.
+            (folder / TOPOLOGY).write_text(lab.folder.topology_file.read_text(encoding="utf-8"), encoding="utf-8")
+            again = bool(history.events)
+            try:
+                if todo.trials:
+                    history.add(Clock(time.monotonic(), time.time()))
+                    if not again:
+                        history.add(to_event(time.monotonic(), todo.options, todo.trials, todo.command))
+                    run(run_campaign(lab, todo, history, progress))
+            except KeyboardInterrupt as interrupt:
+                raise KeyboardInterrupt(f"'tuchanka test --resume --out {folder}' goes on") from interrupt
+            finally:
+                report = write_reports(folder, history.events, journal_rules())
+    show_report(context, report, phases=True)
+    return bool(report.verdicts) and all(verdict.recovered for verdict in report.verdicts)
+
+
+async def _make(lab: Lab, clusters: tuple[Cluster, ...], progress: Progress) -> None:
+    await pipeline.setup(lab, clusters, progress)
+    await lab.provider.prepare()
+
+
+# ``tuchanka patience``: how long a primary may be silent.
+
+
+def patience(
+    context: typer.Context,
+    cluster: Annotated[str, typer.Argument(help="A cluster; its first instance is watched.")],
+    times: Annotated[int, typer.Option(help="How often its primary is interrupted.", min=1)] = 40,
+    seed: Annotated[int, typer.Option(help="Seed of the random choices.")] = 1,
+    kind: Annotated[
+        Kind | None, typer.Option(help="Only pauses, cuts or storage that pauses.", show_default="all of them")
+    ] = None,
+    load: LoadText = None,
+    resume: Annotated[bool, typer.Option("--resume", help="Go on with the run in --out.")] = False,
+    out: Out = None,
+) -> None:
+    """Pause the primary, its link and its storage, for 50 ms to 25 s: [bold]tuchanka patience tuchanka2[/].
+
+    Says from which duration on the cluster replaces it, and for how long nothing could be written.
+    """
+    kinds = (kind,) if kind else KINDS
+    wanted = None if load is None else Load.of(load)
+    with held_lab(context) as lab, TerminalProgress() as progress:
+        chosen = lab.topology.cluster(cluster)
+        folder = out if resume and out else new_folder(out, "patience")
+        folder.mkdir(parents=True, exist_ok=True)
+        run(interrupt_all(lab, chosen, chosen.instances[0], seed, times, kinds, wanted, folder, progress))
+    interruptions = kept(folder)
+    found = shares(interruptions)
+    under = f", under a load of {wanted}" if wanted else ""
+    subject = f"{cluster}, profile {lab.topology.profile}{under}"
+    write_atomically(folder / "patience.svg", patience_chart(found, subject))
+    if settings(context).json:
+        show_json([asdict(one) for one in found])
+        return
+    table = Table(box=None, padding=(0, 1), header_style="dim")
+    for name in ("interruption", "lasted", "times", "another primary or a reset", "95 % interval", "without writes"):
+        table.add_column(name)
+    for one in found:
+        span, interval = f"{one.least:g} to {one.most:g} s", f"{100 * one.low:.0f} to {100 * one.high:.0f} %"
+        share, away = f"{one.reacted} ({100 * one.share:.0f} %)", "-" if one.away is None else f"{one.away:.1f} s"
+        table.add_row(one.kind, span, str(one.count), share, interval, away)
+    show(table)
+    for line in limit_lines(interruptions):
+        show(line)
+    show(f"picture: {folder / 'patience.svg'}")

@@ -1,0 +1,17 @@
+"""``tuchanka completion``: what a shell needs to complete its commands."""
+
+from importlib import resources
+from typing import Annotated, Literal
+
+import typer
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command()(completion)
+
+
+def completion(shell: Annotated[Literal["bash", "zsh", "fish"], typer.Argument(help="Which shell.")]) -> None:
+    """Print the completion for a shell: [bold]source <(tuchanka completion bash)[/]."""
+    script = resources.files("tuchanka.ui.completion").joinpath(f"tuchanka.{shell}")
+    typer.echo(script.read_text(encoding="utf-8"), nl=False)

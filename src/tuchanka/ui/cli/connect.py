@@ -1,0 +1,85 @@
+"""Commands for who wants to get to a database: uri, psql."""
+
+import os
+import subprocess
+from typing import Annotated
+
+import typer
+
+from tuchanka.cluster.contract.stack import primary_node
+from tuchanka.errors import InputError
+from tuchanka.machines.base import ENVIRONMENT
+from tuchanka.postgres.clients import Place
+from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.ui.cli.context import open_made, read_topology, run
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show_json
+
+Instance = Annotated[str, typer.Argument(help="An instance.")]
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.command()(uri)
+    app.command(context_settings={"allow_interspersed_args": False})(psql)
+
+
+def uri(
+    context: typer.Context,
+    instance: Instance,
+    user: Annotated[str, typer.Option(help="The role.")] = "postgres",
+    database: Annotated[str, typer.Option(help="The database.")] = "postgres",
+    read: Annotated[bool, typer.Option("--read", help="Where a standby answers, which only reads.")] = False,
+) -> None:
+    """Show how clients connect to an instance: as a URI, for JDBC, [bold]~/.pgpass[/] and the environment.
+
+    Passwords aren't known to it. The address is one of the lab's network.
+    """
+    topology, _ = read_topology(context)
+    found = topology.cluster_with_instance(instance).instance(instance)
+    if read and not found.standby_vips:
+        raise InputError("has no address of its standbys", where=instance, hint="leave out --read")
+    vip = found.standby_vips[0] if read else found.primary_vip
+    place = Place(str(vip.address), found.port, database, user)
+    if settings(context).json:
+        show_json(
+            {
+                "uri": place.uri,
+                "libpq": place.libpq,
+                "jdbc": place.jdbc,
+                "pgpass": place.pgpass,
+                "environment": dict(place.environment),
+            }
+        )
+    else:
+        typer.echo(f"any driver   {place.uri}\nlibpq        {place.libpq}\nJDBC         {place.jdbc}")
+        typer.echo(f"~/.pgpass    {place.pgpass}\nenvironment  {place.exports}")
+
+
+def psql(
+    context: typer.Context,
+    instance: Instance,
+    arguments: Annotated[
+        list[str] | None, typer.Argument(help="Arguments of psql, after --.", show_default="none")
+    ] = None,
+) -> None:
+    """Open psql on an instance's primary, as its superuser: [bold]tuchanka psql krogan2 -- -c 'select now()'[/]."""
+    lab = open_made(context)
+    cluster = lab.topology.cluster_with_instance(instance)
+    found = cluster.instance(instance)
+    node = lab.machine(run(primary_node(lab, cluster, found)))
+    words = (arguments or [])[1:] if (arguments or [])[:1] == ["--"] else arguments or []
+    there = [
+        *AS_POSTGRES.split(),
+        "env",
+        "-C",
+        "/",
+        "HOME=/var/lib/postgresql",
+        "psql",
+        "-p",
+        str(found.port),
+        *words,
+    ]
+    environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
+    status = subprocess.run(run(node.command(there)), env=environment, check=False).returncode
+    raise typer.Exit(status if status >= 0 else 128 - status)

@@ -1,0 +1,168 @@
+"""``tuchanka explain``: the story of a trial, or of the last failover of a live cluster."""
+
+import re
+import time
+from collections.abc import Mapping
+from dataclasses import asdict
+from datetime import UTC, datetime
+from pathlib import Path
+from textwrap import shorten
+from typing import Annotated
+
+import typer
+from rich.table import Table
+from rich.text import Text
+
+from tuchanka.cluster.contract.stack import journal_rules
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import InputError, UnknownName
+from tuchanka.manage.adopt.failover import Entry, read_failovers
+from tuchanka.manage.operations.losses import find_losses
+from tuchanka.measure.events.history import FILE
+from tuchanka.postgres.lost_commits import Loss
+from tuchanka.ui.cli.context import open_deployment
+from tuchanka.ui.cli.context import run as run_to_end
+from tuchanka.ui.cli.options import UNITS, settings
+from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.status import made_clusters
+from tuchanka.ui.report.runs import ReportedTrial, read_report
+from tuchanka.ui.report.story import SAID, Happening, Story, story
+from tuchanka.ui.report.wording import clean, title
+from tuchanka.waiting import together
+
+REPORTS = Path("tuchanka-reports")
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command()(explain)
+
+
+def explain(
+    context: typer.Context,
+    trial: Annotated[
+        int | None, typer.Argument(help="Its number.", show_default="the first that failed, or the first")
+    ] = None,
+    run: Annotated[Path | None, typer.Option(help="Folder of a run.", show_default="the latest here")] = None,
+    since: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            help="No trial: the last failover in the nodes' journals since 2h, 7d or '2027-01-31 09:00'.",
+            show_default="a trial",
+        ),
+    ] = None,
+) -> None:
+    """Tell what happened in a trial, and what it waited for: [bold]tuchanka explain 3[/]."""
+    if since is not None:
+        if trial is not None or run:
+            raise InputError("--since is about live clusters", hint="leave out the trial and --run")
+        _explain_failovers(context, moment_of(since, time.time()))
+        return
+    folder = run or _latest()
+    trials = read_report([folder], folder, journal_rules()).trials
+    chosen = _choose(trials, trial)
+    told = story(chosen)
+    if settings(context).json:
+        show_json({"trial": chosen.own, **asdict(told)})
+    else:
+        show(Text(f"Trial {chosen.own} of {folder}: {title(chosen.verdict)}", "bold"))
+        _show(told)
+
+
+def moment_of(text: str, now: float) -> float:
+    """Read how long ago, or a date with a time of this host's zone: seconds since 1970.
+
+    Raises:
+        InputError: it is neither.
+    """
+    if ago := re.fullmatch(r"-?(\d{1,9})([smhd])", text):
+        return max(0.0, now - int(ago[1]) * (UNITS | {"d": 86400})[ago[2]])
+    try:
+        return max(0.0, datetime.fromisoformat(text).timestamp())
+    except ValueError:
+        hint = "write it as 20m, 2h, 7d or '2027-01-31 09:00'"
+        raise InputError(f"{text!r} is not a time", where="--since", hint=hint) from None
+
+
+async def _find_losses(lab: Deployment, instance: str, since: float) -> list[Loss]:
+    cluster = lab.topology.cluster_with_instance(instance)
+    return await find_losses(
+        lab, await lab.stack_of(cluster).observe(lab, cluster), cluster.instance(instance), since
+    )
+
+
+def _explain_failovers(context: typer.Context, since: float) -> None:
+    lab = open_deployment(context)
+    clusters = made_clusters(lab, lab.topology.clusters)
+    data = []
+    for failovers, failed in run_to_end(together(*(read_failovers(lab, cluster, since) for cluster in clusters))):
+        for error in failed:
+            typer.echo(f"tuchanka: warning: a journal is missing: {error}", err=True)
+        for instance, points in failovers.items():
+            began = min((entry.t for entry in points.values()), default=None)
+            told = _failover_story(instance, points, began or 0.0)
+            losses = run_to_end(_find_losses(lab, instance, began or since))
+            data.append({"instance": instance, "began": began, **asdict(told), "lost": [*map(asdict, losses)]})
+            if not settings(context).json:
+                when = f"{datetime.fromtimestamp(began or since, UTC):%Y-%m-%d %H:%M:%S} UTC"
+                what = f"its last promotion, from {when}" if began else f"no promotion in the journals since {when}"
+                show(Text(f"{instance}: {what}", "bold"))
+                _show(told)
+                for loss in losses:
+                    show(Text(f"lost: {loss.amount}; their WAL is in {loss.directory} on {loss.node}", "red"))
+    if settings(context).json:
+        show_json(data)
+
+
+def _failover_story(instance: str, points: Mapping[str, Entry], began: float) -> Story:
+    names = {"instance": instance, "target": "the lost node"}
+    happened = (
+        Happening(
+            entry.t - began,
+            entry.node,
+            SAID[point].format(**names),
+            shorten(clean(f"{entry.unit}: {entry.message}"), 160),
+        )
+        for point, entry in points.items()
+    )
+    return Story(tuple(happened), (), (), ())
+
+
+def _latest() -> Path:
+    found = sorted(REPORTS.glob(f"*/{FILE}"), key=lambda file: file.stat().st_mtime)
+    if not found:
+        raise InputError("there is no run here", where=str(REPORTS), hint="name its folder with --run")
+    return found[-1].parent
+
+
+def _choose(trials: tuple[ReportedTrial, ...], number: int | None) -> ReportedTrial:
+    if number is None:
+        return next((one for one in trials if not one.verdict.recovered), trials[0])
+    for one in trials:
+        if one.own == number:
+            return one
+    raise UnknownName("trial", str(number), [str(one.own) for one in trials])
+
+
+def _show(told: Story) -> None:
+    table = Table(box=None, padding=(0, 1), show_header=False)
+    table.add_column(justify="right")
+    for one in told.happened:
+        table.add_row(f"{one.at:.2f} s", Text(one.who, "bold"), Text(one.what))
+        if one.line:
+            table.add_row("", "", Text(one.line, "dim"))
+    if told.happened:
+        show(table)
+    if told.waited:
+        show(Text("\nWhat the time without writes went into", "bold"))
+        for line in told.waited:
+            show(f"  {line}")
+    if told.problems:
+        show(Text("\nWhy it failed", "bold red"))
+        for problem in told.problems:
+            show(f"  {problem}")
+    if told.look_at:
+        show(Text("\nWhat to look at first", "bold"))
+        for one in told.look_at:
+            show(Text(f"  {one.at:.2f} s  {one.who}  {one.line}"))

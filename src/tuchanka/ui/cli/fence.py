@@ -1,0 +1,96 @@
+"""``tuchanka fence``: trying what is to fence a node."""
+
+from dataclasses import asdict
+from typing import Annotated, Any
+
+import typer
+from rich.table import Table
+from rich.text import Text
+
+from tuchanka.cluster.contract.stack import DeviceAnswer
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.manage.operations import fence as fencing
+from tuchanka.measure.events.journal import Fencing
+from tuchanka.ui.cli.context import held_deployment, run
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.progress import TerminalProgress
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command()(fence)
+
+
+def fence(
+    context: typer.Context,
+    node: Annotated[str, typer.Argument(help="A node.")],
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only ask its device for the state.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+) -> None:
+    """Fence a node through Pacemaker, or try its device: [bold]tuchanka fence tuchanka2a --dry-run[/]."""
+    with held_deployment(context) as lab:
+        lab.topology.cluster_of(node)
+        holds = _try(context, lab, node) if dry_run else _fence(context, lab, node, yes=yes)
+    if not holds:
+        raise typer.Exit(1)
+
+
+def _try(context: typer.Context, lab: Deployment, node: str) -> bool:
+    """Ask the device, and say whether at least one node reaches it and each is told what is true."""
+    cluster = lab.topology.cluster_of(node)
+    with TerminalProgress() as progress:
+        test = run(fencing.try_device(lab, cluster, node, progress))
+    agent, answers, true, told, holds = test.agent, test.answers, test.true, test.states, test.holds
+    if settings(context).json:
+        show_json({"node": node, "true": true, "holds": holds, "asked": [asdict(answer) for answer in answers]})
+    else:
+        show(_table(answers, true))
+        wrong = f"its device says {'/'.join(sorted(told))}" if told else "its device can be reached from no node"
+        right = f"tells the truth: {true}" if true else f"says {'/'.join(sorted(told))}"
+        show(f"{node}: {agent} {right}" if holds else f"{node}: {wrong}, and it is {true or 'unknown'}")
+    return holds
+
+
+def _table(answers: tuple[DeviceAnswer, ...], true: str) -> Table:
+    table = Table("asked by", "says", "took", box=None, padding=(0, 1), header_style="dim")
+    for answer in answers:
+        says = Text(answer.says, "" if answer.says == true else "red") if answer.says else Text(answer.problem, "red")
+        table.add_row(answer.by, says, f"{answer.seconds:.2f} s")
+    return table
+
+
+def _fence(context: typer.Context, lab: Deployment, node: str, *, yes: bool) -> bool:
+    """Fence the node, and say whether it was off or reset for certain."""
+    cluster = lab.topology.cluster_of(node)
+    plan = run(fencing.plan_fencing(lab, cluster, node))
+    sure(f"fence {node}{_cost(lab, plan.primaries, node)}", yes=yes)
+    with TerminalProgress() as progress:
+        seen, stopped = run(fencing.fence(lab, cluster, node, plan, progress))
+    if settings(context).json:
+        show_json({"node": node, "by": plan.by, "stopped": stopped, "fencing": _as_data(seen)})
+    else:
+        show(_words(node, seen, stopped))
+        show(f"'tuchanka restore {node}' brings it back")
+    return stopped is None or bool(stopped)
+
+
+def _cost(lab: Deployment, primaries: tuple[str, ...], node: str) -> str:
+    if not primaries:
+        return ""
+    cluster = lab.topology.cluster_of(node)
+    predicted = lab.stack_of(cluster).predict(lab.topology, cluster, "failover")
+    about = f", a write outage of about {predicted.seconds:.0f} s" if predicted else ""
+    return f", which has the primary of {', '.join(primaries)}{about}"
+
+
+def _as_data(seen: Fencing | None) -> dict[str, Any] | None:
+    return None if seen is None else {**asdict(seen), "seconds": seen.seconds}
+
+
+def _words(node: str, seen: Fencing | None, stopped: tuple[str, ...] | None) -> str:
+    how = "" if seen is None else f" by {seen.by}, through {seen.how or 'nobody knows what'}"
+    took = "" if seen is None or seen.seconds is None else f", in {seen.seconds:.2f} s"
+    truth = "" if stopped is None else ": it counts as fenced, and has been on all the time"
+    truth = f": it really stopped ({', '.join(stopped)})" if stopped else truth
+    return f"{node} was fenced{how}{took}{truth}"

@@ -1,0 +1,40 @@
+"""``tuchanka forget``: deletes what ``apply`` has kept aside."""
+
+from typing import Annotated
+
+import typer
+
+from tuchanka.manage.apply import kept
+from tuchanka.sizes import size
+from tuchanka.ui.cli.context import held_deployment, run
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.progress import TerminalProgress
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command()(forget)
+
+
+def forget(
+    context: typer.Context,
+    yes: Annotated[bool, typer.Option("--yes", help="Don't ask.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list it.")] = False,
+) -> None:
+    """Delete the data that [bold]apply[/] has kept aside, and a lab's machines that have left."""
+    with held_deployment(context) as lab:
+        found = run(kept.find(lab))
+        if settings(context).json:
+            copies = [{"machine": one.machine, "folder": one.folder, "bytes": one.size_bytes} for one in found.copies]
+            show_json({"copies": copies, "machines": found.machines, "not_asked": [*map(str, found.silent)]})
+        else:
+            lines = [f"{one.machine}: {one.folder} ({size(one.size_bytes)})" for one in found.copies]
+            lines += (f"{name}: the whole machine" for name in found.machines)
+            for line in (*(lines or ["nothing is kept aside"]), *(f"not asked: {error}" for error in found.silent)):
+                show(line)
+        if not dry_run:
+            if found.copies or found.machines:
+                sure("delete that for good", yes=yes)
+            with TerminalProgress() as progress:
+                run(kept.delete(lab, found, progress))

@@ -1,0 +1,269 @@
+"""Commands that only read: anyone may run them, and no machine is changed."""
+
+import sys
+from collections.abc import Mapping
+from dataclasses import asdict
+from itertools import groupby
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+import typer
+from rich.table import Table
+from rich.text import Text
+
+from tuchanka import __version__
+from tuchanka.cluster.contract.blueprint import blueprint_of, clusters_by_stack
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.recorded import with_recorded_factors
+from tuchanka.errors import Finding, InputError, TopologyError
+from tuchanka.machines.doctor import console as doctor_console
+from tuchanka.machines.doctor import examine
+from tuchanka.manage.adopt import survey
+from tuchanka.manage.install.machines import tree
+from tuchanka.manage.lint.formats import as_github, as_sarif
+from tuchanka.prediction import Prediction, RuleResult, TimingSheet
+from tuchanka.topology.differ import differences
+from tuchanka.topology.load import parse
+from tuchanka.topology.remarks import counted
+from tuchanka.topology.schema import schema as make_schema
+from tuchanka.topology.types import Topology
+from tuchanka.topology.values import SSH_HOST
+from tuchanka.trials.faults.catalogue import reactions
+from tuchanka.ui.cli import refuse
+from tuchanka.ui.cli.context import borrow_files, built_from, lab_path, read_topology, run
+from tuchanka.ui.cli.options import settings, worded
+from tuchanka.ui.cli.output import show, show_json, write_files
+
+
+def timing(context: typer.Context) -> None:
+    """Print every timeout, the rules they keep, and the reactions to faults that follow from them."""
+    read = with_recorded_factors(read_topology(context)[0])
+    folder = LabFolder(lab_path(context))
+    if settings(context).topology is None and folder.exists and folder.profile_was is None:
+        sys.stderr.write(
+            f"tuchanka: warning: {folder.path}: an earlier version made the lab, maybe with other timeouts than "
+            "these; while its nodes run, 'tuchanka up' reads theirs\n"
+        )
+    sheets = [
+        sheet
+        for name, clusters in clusters_by_stack(read).items()
+        for sheet in blueprint_of(name).timing_sheets(read, clusters, reactions(name))
+    ]
+    if settings(context).json:
+        data = {name: as_data(sheet) for sheet in sheets for name in sheet.clusters}
+        show_json(next(iter(data.values())) | {"clusters": data})
+    else:
+        for sheet in sheets:
+            for table in tables(sheet):
+                show(table)
+            for line in sheet.margins:
+                show(line)
+            for node, why in sheet.no_failover.items():
+                show(Text(f"no failover after the loss of {node}: {why}", "bold red"))
+    if any(sheet.no_failover or not all(result.holds for result in sheet.rules) for sheet in sheets):
+        raise typer.Exit(1)
+
+
+def as_data(sheet: TimingSheet) -> dict[str, Any]:
+    """Return everything about clusters that share their timeouts, as JSON has it."""
+    return {
+        "timing": sheet.values,
+        "rules": [asdict(result) for result in sheet.rules],
+        "predicted": _seconds(sheet.predicted),
+        "predicted_s": None if sheet.no_failover else sheet.predicted["power-off"].seconds,
+        **({"no_failover": sheet.no_failover} if sheet.no_failover else {}),
+        **({} if sheet.stock is None else {"stock": _seconds(sheet.stock)}),
+        **sheet.figures,
+    }
+
+
+def _seconds(predictions: Mapping[str, Prediction]) -> dict[str, dict[str, float]]:
+    return {fault: {phase.name: phase.seconds for phase in found.phases} for fault, found in predictions.items()}
+
+
+def tables(sheet: TimingSheet) -> tuple[Table, ...]:
+    """Return the values, the rules, the phases of a power loss, and all reactions."""
+    values = Table(sheet.word, "value", title=f"{', '.join(sheet.clusters)}: {sheet.title}", title_justify="left")
+    for row in sheet.shown.items():
+        values.add_row(*row)
+    columns = {"seconds": sheet.predicted} | ({} if sheet.stock is None else {"stock": sheet.stock})
+    reactions = Table(*columns, "faults", title="predicted reactions, primary hit", title_justify="left")
+    faults = dict.fromkeys(fault for column in columns.values() for fault in column)
+    for cells, names in groupby(faults, key=lambda fault: [_cell(column, fault) for column in columns.values()]):
+        reactions.add_row(*cells, ", ".join(names))
+    phases = _phases(sheet.predicted["power-off"])
+    for node, why in sheet.no_failover.items():
+        phases.add_row(f"but of {node}", "none", f"no failover: {why}", style="bold red")
+    return values, _rules(sheet.rules), phases, reactions
+
+
+def _rules(results: tuple[RuleResult, ...]) -> Table:
+    kept = Table("rule", "holds", "figures", "source", title="rules", title_justify="left")
+    for result in results:
+        holds = "yes" if result.holds else Text("no", "bold red")
+        kept.add_row(result.name, holds, result.text, Text(result.source, "dim"))
+    return kept
+
+
+def _phases(prediction: Prediction) -> Table:
+    phases = Table("phase", "seconds", "rule", title="predicted reaction to a power loss", title_justify="left")
+    for phase in prediction.phases:
+        phases.add_row(phase.name, f"{phase.seconds:.1f}", Text(phase.rule, "dim"))
+    phases.add_section()
+    phases.add_row("together", f"{prediction.seconds:.1f}", "")
+    return phases
+
+
+def _cell(predictions: Mapping[str, Prediction], fault: str) -> str:
+    """Return the seconds, ``none`` where no client notices, ``?`` where nothing can be said."""
+    one = predictions.get(fault)
+    if one is None:
+        return "?"
+    return f"{one.seconds:.1f}" if one.phases else "none"
+
+
+COLOURS = {"error": "bold red", "warning": "yellow"}
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    for command in (doctor, topology, check, timing, render):
+        app.command()(command)
+
+
+def doctor(context: typer.Context) -> None:
+    """Show what this host lacks, and the command that installs it."""
+    checks = examine(read_topology(context)[0].provider)
+    if settings(context).json:
+        show_json(doctor_console.as_json(checks))
+    else:
+        show(doctor_console.as_table(checks))
+    if not all(check.ok for check in checks):
+        raise typer.Exit(1)
+
+
+def topology(
+    context: typer.Context,
+    diff: Annotated[bool, typer.Option("--diff", help="Show only the differences from the lab's own copy.")] = False,
+    schema: Annotated[bool, typer.Option("--schema", help="Its keys as a JSON Schema, for editors.")] = False,
+    host: Annotated[
+        str | None, typer.Option("--from", metavar="HOST", help="Read the applied topology from this node by SSH.")
+    ] = None,
+    ssh_config: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="For --from, as for ssh -F.", show_default="~/.ssh/config")
+    ] = None,
+) -> None:
+    """Print the topology with its comments, to be edited: [bold]tuchanka topology > my.toml[/]."""
+    if schema:
+        show_json(make_schema())
+        return
+    if ssh_config and host is None:
+        raise InputError("--ssh-config needs --from", hint="add --from HOST")
+    if diff and host is not None:
+        raise InputError("--diff can't be used with --from", hint="'tuchanka plan' shows what differs")
+    read, text = read_topology(context) if host is None else _download(context, host, ssh_config)
+    if diff:
+        _differ(context, read)
+        return
+    if settings(context).json:
+        # Version 0.1.0 had one version of PostgreSQL for the whole lab, and no tables of their own for the others.
+        then = {
+            "postgresql": read.clusters[0].instances[0].postgresql,
+            "ssh_public_key": read.ssh.public_key,
+            "accelerator": read.libvirt.accelerator,
+            "heartbeat_rate": read.heartbeat.rate,
+        }
+        show_json(asdict(read) | then)
+    else:
+        typer.echo(text, nl=False)
+
+
+def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tuple[Topology, str]:
+    """Return the applied topology and its text; a file of ``--topology`` only says how to reach the host."""
+    from tuchanka.cluster.deployment.download import download_topology  # noqa: PLC0415 - the other commands don't need tomlkit
+
+    if not SSH_HOST.fullmatch(host):
+        raise InputError(f"{host!r} is no host", hint="pass NAME or USER@NAME; a port belongs in ~/.ssh/config")
+    config = str(ssh_config.absolute()) if ssh_config else None
+    if settings(context).topology is not None:
+        ssh = read_topology(context)[0].ssh
+        host, config = ssh.hosts.get(host, host), config or ssh.config
+    text = run(download_topology(host, config))
+    return parse(text, host, Path(), existing=True), text
+
+
+def _differ(context: typer.Context, read: Topology) -> None:
+    """Print a line for every key that differs from the lab's copy; exit status 1 if one does."""
+    lines = differences(built_from(LabFolder(lab_path(context))), read)
+    if settings(context).json:
+        show_json(lines)
+    else:
+        for line in lines:
+            show(line)
+        if not lines:
+            show(f"{read.source}: nothing differs from what the lab was built from")
+    if lines:
+        raise typer.Exit(1)
+
+
+def check(
+    context: typer.Context,
+    form: Annotated[
+        Literal["text", "github", "sarif"],
+        typer.Option("--format", help="github: annotations of a workflow. sarif: for code scanning and editors."),
+    ] = "text",
+    offline: Annotated[bool, typer.Option("--offline", help="Of servers, check the file alone.")] = False,
+) -> None:
+    """Lint the topology: [bold]tuchanka check --topology my.toml[/]. Warnings alone give exit status 0."""
+    if form != "text":
+        _check_for(context, form, offline=offline)
+        return
+    read, _ = read_topology(context)
+    findings = _findings(context, read, offline=offline)
+    errors = [finding for finding in findings if finding.severity == "error"]
+    if settings(context).json:
+        show_json([asdict(finding) for finding in findings])
+    else:
+        for finding in findings:
+            show(Text(worded(settings(context), str(finding)), COLOURS[finding.severity]))
+        numbers = (counted(len(errors), "error"), counted(len(findings) - len(errors), "warning"))
+        show(f"{read.source}: {', '.join(numbers)}")
+    if errors:
+        raise typer.Exit(1)
+
+
+def _findings(context: typer.Context, read: Topology, *, offline: bool) -> tuple[Finding, ...]:
+    """Return those of the file, and of its servers."""
+    if not offline:
+        borrow_files(context)
+    return (*refuse.findings(read), *(run(survey.findings(read)) if read.adopted and not offline else ()))
+
+
+def _check_for(context: typer.Context, form: Literal["github", "sarif"], *, offline: bool) -> None:
+    """Print the findings for a program; a file without a meaning is one, too."""
+    try:
+        read, text = read_topology(context)
+        findings = _findings(context, read, offline=offline)
+    except TopologyError as error:
+        text = settings(context).text or ""
+        where, _, key = error.where.partition(": ")
+        findings = (Finding("error", where, key, error.what, error.hint),)
+    if form == "github":
+        typer.echo(as_github(findings, text), nl=False)
+    else:
+        show_json(as_sarif(findings, text, __version__))
+    if any(finding.severity == "error" for finding in findings):
+        raise typer.Exit(1)
+
+
+def render(context: typer.Context, folder: Annotated[Path, typer.Argument(help="A new or empty folder.")]) -> None:
+    """Write every file of every node, and the pcs scripts, below a folder; secrets are not among them."""
+    read, _ = read_topology(context)
+    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
+        raise InputError("is not an empty folder", where=str(folder), hint="name a new one")
+    files = tree(read)
+    write_files(folder, files)
+    if settings(context).json:
+        show_json(sorted(files))
+    else:
+        show(f"{len(files)} files in {folder}")

@@ -1,0 +1,81 @@
+"""``tuchanka jobs``: what pg_cron runs."""
+
+from dataclasses import asdict
+from typing import Annotated
+from zoneinfo import ZoneInfo
+
+import typer
+from rich.table import Table
+from rich.text import Text
+
+from tuchanka.cluster.contract.stack import primary_node
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import LabError
+from tuchanka.postgres.jobs import JobStatus
+from tuchanka.postgres.jobs import jobs as look
+from tuchanka.services.extensions import CRON
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.ui.cli.context import open_made, run, tell
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show, show_json
+from tuchanka.waiting import apart
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command()(jobs)
+
+
+def jobs(
+    context: typer.Context,
+    instance: Annotated[str | None, typer.Argument(help="An instance.", show_default="all with pg_cron")] = None,
+) -> None:
+    """Show the jobs of the last 24 hours; exit status 1 if one failed, or was due and did not run."""
+    lab = open_made(context)
+    chosen = _chosen(lab, instance)
+
+    async def one(cluster: Cluster, kept: Instance) -> tuple[JobStatus, ...]:
+        primary = lab.machine(await primary_node(lab, cluster, kept))
+        return await look(primary, kept.port, kept.name, ZoneInfo(lab.topology.timezone))
+
+    answers, failed = run(apart(*(one(*which) for which in chosen)))
+    found = [job for answer in answers for job in answer]
+    if settings(context).json and (answers or not failed):
+        show_json([asdict(job) for job in found])
+    elif answers:
+        _show(found)
+    tell(failed)
+    if any(job.failed or job.missed or job.problem for job in found):
+        raise typer.Exit(1)
+
+
+def _chosen(lab: Deployment, name: str | None) -> list[tuple[Cluster, Instance]]:
+    clusters = lab.topology.clusters if name is None else (lab.topology.cluster_with_instance(name),)
+    every = [
+        (cluster, one)
+        for cluster in clusters
+        for one in cluster.instances
+        if CRON in one.extensions and name in {None, one.name}
+    ]
+    if not every:
+        raise LabError("has no pg_cron", where=name or lab.topology.source, hint='write extensions = ["pg_cron"]')
+    return [(cluster, one) for cluster, one in every if any(lab.made(node.name) for node in cluster.nodes)]
+
+
+def _show(found: list[JobStatus]) -> None:
+    table = Table(box=None, padding=(0, 1), header_style="dim")
+    for name in ("instance", "job", "database", "schedule", "runs", "last", "failed", "missed"):
+        table.add_column(name)
+    for job in found:
+        missed = f"{len(job.missed)}, last at {job.missed[-1]:%H:%M:%S}" if job.missed else job.problem or "none"
+        table.add_row(
+            job.instance,
+            Text(job.name),
+            job.database,
+            job.schedule,
+            str(job.runs),
+            Text(job.last if job.active else "off", "" if job.active else "dim"),
+            Text(f"{job.failed}: {job.words}" if job.failed else "none", "red" if job.failed else ""),
+            Text(missed, "red" if job.missed or job.problem else ""),
+        )
+    show(table)

@@ -1,0 +1,280 @@
+"""Commands that make, keep and take away machines."""
+
+import os
+from collections.abc import Callable, Coroutine
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+import typer
+
+from tuchanka.cluster.contract.blueprint import watchdog_s, with_topology
+from tuchanka.cluster.deployment.folder import STAGES, LabFolder, recall_topology, topology_at
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.errors import HostError, InputError, LabError
+from tuchanka.machines.base import Machine
+from tuchanka.machines.doctor import require_host
+from tuchanka.machines.providers import images, registry
+from tuchanka.machines.providers.paths import LabPaths
+from tuchanka.manage.apply import changes
+from tuchanka.manage.install import pipeline
+from tuchanka.manage.moves import record
+from tuchanka.manage.operations import power
+from tuchanka.manage.operations.up import bring_up
+from tuchanka.manage.operations.up import up as clusters_up
+from tuchanka.topology.types import Cluster
+from tuchanka.trials.faults.injection import heal_all, heal_injected
+from tuchanka.trials.faults.marks import forget
+from tuchanka.ui.cli.context import (
+    Clusters,
+    Targets,
+    choose,
+    held_deployment,
+    held_lab,
+    is_built_from,
+    lab_path,
+    lab_paths,
+    need_root,
+    open_lab,
+    read_topology,
+    refuse_servers,
+    run,
+)
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.progress import TerminalProgress
+from tuchanka.ui.cli.refuse import refuse_errors
+
+Yes = Annotated[bool, typer.Option("--yes", help="Don't ask.")]
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    for command in (up, image, create, install, setup, snapshots, snapshot, rollback, destroy):
+        app.command()(command)
+    for name, command in (("power-on", power_on), ("shut-down", shut_down), ("power-off", power_off)):
+        app.command(name)(command)
+
+
+def _do(
+    context: typer.Context,
+    names: list[str] | None,
+    stages: Callable[[Lab, tuple[Cluster, ...], Progress], Coroutine[Any, Any, None]],
+) -> None:
+    """Do the stages on clusters, whose names are looked up before anything is made."""
+    topology, _ = read_topology(context)
+    refuse_servers(settings(context), topology)
+    chosen = choose(topology, names)
+    refuse_errors(topology, existing=is_built_from(context, topology))
+    require_host(topology.provider, state=lab_path(context))
+    with held_lab(context, make=True) as lab, TerminalProgress() as progress:
+        run(stages(lab, chosen, progress))
+
+
+def up(
+    context: typer.Context,
+    clusters: Clusters = None,
+    until: Annotated[
+        Literal["create", "install", "setup"] | None,
+        typer.Option(
+            help="Only so far: machines, with all files, or clusters to be started.", show_default="healthy"
+        ),
+    ] = None,
+) -> None:
+    """Bring clusters up to healthy, from wherever they are: [bold]tuchanka up tuchanka2[/]."""
+    if read_topology(context)[0].on_servers and not until:
+        with held_deployment(context) as servers, TerminalProgress() as progress:
+            for cluster in choose(servers.topology, clusters):
+                run(bring_up(servers, cluster, progress))
+        return
+    stages = {"create": pipeline.create, "install": pipeline.install, "setup": pipeline.setup}
+    _do(context, clusters, stages[until] if until else partial(clusters_up, heal=heal_injected))
+
+
+def image(
+    context: typer.Context,
+    do: Annotated[
+        Literal["build", "save", "load"], typer.Argument(help="save it as one file, or load it from one.")
+    ] = "build",
+    file: Annotated[Path | None, typer.Argument(help="The file to save or load.", show_default="none")] = None,
+) -> None:
+    """Build what machines are made from, or hand it on as one file: [bold]sudo tuchanka image save FILE[/]."""
+    if (file is None) != (do == "build"):
+        hint = "name the file to write or to read" if file is None else "'tuchanka image' alone builds it"
+        raise InputError(f"'image {do}' takes {'a file' if file is None else 'no file'}", hint=hint)
+    topology, _ = read_topology(context)
+    if do != "build" and os.geteuid() != 0:
+        raise HostError("only root can read and make all that is in an image", hint="run it with sudo")
+    provider = registry.make(lab_path(context), topology, watchdog_s=watchdog_s(topology))
+    if do == "load" and file is not None:
+        run(images.look_into(provider.recipes, file))
+    with TerminalProgress() as progress, progress.step("image" if file is None else do) as note:
+        if file is None:
+            run(provider.make_image(note))
+            return
+        file = file.absolute()
+        loaded = run((images.save if do == "save" else images.load)(provider.recipes, file, note))
+        lacking = [recipe.name for recipe in provider.recipes if recipe.name not in loaded]
+        if not lacking:
+            run(provider.make_image(note))  # virtual machines have disks made of it
+    show(f"{', '.join(loaded)} {'saved in' if do == 'save' else 'loaded from'} {file}")
+    if lacking:
+        show(f"{', '.join(lacking)} isn't in it: 'tuchanka up' builds that")
+
+
+def create(context: typer.Context, clusters: Clusters = None) -> None:
+    """Do the stages up to [bold]create[/]: machines with a name, a network and SSH."""
+    _do(context, clusters, pipeline.create)
+
+
+def install(context: typer.Context, clusters: Clusters = None) -> None:
+    """Do the stages up to [bold]install[/]: every package and file in its place."""
+    _do(context, clusters, pipeline.install)
+
+
+def setup(context: typer.Context, clusters: Clusters = None) -> None:
+    """Do the stages up to [bold]setup[/]: clusters that only have to be started."""
+    _do(context, clusters, pipeline.setup)
+
+
+def snapshots(context: typer.Context) -> None:
+    """List the snapshots of every machine, oldest first."""
+    with held_lab(context) as lab:
+        found = {name: list(lab.machine(name).snapshots()) for name in (m.name for m in lab.topology.machines)}
+    if settings(context).json:
+        show_json(found)
+    else:
+        for name, kept in found.items():
+            show(f"{name:<14} {' '.join(kept) or '(not made)'}")
+
+
+def snapshot(
+    context: typer.Context,
+    name: Annotated[str, typer.Argument(help="A new name.")],
+    as_it_runs: Annotated[bool, typer.Option("--running", help="Keep them running, memory too (libvirt).")] = False,
+) -> None:
+    """Take a snapshot of all machines: they are shut down, saved, and brought back to the same state."""
+    if not name.replace("-", "").replace("_", "").isalnum() or len(name) > 40:
+        raise InputError(f"{name!r} is no name for a snapshot", hint="use letters, digits, - and _, 40 at most")
+    with held_lab(context) as lab, TerminalProgress() as progress:
+        run((pipeline.snapshot_running if as_it_runs else pipeline.take_snapshot)(lab, name, progress))
+
+
+def rollback(
+    context: typer.Context,
+    name: Annotated[str, typer.Argument(help="A stage (install, setup) or a snapshot.")],
+    yes: Yes = False,
+) -> None:
+    """Go back to a stage or snapshot; later changes are lost. The machines are off afterwards: [bold]tuchanka up[/].
+
+    Those that were kept running go on from there.
+    """
+    with held_lab(context) as lab:
+        then, newer = _lab_at(lab, name)
+        targets = pipeline.rollback_targets(then, name)
+        for cluster in pipeline.made_later(lab, name):
+            show(f"{cluster.name} was made after that, and stays as it is")
+        sure(f"throw away everything on {len(targets) + len(newer)} machines since {name!r}", yes=yes)
+        with TerminalProgress() as progress:
+            run(pipeline.roll_back(then, targets, progress))
+            changed = recall_topology(lab.folder, name, then.snapshots())
+            run(pipeline.roll_back(lab, dict.fromkeys(newer), progress))
+            changes.drop_notes(lab.path)
+            run(_go_on(open_lab(context) if changed else lab, targets, progress))
+
+
+def _lab_at(lab: Lab, snapshot: str) -> tuple[Lab, list[str]]:
+    """Return the lab with the machines that it had at a snapshot, and those that have come since.
+
+    Raises:
+        LabError: one that has left since is gone for good.
+    """
+    topology = topology_at(lab.folder, snapshot)
+    now, had = ({machine.name for machine in one.machines} for one in (lab.topology, topology or lab.topology))
+    if topology is None or now == had:
+        return lab, []
+    for name in sorted(had - now):
+        if topology.is_node(name) and not lab.made(name) and snapshot not in STAGES:
+            raise LabError(
+                f"{name} was forgotten since {snapshot!r}", where=str(lab.path), hint="go back to a later one"
+            )
+    return with_topology(lab, topology), sorted(name for name in now - had if lab.made(name))
+
+
+async def _go_on(lab: Lab, targets: dict[str, str], progress: Progress) -> None:
+    # What is left of faults is outside the disks: links and traffic. The machines are off.
+    await heal_all(lab, power=False)
+    forget(lab)
+    record.forget_all(lab.path)
+    await pipeline.go_on_running(lab, targets, progress)
+
+
+def destroy(
+    context: typer.Context,
+    yes: Yes = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")] = False,
+) -> None:
+    """Delete the lab: its machines, network, processes and folder. Images and reports stay."""
+    known_as = lab_paths(context)
+    folder = LabFolder(known_as[0].resolve())
+    need_root(folder.provider if folder.exists else read_topology(context)[0].provider, "destroying a lab")
+    folder.must_be_a_lab()
+    if not folder.path.exists() and not any(LabPaths(path).run.exists() for path in known_as):
+        show(f"there is no lab in {folder.path}")
+        return
+    provider = registry.kind(folder.provider)
+    if dry_run:
+        for trace in (*(trace for path in known_as for trace in provider.traces(path)), str(folder.path)):
+            show(f"would take away {trace}")
+        return
+    if folder.exists:
+        sure(f"destroy the lab in {folder.path} with all its data", yes=yes)
+    with folder.locked("destroy"), TerminalProgress() as progress, progress.step("destroy", folder.path.name):
+        for path in known_as:
+            run(provider.destroy(path))
+        folder.remove()
+
+
+def _machines(lab: Lab, names: list[str] | None) -> tuple[Machine, ...]:
+    """Return the machines of these names; a cluster's name stands for its nodes."""
+    if not names:
+        return tuple(lab.machine(machine.name) for machine in lab.topology.machines if lab.made(machine.name))
+    clusters = {cluster.name: cluster for cluster in lab.topology.clusters}
+    found = dict.fromkeys(
+        machine
+        for name in names
+        for machine in ([node.name for node in clusters[name].nodes] if name in clusters else [name])
+    )
+    return tuple(lab.machine(name) for name in found)
+
+
+def power_on(context: typer.Context, targets: Targets = None) -> None:
+    """Switch machines on; their clusters stay stopped."""
+    with held_lab(context) as lab, TerminalProgress() as progress:
+        run(power.power_on(lab, _machines(lab, targets), progress))
+        _say_power(context, lab, targets)
+
+
+def _say_power(context: typer.Context, lab: Lab, names: list[str] | None) -> None:
+    """Print for programs how the machines are now."""
+    if settings(context).json:
+
+        async def look() -> dict[str, str]:
+            return {machine.name: await machine.power_state() for machine in _machines(lab, names)}
+
+        show_json(run(look()))
+
+
+def shut_down(context: typer.Context, targets: Targets = None) -> None:
+    """Shut machines down cleanly: first the cluster on them, then the systems."""
+    with held_lab(context) as lab, TerminalProgress() as progress:
+        run(power.shut_down(lab, _machines(lab, targets), progress))
+        _say_power(context, lab, targets)
+
+
+def power_off(context: typer.Context, targets: Targets = None) -> None:
+    """Cut the power of machines, without a clean shutdown."""
+    with held_lab(context) as lab, TerminalProgress() as progress:
+        run(power.power_off(_machines(lab, targets), progress))
+        _say_power(context, lab, targets)

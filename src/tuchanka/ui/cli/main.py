@@ -1,0 +1,275 @@
+"""The program: its own options, its commands, and what becomes of every outcome and every error."""
+
+import gc
+import os
+import signal
+import sys
+from collections.abc import Mapping, Sequence
+from importlib import import_module
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+from typer.exceptions import Abort, Exit, TyperException
+from typer.main import get_command
+
+import tuchanka
+from tuchanka import logbook
+from tuchanka.errors import HostError, InputError, TuchankaError
+from tuchanka.ui.cli.options import Globals, settings, worded
+
+HELP = ["--help", "-h"]
+# Of commands that are about no lab.
+USERS_LOGS = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "tuchanka" / "command-logs"
+
+# As in docs/reference/commands.md: heading → module → the commands that it adds.
+COMMANDS: Mapping[str, Mapping[str, str]] = {
+    "Any PostgreSQL": {"measure": "measure", "ready": "ready"},
+    "Measuring": {
+        "campaign": "demo test patience",
+        "reports": "report",
+        "explain": "explain",
+        "heartbeat": "heartbeat",
+        "anomalies": "anomalies",
+        "faults": "fault",
+    },
+    "The host and the topology": {
+        "adopt": "adopt",
+        "inspect": "doctor topology check timing render",
+        "diagram": "diagram",
+    },
+    "Create, destroy, power": {
+        "machines": "up image create install setup snapshots snapshot rollback destroy power-on shut-down power-off"
+    },
+    "A live cluster": {
+        "status": "status mon",
+        "plan": "plan",
+        "apply": "apply",
+        "forget": "forget",
+        "serve": "serve",
+        "clusters": "restore cluster",
+        "operations": "switchover standby unstandby maintenance",
+        "moves": "move",
+        "update": "update reboot",
+        "upgrade": "upgrade",
+        "fence": "fence",
+        "watchdog": "watchdog",
+    },
+    "Around the clusters": {"archive": "archive", "monitoring": "alarms metrics", "jobs": "jobs", "roles": "roles"},
+    "Machines and shell": {
+        "connect": "psql uri",
+        "access": "exec ssh logs hosts ssh-config",
+        "completion": "completion",
+    },
+}
+
+
+def _version(show: bool) -> None:
+    if show:
+        typer.echo(f"tuchanka {tuchanka.__version__}")
+        raise typer.Exit
+
+
+def options(
+    context: typer.Context,
+    lab: Annotated[Path | None, typer.Option(help="State folder of the lab.", show_default="by its name")] = None,
+    topology: Annotated[
+        Path | None, typer.Option(help="Topology file; - is standard input.", show_default="the built-in one")
+    ] = None,
+    json: Annotated[bool, typer.Option("--json", help="Print for programs, not for people.")] = False,
+    debug: Annotated[
+        bool, typer.Option("--debug", help="Show each program that is run, and what it writes.")
+    ] = False,
+    without_majority: Annotated[
+        bool, typer.Option("--without-majority", help="Change servers although most of them can't be locked.")
+    ] = False,
+    version: Annotated[bool, typer.Option("--version", callback=_version, is_eager=True, help="Print it.")] = False,
+) -> None:
+    """Take in the program's own options."""
+    ours = settings(context)
+    ours.command, ours.without_majority = context.invoked_subcommand or "", without_majority
+    if debug:
+        logbook.show()
+    ours.lab, ours.topology, ours.json = lab, Path("/dev/stdin") if topology == Path("-") else topology, json
+
+
+def program(command: str = "") -> typer.Typer:
+    """Return the program with the commands of one module, that of ``command``: it starts sooner without the others.
+
+    Without a command, or with one that there isn't, it has them all.
+    """
+    app = typer.Typer(
+        name="tuchanka",
+        help="Deploys fault-tolerant PostgreSQL clusters, breaks them on purpose, and measures what happens.\n\n"
+        "Example: [bold]tuchanka demo[/] builds a cluster of two sites, cuts its primary's power and reports.",
+        epilog="--lab, --topology and --json may also stand after the command. "
+        "Exit status: 0 done and it holds, 1 a finding, 2 bad input, 3 could not do it.",
+        add_completion=False,
+        context_settings={"help_option_names": HELP},
+        rich_markup_mode="rich",
+        pretty_exceptions_enable=False,
+        callback=options,
+    )
+    known = any(command in names.split() for modules in COMMANDS.values() for names in modules.values())
+    for heading, modules in COMMANDS.items():
+        for module, names in modules.items():
+            if not known or command in names.split():
+                import_module(f"tuchanka.ui.cli.{module}").add_to(app)
+        for added in app.registered_commands:
+            added.rich_help_panel = added.rich_help_panel or heading
+        for group in app.registered_groups:
+            group.rich_help_panel = group.rich_help_panel or heading
+    return app
+
+
+BEGIN = """\
+tuchanka measures how long writes stop when your PostgreSQL fails over, and
+which commits are lost. It also builds clusters, breaks them, and repairs them.
+
+You have a cluster (a connection string as for psql):
+  measure CONNINFO     its outages, and the commits that it loses
+  ready CONNINFO       could each standby take over now, and if not, why
+  adopt HOST...        its topology, read by SSH: for status, check, timing
+
+You want one (on this machine, as containers):
+  demo                 build one, cut its primary's power, report
+  up                   bring clusters up to healthy, from wherever they are
+  status               are they healthy, and if not, why and what to do
+  test CLUSTER         measure every fault
+  rejoin NODE          bring a failed node back
+  destroy              take it all away
+
+'tuchanka --help' has every command, 'tuchanka COMMAND --help' says more of one.
+"""
+# Clearer words for what there is.
+WORDS: Mapping[tuple[str, ...], tuple[str, ...]] = {
+    ("rejoin",): ("restore",),
+    ("start",): ("cluster", "start"),
+    ("stop",): ("cluster", "stop"),
+    ("power", "on"): ("power-on",),
+    ("power", "off"): ("power-off",),
+    ("power", "down"): ("shut-down",),
+    ("snapshot", "take"): ("snapshot",),
+    ("snapshot", "list"): ("snapshots",),
+    ("snapshot", "back"): ("rollback",),
+}
+# Options of the whole program, which people also write after the command.
+WITH_VALUE = ("--lab", "--topology")
+FLAGS = ("--json", "--debug", "--without-majority")
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run one command; return 0 = did it and it holds, 1 = a finding, 2 = bad input, 3 = could not do it."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # ends like Ctrl-C: heals, and says so
+    arguments = list(sys.argv[1:] if argv is None else argv)
+    if not arguments:
+        sys.stdout.write(BEGIN)
+        return InputError.exit_status
+    with logbook.keeping(_command_of(arguments), USERS_LOGS):
+        return _outcome(arguments)
+
+
+def _outcome(arguments: list[str]) -> int:
+    ours = Globals()
+    try:
+        status = _run_command(globals_first(arguments), ours)
+        sys.stdout.flush()
+    except TyperException as error:
+        what = error.format_message().rstrip(".") or "a command is missing"
+        command = getattr(getattr(error, "ctx", None), "command_path", None) or "tuchanka"
+        return _say(InputError(what, hint=f"see '{command} --help'"), arguments)
+    except TuchankaError as error:
+        error.hint = worded(ours, error.hint)
+        return _say(error, arguments)
+    except BrokenPipeError:
+        # The reader of the output has closed it; nothing more is to be written at the interpreter's end.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return 3
+    except OSError as error:
+        what = error.strerror or str(error) or type(error).__name__
+        return _say(
+            HostError(what, where=str(error.filename or ""), hint="is there room, and may you do that there?"),
+            arguments,
+        )
+    except (KeyboardInterrupt, Abort) as interrupt:
+        sys.stderr.write(f"tuchanka: interrupted; {str(interrupt) or 'running the command again goes on'}\n")
+        return 3
+    return status
+
+
+def _run_command(arguments: list[str], ours: Globals) -> int:
+    """Run a command, and leave the program's own options in ``ours``.
+
+    Not by calling the app, which would make of Ctrl-C and a closed pipe a status of its own.
+    """
+    command = get_command(program(_command_of(arguments)))
+    _without_types_of_flags(command)
+    gc.freeze()  # see ``entry``
+    gc.enable()
+    try:
+        with command.make_context("tuchanka", arguments, obj=ours) as context:
+            command.invoke(context)
+    except Exit as end:
+        return end.exit_code
+    return 0
+
+
+def _without_types_of_flags(command: Any) -> None:
+    """Have the help show ``--yes`` as what is typed, not with the type of a value that it doesn't take."""
+    for option in command.get_params(typer.Context(command, help_option_names=HELP)):
+        if getattr(option, "is_flag", False):
+            option.metavar = ""
+    for inner in getattr(command, "commands", {}).values():
+        _without_types_of_flags(inner)
+
+
+def _command_of(arguments: list[str]) -> str:
+    """Return the command's name: the first word that is neither an option of the program nor its value."""
+    words = iter(arguments)
+    for word in words:
+        if word in WITH_VALUE:
+            next(words, None)
+        elif not word.startswith("-"):
+            return word
+    return ""
+
+
+def globals_first(arguments: list[str]) -> list[str]:
+    """Move the program's own options in front of the command, wherever they stand before ``--``.
+
+    Raises:
+        InputError: an option that stands last lacks its value.
+    """
+    end = arguments.index("--") if "--" in arguments else len(arguments)
+    ours, rest = [], []
+    words = iter(arguments[:end])
+    for word in words:
+        if word in WITH_VALUE:
+            value = next(words, None)
+            if value is None:
+                raise InputError(f"Option {word!r} requires an argument", hint="see 'tuchanka --help'")
+            ours += [word, value]
+        elif word in FLAGS or word.startswith(tuple(f"{name}=" for name in WITH_VALUE)):
+            ours.append(word)
+        else:
+            rest.append(word)
+    return [*ours, *_translated(rest), *arguments[end:]]
+
+
+def _translated(words: list[str]) -> list[str]:
+    """Return the words of a command as the program has them; a snapshot may be called ``take`` or ``back``."""
+    for new, old in WORDS.items():
+        named = any(not word.startswith("-") or word in HELP for word in words[len(new) :])
+        if tuple(words[: len(new)]) == new and (named or new[-1] not in {"take", "back"}):
+            return [*old, *words[len(new) :]]
+    return words
+
+
+def _say(error: TuchankaError, arguments: list[str]) -> int:
+    files = [word for word in arguments if word.endswith(".toml") and word in error.what]
+    if files and isinstance(error, InputError):  # a topology where something else is expected
+        error.hint = f"a topology file is named with --topology {files[0]}"
+    log = logbook.place() if logbook.may_explain(error) else None
+    more = f"; everything that was run is in {log}" if log else ""
+    sys.stderr.write(f"tuchanka: error: {error}{more}\n")
+    return error.exit_status

@@ -1,0 +1,324 @@
+"""The command that measures any PostgreSQL: all it needs is a connection string."""
+
+import asyncio
+import re
+import shlex
+import shutil
+import signal
+import sys
+import uuid
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tuchanka.errors import InputError
+from tuchanka.measure.client.identity import About
+from tuchanka.measure.client.target import Target
+from tuchanka.measure.events import Event
+from tuchanka.measure.events.history import FILE
+from tuchanka.measure.heartbeat.serve import Lines
+from tuchanka.measure.session import words
+from tuchanka.measure.session.rounds import Rounds
+from tuchanka.measure.session.session import MeasureOptions, Session
+from tuchanka.measure.transactions.beside import FILE as FILE_OF_WORK
+from tuchanka.measure.transactions.beside import Beside
+from tuchanka.measure.transactions.clients import Work
+from tuchanka.measure.transactions.work import wanted_by
+from tuchanka.trials.campaign.history import History
+from tuchanka.ui.cli.adopted import with_topology
+from tuchanka.ui.cli.options import seconds_of, settings
+from tuchanka.ui.cli.output import new_folder, sure
+from tuchanka.ui.cli.watchers import on_the_page
+
+CONNINFO = typer.Argument(metavar="CONNINFO", help="As for psql.", show_default="from the environment")
+LAST_LINES_S = 2.0
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command()(measure)
+
+
+class Terminal:
+    """Prints lines, and on a terminal below them how it is just now. A terminal that hangs holds nothing up."""
+
+    def __init__(self, *, errors: bool) -> None:
+        stream = sys.stderr if errors else sys.stdout
+        self._live = stream.isatty()
+        self._lines = Lines(stream.fileno(), broken=lambda: None)
+
+    def say(self, line: str) -> None:
+        """Print a line that stays."""
+        self._lines.put(f"\r\x1b[K{line}" if self._live else line)
+
+    def show(self, status: str) -> None:
+        """Show how it is just now; the next line takes its place."""
+        if self._live:
+            width = shutil.get_terminal_size().columns - 1
+            self._lines.put(f"\r\x1b[K{status[:width]}\x1b[1A")
+
+    def close(self) -> None:
+        """Wait until all is printed."""
+        self._lines.close(LAST_LINES_S)
+
+
+def measure(
+    context: typer.Context,
+    conninfo: Annotated[str, CONNINFO] = "",
+    rate: Annotated[float, typer.Option(min=1, max=100, help="Writes a second.")] = 10.0,
+    duration: Annotated[
+        str | None, typer.Option(metavar="TIME", help="As 90s, 20m, 1h30m.", show_default="until Ctrl-C")
+    ] = None,
+    node: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME=CONNINFO", help="A node to ask directly.", show_default="the hosts, if several"),
+    ] = None,
+    read: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="CONNINFO", help="Where clients read; measures how old the rows are.", show_default="nowhere"
+        ),
+    ] = None,
+    run: Annotated[
+        str,
+        typer.Option(
+            metavar="COMMAND",
+            help="Command to run once writes are steady; its effect is measured.",
+            show_default="none",
+        ),
+    ] = "",
+    heal: Annotated[str, typer.Option(metavar="COMMAND", help="Undoes what --run did.", show_default="none")] = "",
+    rounds: Annotated[int, typer.Option(min=1, help="How often to --run.")] = 1,
+    fault: Annotated[
+        str, typer.Option(help="What it is called in the report.", show_default="the command, or outage")
+    ] = "",
+    name: Annotated[str, typer.Option(help="What the cluster is called.", show_default="its hosts")] = "",
+    table: Annotated[str | None, typer.Option(help="A table that a DBA made.", show_default="one of its own")] = None,
+    read_only: Annotated[bool, typer.Option("--read-only", help="Write nothing: only ask for a primary.")] = False,
+    reconnect: Annotated[
+        int,
+        typer.Option(
+            min=0,
+            metavar="N",
+            help="Use a new connection for each N-th write.",
+            show_default="if one broke",
+        ),
+    ] = 0,
+    workload: Annotated[
+        str | None,
+        typer.Option(
+            metavar="KIND[:TPS]",
+            help="Transactions beside the writes, to see what is lost, undone or stale: append or bank.",
+            show_default="none",
+        ),
+    ] = None,
+    isolation: Annotated[
+        str | None,
+        typer.Option(metavar="LEVEL", help="Isolation of --workload, or all.", show_default="the server's own"),
+    ] = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Write without asking.")] = False,
+    clean: Annotated[bool, typer.Option("--clean", help="Only remove what killed measurements left.")] = False,
+    out: Annotated[
+        Path | None, typer.Option(help="A new folder for the report.", show_default="by date and time")
+    ] = None,
+) -> None:
+    """Measure the write outages of any PostgreSQL, and the commits that it loses, by a connection string as for psql.
+
+    Exit status 1 if an acknowledged commit was lost, two nodes accepted writes, writes or fresh reads had not
+    come back at the end, or --heal failed.
+    """
+    conninfo, node = with_topology(context, conninfo, node)
+    target = Target.of(conninfo)
+    if heal and not run:
+        raise InputError("--heal undoes what --run did", hint="name both")
+    if workload and (read_only or table):
+        raise InputError("--workload needs a table of its own", hint="leave --read-only and --table out")
+    reads = tuple(map(Target.of, read or ()))
+    wanted = Work(asked, target, reads) if (asked := wanted_by(workload, isolation)) else None
+    options = MeasureOptions(
+        target=target,
+        name=name or target.place,
+        run=uuid.uuid4().hex[:8],
+        rate=rate,
+        duration_s=None if duration is None else seconds_of(duration),
+        table=table,
+        reads=tuple((to.place, to) for to in reads),
+        nodes=tuple(map(as_node, node)) if node else target.each(),
+        command=run,
+        heal=heal,
+        rounds=rounds,
+        fault=fault,
+        read_only=read_only,
+        reconnect=reconnect,
+        again=shlex.join(
+            ["tuchanka", "measure", target.shown, "--rate", f"{rate:g}"]
+            + (["--workload", str(wanted.wanted)] if wanted else [])
+        ),
+    )
+    screen = Terminal(errors=settings(context).json)
+    work: Rounds | None = None
+    try:
+        if clean:
+            asyncio.run(_clean(options, screen))
+            return
+        folder = new_folder(out, "measure")
+        with History(folder / FILE) as history:
+            try:
+                session = Session(options, history.add, screen)
+                work = Rounds(session)
+                about = asyncio.run(session.visit.open())
+                _agree(session, about, yes=yes)
+                page = on_the_page(context, folder, duration_s=options.duration_s, rounds=rounds if run else None)
+                session.on_write = context.with_resource(page)  # until the report is written
+                asyncio.run(_measure(session, work, about, wanted, folder))
+            finally:
+                if not history.events:
+                    history.path.unlink()
+                    folder.rmdir()
+        screen.close()
+        _report(context, folder, history.events, commands=bool(options.command))
+    finally:
+        screen.close()
+        if work is not None and work.unhealed:  # the last word, whatever else went wrong
+            typer.echo(words.still_broken(words.command_name(heal), work.unhealed), err=True)
+    if work.unhealed:
+        raise typer.Exit(1)
+
+
+def _agree(session: Session, about: About, *, yes: bool) -> None:
+    """Ask whether a table may be made, and say what is done."""
+    table = session.visit.table
+    if not session.options.read_only:
+        what = f"{'make the table' if table.own else 'write to'} {table.name} in database {about.database}"
+        sure(f"{what} at {session.options.target.place}, and remove it at the end", yes=yes)
+
+
+def _report(context: typer.Context, folder: Path, events: Sequence[Event], *, commands: bool) -> None:
+    """Write the report, and say what isn't as it should be.
+
+    What only that needs is loaded when everything is measured: the first figure comes sooner.
+    """
+    try:
+        from tuchanka.ui.cli.reports import show_report  # noqa: PLC0415
+        from tuchanka.ui.report.write import write_reports  # noqa: PLC0415
+
+        report = write_reports(folder, events, ())
+    except KeyboardInterrupt:
+        raise KeyboardInterrupt(f"'tuchanka report {folder}' writes the report") from None
+    show_report(context, report, tables=commands)
+    failed = [verdict for verdict in report.verdicts if not verdict.recovered]
+    for verdict in failed if not commands and not settings(context).json else ():
+        typer.echo(f"not as it should be: {verdict.problem}")
+    if failed:
+        raise typer.Exit(1)
+
+
+def as_node(text: str) -> tuple[str, Target]:
+    """Read ``NAME=CONNINFO``.
+
+    Raises:
+        InputError: it isn't that.
+    """
+    name, _, conninfo = text.partition("=")
+    if not name or not re.search("=|://", conninfo):
+        raise InputError("wants a name first", where="--node", hint='as in --node "pg1=host=10.0.0.1 port=5432"')
+    return name, Target.of(conninfo)
+
+
+async def _measure(session: Session, rounds: Rounds, about: About, work: Work | None, folder: Path) -> None:
+    """Measure until it is over, or somebody ends it; undo what was done, and leave nothing in the database."""
+    loop, options = asyncio.get_running_loop(), session.options
+
+    def end() -> None:
+        if session.stop.is_set():
+            session.hurry.set()  # who asks again doesn't want to wait for the last count
+        if rounds.owed and not rounds.enough.is_set():
+            rounds.enough.set()
+        else:
+            session.stop.set()
+
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        loop.add_signal_handler(number, end)
+    if not options.read_only:
+        await session.visit.make(about.user)
+        table = session.visit.table
+        session.screen.say(words.measures(options.rate, table.name, about, own=table.own))
+    clearing = asyncio.create_task(_clear(session))
+    try:
+        async with _transacting(session, work, folder):
+            working = asyncio.create_task(rounds.run()) if options.command else None
+            try:
+                await session.measure(about)
+            finally:
+                session.stop.set()
+                if working:
+                    await working
+    finally:
+        clearing.cancel()
+        await _leave(session, rounds)
+    for line in words.summary(
+        session.commits,
+        session.over,
+        session.reads,
+        still_away=session.outages.since is not None,
+        counted=session.counted,
+        wrote=not options.read_only,
+    ):
+        session.screen.say(line)
+    if not (options.reconnect or options.read_only or session.over or session.outages.since):
+        session.screen.say(words.STANDING)
+
+
+async def _leave(session: Session, rounds: Rounds) -> None:
+    """Count once more, and leave nothing in the database, nor what ``--run`` did."""
+    if not session.trials.number:  # the transactions could not begin, so nothing was measured
+        await session.visit.leave(LAST_LINES_S)
+        await session.visit.close()
+        return
+    gone = await session.finish()
+    await rounds.take_back()
+    if not gone:
+        session.screen.say(words.still_there(session.visit.table, session.options.target.shown))
+
+
+@asynccontextmanager
+async def _transacting(session: Session, work: Work | None, folder: Path) -> AsyncIterator[None]:
+    """Have transactions run beside the beats, if any are wanted, and say what they have shown."""
+    if work is None:
+        yield
+        return
+    run, visit = session.options.run, session.visit
+    beside = Beside(work, folder / FILE_OF_WORK, visit.table.schema, run, visit.table.owner)
+    try:
+        await beside.begin()
+        yield
+        session.screen.show("reading what the transactions left, and judging them")
+    finally:
+        if not await beside.end(session.hurry):
+            session.screen.say(words.work_still_there(beside.names, session.options.target.shown))
+        for found in beside.judge(session.trials.number, session.options.name):
+            session.judged(found)
+
+
+async def _clear(session: Session) -> None:
+    """Remove what killed measurements of this machine left."""
+    removed, _ = await session.visit.clear() if not session.options.read_only else ([], [])
+    for name in removed:
+        session.screen.say(f"{name}: left by a measurement that was killed, and removed now")
+
+
+async def _clean(options: MeasureOptions, screen: Terminal) -> None:
+    """Remove what is left of measurements that were killed."""
+    session = Session(options, lambda _: None, screen)
+    await session.visit.open()
+    removed, kept = await session.visit.clear()
+    await session.visit.close()
+    for name in removed:
+        screen.say(f"removed {name}")
+    for line in kept:
+        screen.say(line)
+    if not removed and not kept:
+        screen.say(f"nothing is left of any measurement at {options.target.place}")

@@ -1,0 +1,150 @@
+"""``tuchanka alarms`` and ``tuchanka metrics``: the live clusters for people on duty, and for monitoring systems."""
+
+import asyncio
+from collections.abc import Iterable
+from dataclasses import asdict
+from itertools import chain
+from typing import Annotated, Literal
+from zoneinfo import ZoneInfo
+
+import typer
+from prometheus_client import generate_latest
+from rich.table import Table
+from rich.text import Text
+
+from tuchanka.cluster.alarms import Figure, figures_of, judged
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.monitoring.dashboard import dashboard
+from tuchanka.cluster.monitoring.prometheus import UNREADABLE, registry, rules, serve, with_alarms
+from tuchanka.cluster.state import ClusterState
+from tuchanka.errors import CommandFailed, DeadlineExceeded, InputError, MachineError
+from tuchanka.postgres.jobs import jobs, stuck
+from tuchanka.postgres.psql import NOT_CONNECTED
+from tuchanka.services.extensions import CRON
+from tuchanka.services.zabbix.service import template
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.ui.cli.context import Clusters, choose, open_deployment, run
+from tuchanka.ui.cli.options import settings, worded
+from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.status import ClusterWatch, made_clusters
+from tuchanka.waiting import together
+
+JOBS_S = 3.0
+COLOURS = {"critical": "bold red", "warning": "yellow"}
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    for command in (alarms, metrics):
+        app.command()(command)
+
+
+def _watch(context: typer.Context, clusters: list[str] | None) -> ClusterWatch:
+    lab = open_deployment(context)
+    return ClusterWatch(
+        lab, choose(lab.topology, clusters) if clusters else made_clusters(lab, lab.topology.clusters)
+    )
+
+
+async def _figures(watching: ClusterWatch, *, once: bool = True) -> tuple[Figure, ...]:
+    """Return what there is to tell of the clusters; one that can't be read hides no other.
+
+    Prometheus looks ``once`` each time, and waits itself whether a finding lasts.
+    """
+    try:
+        seen = await (watching.look() if once else watching.look_twice())
+        states = tuple(zip(watching.chosen, seen.states, strict=True))
+        return figures_of(states, seen.found, await stuck_jobs(watching.lab, states))
+    except UNREADABLE as error:
+        if len(watching.chosen) == 1:
+            name = watching.chosen[0].name
+            typer.echo(f"{name} can't be read: {str(error) or type(error).__name__}", err=True)
+            return figures_of((), {}, {}, unread=[name])
+    each = [await _figures(ClusterWatch(watching.lab, (cluster,)), once=once) for cluster in watching.chosen]
+    return tuple(chain.from_iterable(each))
+
+
+async def stuck_jobs(lab: Deployment, seen: Iterable[tuple[Cluster, ClusterState]]) -> dict[str, int]:
+    """Return instance → how many of its jobs are stuck, where there are jobs and a primary that knows of them."""
+
+    async def one(instance: Instance, primary: str) -> tuple[str, int] | None:
+        zone = ZoneInfo(lab.topology.timezone)
+        try:
+            told = await jobs(lab.machine(primary), instance.port, instance.name, zone, timeout=JOBS_S)
+        except (MachineError, DeadlineExceeded) as error:
+            # Of a server that is lost the other figures tell.
+            failed = isinstance(error, CommandFailed) and error.status != NOT_CONNECTED
+            return (instance.name, 1) if failed else None
+        return instance.name, stuck(told)
+
+    asked = [
+        one(instance, primary)
+        for cluster, state in seen
+        for instance in cluster.instances
+        if CRON in instance.extensions
+        and (primary := state.instance(instance.name).primary)
+        and not state.node(primary).silent
+    ]
+    return dict(filter(None, await together(*asked)))
+
+
+def alarms(context: typer.Context, clusters: Clusters = None) -> None:
+    """Show the alarms that are on, one line for each cause; exit status 1 if there is one."""
+    watching = _watch(context, clusters)
+    found = [one for one in judged(run(_figures(watching, once=False))) if one.on]
+    # What is found against a copy begins with its name: "krogan2 on tuchanka2b has …".
+    why = [
+        [
+            line
+            for line in watching.reasons.get(one.cluster, ())
+            if " on " in one.about and line.startswith(f"{one.about} ")
+        ]
+        for one in found
+    ]
+    if settings(context).json:
+        rows = [{**asdict(one.alarm), "cluster": one.cluster, "about": one.about} for one in found]
+        show_json([{**row, "why": lines} for row, lines in zip(rows, why, strict=True)])
+    elif not found:
+        show("no alarm is raised")
+    else:
+        table = Table(box=None, padding=(0, 1), show_header=False)
+        for one, lines in zip(found, why, strict=True):
+            severity = Text(one.alarm.severity, COLOURS[one.alarm.severity])
+            # What was found says more than the alarm, and has its own remedy.
+            says = "\n".join(lines) or f"{one.about} {one.alarm.says}"
+            todo = "" if lines else one.alarm.todo
+            texts = (Text(worded(settings(context), text), style) for text, style in ((says, ""), (todo, "dim")))
+            table.add_row(severity, one.cluster, *texts)
+        show(table)
+    if found:
+        raise typer.Exit(1)
+
+
+def metrics(
+    context: typer.Context,
+    clusters: Clusters = None,
+    listen: Annotated[
+        str | None, typer.Option(metavar="ADDRESS:PORT", help="Serve them to Prometheus.", show_default="print once")
+    ] = None,
+    file: Annotated[
+        Literal["rules", "dashboard", "zabbix"] | None,
+        typer.Option(help="Print what Prometheus, Grafana or Zabbix imports.", show_default="none"),
+    ] = None,
+) -> None:
+    """Print the state of the clusters for Prometheus: [bold]tuchanka metrics --listen 127.0.0.1:9750[/]."""
+    if file:
+        show_json({"rules": rules, "dashboard": dashboard, "zabbix": template}[file]())
+        return
+    watching = _watch(context, clusters)
+    if listen is None:
+        typer.echo(generate_latest(registry(with_alarms(run(_figures(watching))))).decode(), nl=False)
+        return
+    address, _, port = listen.rpartition(":")
+    if not address or not port.isdecimal() or not 0 < int(port) < 65536:
+        raise InputError("is no address with a port", where=listen, hint="write it like 127.0.0.1:9750")
+    server, thread = serve(lambda: with_alarms(asyncio.run(_figures(watching))), address, int(port))
+    show(f"http://{listen}/metrics, until Ctrl-C")
+    try:
+        thread.join()
+    finally:
+        server.shutdown()

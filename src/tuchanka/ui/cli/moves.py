@@ -1,0 +1,201 @@
+"""``tuchanka move``: databases go to another instance while they serve."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import asdict
+from typing import Annotated
+
+import typer
+from rich.table import Table
+from rich.text import Text
+
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import LabBusy
+from tuchanka.manage.moves import engine, record
+from tuchanka.manage.moves.engine import Handed
+from tuchanka.manage.moves.hand_over import Difference
+from tuchanka.manage.moves.plan import examine, find_request
+from tuchanka.manage.moves.record import Move
+from tuchanka.manage.moves.side import PATIENCE_S
+from tuchanka.manage.operations import move as moving
+from tuchanka.sizes import size
+from tuchanka.topology.remarks import counted
+from tuchanka.ui.cli.context import held_deployment, lab_path, open_made, read_topology, run
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.progress import TerminalProgress
+from tuchanka.waiting import truth, wait_until
+
+move_app = typer.Typer(no_args_is_help=True, help="Databases that go to another instance while they serve.")
+What = Annotated[str, typer.Argument(help="INSTANCE.DATABASE, or an INSTANCE with all its databases.")]
+Budget = Annotated[
+    float,
+    typer.Option("--budget", help="Time limit of the cutover in seconds; beyond it, the source goes on.", min=0.1),
+]
+SIGNS = {"no": Text("refused", "red"), "mind": Text("mind", "yellow"), "note": Text("", "dim")}
+SHOWN = 5
+"""Of what the other side keeps."""
+COPYING = "'tuchanka start'"
+"""How the lab's lock names who copies databases."""
+Yes = Annotated[bool, typer.Option("--yes", help="Do not ask.")]
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.add_typer(move_app, name="move")
+
+
+@move_app.command("plan")
+def move_plan(
+    context: typer.Context, what: What, to: Annotated[str, typer.Option(help="The instance that gets it.")]
+) -> None:
+    """Show what a move does, and what stands in its way: [bold]tuchanka move plan krogan2.shop --to krogan4[/]."""
+    lab = open_made(context)
+    asked = run(find_request(lab, what, to))
+    points = run(examine(asked))
+    if settings(context).json:
+        show_json([asdict(point) for point in points])
+    else:
+        table = Table(box=None, padding=(0, 1), header_style="dim", title=f"{what} → {to}", title_justify="left")
+        for name in ("", "where", "what", "what to do"):
+            table.add_column(name)
+        for point in points:
+            table.add_row(SIGNS[point.weight], point.where, point.what, point.todo)
+        show(table)
+    if any(point.weight == "no" for point in points):
+        raise typer.Exit(1)
+
+
+@move_app.command("start")
+def move_start(
+    context: typer.Context,
+    what: What,
+    to: Annotated[str | None, typer.Option(help="The instance that gets it.", show_default=False)] = None,
+) -> None:
+    """Copy the databases, and keep the copy up to date: [bold]tuchanka move start krogan2.shop --to krogan4[/]."""
+    with _held_in_turn(context) as held, TerminalProgress() as progress:
+        move = run(moving.start(held, what, to, progress))
+    _print(context, move, f"{what}: {move.following} follows {move.serving}")
+
+
+@contextmanager
+def _held_in_turn(context: typer.Context) -> Iterator[Deployment]:
+    """Hold the lab; while another call copies databases, wait for its end."""
+    with ExitStack() as stack:
+        while True:
+            try:
+                held = stack.enter_context(held_deployment(context))
+                break
+            except LabBusy as busy:
+                if COPYING not in busy.what or read_topology(context)[0].on_servers:
+                    raise
+                free = truth(LabFolder(lab_path(context)).free)
+                with TerminalProgress() as progress, progress.step("wait", busy.what):
+                    run(wait_until(free, deadline_s=PATIENCE_S, interval_s=1.0, what="the end of another copy"))
+        yield held
+
+
+@move_app.command("status")
+def move_status(context: typer.Context) -> None:
+    """Show the moves that are under way; exit status 1 if a copy has to start again."""
+    lab = open_made(context)
+    seen = [run(engine.standing(lab, move)) for move in record.read_all(lab.path)]
+    if settings(context).json:
+        show_json([asdict(standing) for standing in seen])
+    elif not seen:
+        show("nothing is being moved")
+    else:
+        table = Table(box=None, padding=(0, 1), header_style="dim")
+        for name in ("move", "serves", "follows", "state", "copied", "behind", "a commit is there after"):
+            table.add_column(name)
+        for standing in seen:
+            state = Text(standing.wrong, "red") if standing.wrong else standing.move.state
+            copied = f"{standing.tables - standing.left} of {standing.tables} tables"
+            delay = (
+                ""
+                if standing.left or standing.wrong
+                else f"{standing.delay_s:.3f} s"
+                if standing.delay_s is not None
+                else "> 5 s"
+            )
+            table.add_row(
+                standing.move.name,
+                standing.move.serving,
+                standing.move.following,
+                state,
+                copied,
+                size(standing.behind),
+                delay,
+            )
+        show(table)
+    if any(standing.wrong for standing in seen):
+        raise typer.Exit(1)
+
+
+@move_app.command("cut")
+def move_cut(
+    context: typer.Context,
+    what: What,
+    budget: Budget = 2.0,
+    take_vip: Annotated[
+        bool, typer.Option("--take-vip", help="Let the VIPs of both instances change places: clients go along.")
+    ] = False,
+) -> None:
+    """Cut over to the target: [bold]tuchanka move cut krogan2.shop[/]; the source follows then."""
+    _hand(context, what, budget, back=False, take_vip=take_vip)
+
+
+@move_app.command("back")
+def move_back(context: typer.Context, what: What, budget: Budget = 2.0) -> None:
+    """Let the source serve again, with all that was written since: [bold]tuchanka move back krogan2.shop[/]."""
+    _hand(context, what, budget, back=True)
+
+
+def _hand(context: typer.Context, what: str, budget: float, *, back: bool, take_vip: bool = False) -> None:
+    with held_deployment(context) as lab, TerminalProgress() as progress:
+        done = run(moving.cut_over(lab, what, budget, progress, back=back, take_vip=take_vip))
+    if done.handed is None:
+        _print(context, done.move, f"{what}: nothing to do, {done.move.serving} serves")
+    else:
+        _tell(context, done.move, done.handed)
+
+
+def _tell(context: typer.Context, move: Move, handed: Handed) -> None:
+    """Say what a hand-over has cost, and what the comparison has found."""
+    if settings(context).json:
+        show_json({**asdict(move), **asdict(handed)})
+    else:
+        show(f"{move.name}: {move.serving} serves after {handed.gap_s:.2f} s, and {move.following} follows")
+        for line in move.kept[:SHOWN]:
+            show(f"  {move.serving}: {line}")
+        if len(move.kept) > SHOWN:
+            show(f"  {move.serving}: {len(move.kept) - SHOWN} more like that; --json has all")
+        show_comparison(handed.rows, handed.differences)
+    if handed.differences:
+        raise typer.Exit(1)
+
+
+def show_comparison(rows: int, differences: Sequence[Difference]) -> None:
+    """Print what a comparison of both sides has found."""
+    for difference in differences:
+        show(Text(str(difference), "red"))
+    differ = "1 table differs" if len(differences) == 1 else f"{len(differences) or 'no'} tables differ"
+    show(f"  {counted(rows, 'row')} compared, {differ}")
+
+
+@move_app.command("finish")
+def move_finish(context: typer.Context, what: What, yes: Yes = False) -> None:
+    """End the move, and remove the copy that does not serve: [bold]tuchanka move finish krogan2.shop[/]."""
+    with held_deployment(context) as held, TerminalProgress() as progress:
+        lab, move = run(moving.settle(held, record.find(held.path, what), progress))
+        sure(f"remove {', '.join(move.databases)} from {move.following}; {move.serving} serves on", yes=yes)
+        run(moving.finish(lab, move, progress))
+    _print(context, move, f"{what}: {move.serving} has it alone")
+
+
+def _print(context: typer.Context, move: Move, words: str) -> None:
+    if settings(context).json:
+        show_json(asdict(move))
+    else:
+        show(words)

@@ -1,0 +1,115 @@
+"""Commands for the administrator's day: planned moves of primaries, nodes and whole clusters."""
+
+from dataclasses import asdict
+from typing import Annotated, Literal
+
+import typer
+
+from tuchanka.manage.operations.outage import Gap
+from tuchanka.manage.operations.standby import put_in_standby, set_maintenance, take_out_of_standby
+from tuchanka.manage.operations.switchover import switch_over
+from tuchanka.manage.operations.up import wait_healthy
+from tuchanka.ui.cli.context import held_deployment, run
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.progress import TerminalProgress
+
+Node = Annotated[str, typer.Argument(help="A node.")]
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    for command in (switchover, standby, unstandby, maintenance):
+        app.command()(command)
+
+
+def switchover(
+    context: typer.Context,
+    instance: Annotated[str, typer.Argument(help="An instance.")],
+    to: Annotated[str | None, typer.Option(help="The new primary's node.", show_default="the best standby")] = None,
+) -> None:
+    """Move an instance's primary to a standby and measure the write outage: [bold]tuchanka switchover krogan2[/]."""
+    with held_deployment(context) as lab:
+        cluster = lab.topology.cluster_with_instance(instance)
+        with TerminalProgress() as progress:
+            done = run(switch_over(lab, cluster, cluster.instance(instance), progress, to=to))
+        switch, gap = done.result, done.gap
+        if settings(context).json:
+            show_json(
+                {
+                    "instance": instance,
+                    "from": switch.source,
+                    "to": switch.target,
+                    "moved": not switch.done,
+                    **(asdict(gap) if gap else {}),
+                }
+            )
+        elif switch.done:
+            show(f"{instance}: nothing to do, {switch.target} is the primary")
+        else:
+            show(f"{instance}: {switch.source} → {switch.target}, {words(gap) if gap else 'not measured'}")
+        # What was measured is told before, for the old primary may not come back.
+        with TerminalProgress() as progress:
+            run(wait_healthy(lab, cluster, progress))
+        # The service came back, or this would not be reached; what is lost, is a finding.
+        if gap is not None and gap.lost:
+            raise typer.Exit(1)
+
+
+def words(gap: Gap) -> str:
+    """Return a gap in words."""
+    writes = "writes did not come back" if gap.write_s is None else f"write outage {gap.write_s:.2f} s"
+    reads = "reads did not come back" if gap.read_s is None else f"read outage {gap.read_s:.2f} s"
+    counts = f"{gap.acknowledged} commits acknowledged, {gap.lost} of them lost, {gap.indeterminate} unclear"
+    counts += f", {gap.warned} acknowledged with a warning" if gap.warned else ""
+    return f"{writes}, {reads}; {counts}"
+
+
+def standby(context: typer.Context, node: Node) -> None:
+    """Move everything off a node, and wait until that is done: [bold]tuchanka standby tuchanka2a[/]."""
+    with held_deployment(context) as lab:
+        cluster = lab.topology.cluster_of(node)
+        with TerminalProgress() as progress:
+            state = run(put_in_standby(lab, cluster, node, progress))
+    primaries = {instance.name: instance.primary for instance in state.instances}
+    if settings(context).json:
+        show_json({"node": node, "standby": True, "primaries": primaries})
+    else:
+        where = ", ".join(f"{name} on {primary}" for name, primary in primaries.items())
+        show(f"{node} is in standby and runs nothing; {where}")
+
+
+def unstandby(context: typer.Context, node: Node) -> None:
+    """End a node's standby, and wait until it is back: [bold]tuchanka unstandby tuchanka2a[/]."""
+    with held_deployment(context) as lab:
+        cluster = lab.topology.cluster_of(node)
+        with TerminalProgress() as progress:
+            state = run(take_out_of_standby(lab, cluster, node, progress))
+    if settings(context).json:
+        show_json(
+            {
+                "node": node,
+                "standby": False,
+                "primaries": {instance.name: instance.primary for instance in state.instances},
+            }
+        )
+    else:
+        show(f"{node} takes part again, {cluster.name} is healthy")
+
+
+def maintenance(
+    context: typer.Context,
+    mode: Annotated[Literal["on", "off"], typer.Argument(help="on or off.")],
+    cluster: Annotated[str, typer.Argument(help="A cluster.")],
+) -> None:
+    """Switch a cluster's maintenance mode on or off: [bold]tuchanka maintenance on tuchanka2[/]."""
+    with held_deployment(context) as lab:
+        chosen = lab.topology.cluster(cluster)
+        with TerminalProgress() as progress:
+            run(set_maintenance(lab, chosen, mode, progress))
+    if settings(context).json:
+        show_json({"cluster": cluster, "maintenance": mode == "on"})
+    elif mode == "on":
+        show(f"{cluster} is in maintenance: what runs goes on running, and nobody watches or moves it")
+    else:
+        show(f"{cluster} is healthy and looked after again")

@@ -1,0 +1,102 @@
+"""The program's own options, and texts that suggest commands. What imports nothing else starts at once."""
+
+import re
+import shlex
+import shutil
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import typer
+
+from tuchanka.errors import InputError
+
+# In the installed package, or in the checkout.
+PLACES = (Path(__file__).parents[2] / "docs", Path(__file__).parents[4] / "docs")
+MANUAL = next((one for one in PLACES if one.is_dir()), Path("docs"))
+UNITS = {"h": 3600, "m": 60, "s": 1, "": 1}
+
+
+@dataclass
+class Globals:
+    """The program's own options, and whether a warning about the lab's topology has been printed.
+
+    ``text`` is that of the topology file, once it was read: a pipe gives it only once.
+    """
+
+    lab: Path | None = None
+    topology: Path | None = None
+    json: bool = False
+    warned: bool = False
+    text: str | None = None
+    command: str = ""
+    adopted: bool = False
+    without_majority: bool = False
+
+    @property
+    def topology_folder(self) -> Path | None:
+        """Where relative paths in the topology file begin; for what comes through a pipe of the shell's, here."""
+        if self.topology is None:
+            return None
+        return Path() if self.topology.is_relative_to("/dev") else self.topology.parent
+
+
+def called() -> str:
+    """Return the program as it can be typed here: its name, or where that isn't found its path."""
+    program = Path(sys.argv[0])
+    found = shutil.which("tuchanka")
+    if program.name != "tuchanka" or not program.exists() or (found and program.samefile(found)):
+        return "tuchanka"
+    program = program.absolute()
+    return shlex.quote(str(program.relative_to(Path.cwd()) if program.is_relative_to(Path.cwd()) else program))
+
+
+def lab_options(ours: Globals) -> str:
+    """Return the program's own options that a command needs to be about the same lab, with a space before each."""
+    named = (("--lab", ours.lab), ("--topology", ours.topology))
+    return "".join(f" {name} {shlex.quote(str(value))}" for name, value in named if value is not None)
+
+
+def by_hand(text: str) -> str:
+    """Return a text as it holds for an adopted cluster, where no command of ours repairs anything."""
+    text = re.sub(r"'tuchanka logs [^']+'", "its journal", text)
+    text = re.sub(r"^a server that failed is tried again[^;]*; ", "", text)  # by a lab's failure-timeout
+    return re.sub(
+        r"'tuchanka (?:restore|up|unstandby|maintenance|switchover|fence)\b[^']*'[^;\n]*",
+        "put that right by hand",
+        text,
+    )
+
+
+def worded(ours: Globals, text: str) -> str:
+    """Return a text as it holds here.
+
+    Each command that it suggests (in single quotes) has these options, and each page of the manual its place.
+    """
+
+    def complete(found: re.Match[str]) -> str:
+        command, separator, rest = found[1].partition(" -- ")
+        return found[0] if "--help" in command else f"'{called()} {command}{lab_options(ours)}{separator}{rest}'"
+
+    text = by_hand(text) if ours.adopted else text
+    text = re.sub(r"'tuchanka ([^']+)'", complete, text)
+    return re.sub(r"\bdocs(/[\w/-]+\.md)", lambda page: f"{MANUAL}{page[1]}", text)
+
+
+def settings(context: typer.Context) -> Globals:
+    """Return the program's own options."""
+    found: Globals = context.obj
+    return found
+
+
+def seconds_of(text: str) -> float:
+    """Read ``90``, ``90s``, ``20m``, ``1h30m``: seconds.
+
+    Raises:
+        InputError: it isn't a time.
+    """
+    parts = re.findall(r"(\d+(?:\.\d+)?)([hms]?)", text)
+    total = sum(float(number) * UNITS[unit] for number, unit in parts)
+    if "".join(number + unit for number, unit in parts) != text or total <= 0:
+        raise InputError(f"{text!r} is not a time", where="--duration", hint="write it as 90s, 20m or 1h30m")
+    return total

@@ -1,0 +1,204 @@
+"""Printing: tables for people, JSON for programs; and asking before something is destroyed."""
+
+import json
+import shutil
+import sys
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+from rich.columns import Columns
+from rich.console import Console, Group, RenderableType
+from rich.measure import Measurement
+from rich.padding import Padding
+from rich.table import Column, Table
+from rich.text import Text
+
+from tuchanka.errors import InputError
+from tuchanka.measure.events.history import FILE
+
+READABLE = 20
+"""Characters of a line that still reads well; text that has fewer beside other columns is shown below them."""
+INDENT = 4
+
+
+def fitted(what: RenderableType, console: Console) -> RenderableType:
+    """Return what is shown, tables with widths in which every word has room, or else row by row."""
+    if isinstance(what, Group):
+        return Group(*(fitted(one, console) for one in what.renderables))
+    if not isinstance(what, Table) or not what.columns:
+        return what
+    room = console.width - _frame(what)
+    spans = [_span(what, column, console) for column in what.columns]
+    if sum(span.maximum for span in spans) <= room:
+        return what
+    widths = [max(span.minimum, min(span.maximum, READABLE)) for span in spans]
+    left = room - sum(widths)
+    if left < 0:
+        return Group(*_by_rows(what, console))
+    while left > 0 and (growing := [i for i, span in enumerate(spans) if widths[i] < span.maximum]):
+        for index in growing[:left]:
+            widths[index] += 1
+            left -= 1
+    for column, width in zip(what.columns, widths, strict=True):
+        column.width = width
+    return what
+
+
+def _frame(table: Table) -> int:
+    """Return how many characters of a line are no cell's."""
+    _, right, _, left = table.padding
+    lines = len(table.columns) + 1 if table.box else 0
+    return lines + (left + right) * len(table.columns) - (0 if table.pad_edge else left + right)
+
+
+def _span(table: Table, column: Column, console: Console) -> Measurement:
+    """Return the lengths of a column's longest word and of its longest line."""
+    cells = [*([column.header] if table.show_header else []), *column.cells]
+    found = [Measurement.get(console, console.options.update(width=1000), cell) for cell in cells]
+    longest = max(one.minimum for one in found)
+    # Where a word may go on in the next line, it takes no more room than a text.
+    return Measurement(
+        min(longest, READABLE) if column.overflow == "fold" else longest, max(one.maximum for one in found)
+    )
+
+
+def _by_rows(table: Table, console: Console) -> Iterator[RenderableType]:
+    """Yield each row by itself: its words in a line, its figures with their names below, then long texts."""
+    if table.title:
+        yield Text(str(table.title), "italic")
+    names = [_heading(_cell_text(column.header, console)) for column in table.columns]
+    rows = [
+        [_cell_text(cell, console) for cell in row] for row in zip(*(one.cells for one in table.columns), strict=True)
+    ]
+    figures = [i for i, column in enumerate(table.columns) if column.justify == "right"]
+    words = [i for i in range(len(names)) if i not in figures]
+    long = [i for i in words[1:] if max(row[i].cell_len for row in rows) > 2 * READABLE]
+    name = max((names[i].cell_len for i in figures), default=0)
+    value = max((row[i].cell_len for row in rows for i in figures), default=0)
+    for row in rows:
+        row[words[0]].stylize("bold")
+        yield Text("  ").join(Text(", ").join(row[i].split("\n")) for i in words if i not in long and row[i].plain)
+        if figures:
+            pairs = [_pair(names[i], row[i], name, value) for i in figures]
+            yield Padding(Columns(pairs, padding=(0, 3), column_first=True), (0, 0, 0, INDENT))
+        for i in long:
+            yield Padding(row[i], (0, 0, 0, INDENT))
+
+
+def _pair(name: Text, value: Text, longest_name: int, longest: int) -> Text:
+    return Text.assemble(
+        (name.plain, "dim"), " " * (longest_name - name.cell_len + longest - value.cell_len + 1), value
+    )
+
+
+def _cell_text(cell: RenderableType, console: Console) -> Text:
+    return cell if isinstance(cell, Text) else console.render_str(str(cell))
+
+
+def _heading(text: Text) -> Text:
+    """Return a heading that was broken by hand in one line."""
+    return Text(text.plain.replace("-\n", "").replace("\n", " "))
+
+
+# Where no terminal sets a width, a table must not be cut.
+PIPE_COLUMNS = 160
+
+
+class _Console(Console):
+    def on_broken_pipe(self) -> None:
+        raise  # noqa: PLE0704 - it is called while that error is handled; main says what becomes of it
+
+
+def show(what: RenderableType) -> None:
+    """Print something for people; a line stays one line, only tables are fitted to the terminal."""
+    console = _Console(highlight=False)
+    if not console.is_terminal:
+        console.width = PIPE_COLUMNS
+    console.print(fitted(what, console), soft_wrap=isinstance(what, str | Text))
+
+
+def show_json(value: Any) -> None:
+    """Print something for programs."""
+    _Console(highlight=False, soft_wrap=True, markup=False).print(json.dumps(value, indent=1, default=str))
+
+
+def write_files(folder: Path, files: Mapping[str, str]) -> None:
+    """Write path → text below a folder, scripts executable; a new folder is there whole or not at all.
+
+    Raises:
+        InputError: a file can't be written.
+    """
+    there = folder.is_dir()
+    new = not folder.exists() or (there and not any(folder.iterdir()))
+    file = folder
+    try:
+        for path, text in files.items():
+            file = folder / path
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_text(text, encoding="utf-8")
+            file.chmod(0o755 if text.startswith("#!") else 0o644)
+    except OSError as error:
+        if new:
+            shutil.rmtree(folder, ignore_errors=True)
+        if there:
+            folder.mkdir(exist_ok=True)
+        hint = "make room, or name another folder"
+        raise InputError(
+            f"can't be written: {error.strerror}", where=str(error.filename or file), hint=hint
+        ) from error
+
+
+def new_folder(out: Path | None, what: str) -> Path:
+    """Return the report's folder; a measurement is never overwritten."""
+    folder = (out or Path("tuchanka-reports") / f"{datetime.now():%Y%m%d-%H%M%S}-{what}").absolute()  # noqa: DTZ005 - local
+    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
+        resumes = what in {"test", "patience"} and (folder / FILE).exists()
+        hint = "name a new one with --out" + (", or go on there with --resume" if resumes else "")
+        raise InputError("is not an empty folder", where=str(folder), hint=hint)
+    above = next(path for path in folder.parents if path.exists())
+    if not above.is_dir():
+        raise InputError("is not a folder", where=str(above), hint="name a new one with --out")
+    return folder
+
+
+# Asking before something is destroyed.
+
+
+Agreed = Annotated[
+    list[str] | None,
+    typer.Option("--yes", metavar="CLUSTER", help="Don't ask for this cluster's name.", show_default=False),
+]
+
+
+def confirm(clusters: Sequence[str], agreed: Collection[str], verb: str) -> bool:
+    """Go on only if the user has named each of the clusters, with ``--yes`` or when asked; say whether one was.
+
+    Raises:
+        InputError: not so.
+    """
+    missing = [name for name in clusters if name not in agreed]
+    if missing and not sys.stdin.isatty():
+        options = " ".join(f"--yes {name}" for name in clusters)
+        raise InputError(f"this would {verb} {' and '.join(missing)}", hint=f"say {options} if that is meant")
+    for name in missing:
+        if typer.prompt(f"Type {name} to {verb} it", default="", show_default=False, err=True).strip() != name:
+            raise InputError(f"that isn't {name!r}", hint="nothing was changed")
+    return bool(missing)
+
+
+def sure(what: str, *, yes: bool) -> None:
+    """Go on only if the user said so: with ``--yes``, or at the terminal.
+
+    Raises:
+        InputError: there is no terminal to ask at.
+        typer.Exit: the answer was no.
+    """
+    if yes:
+        return
+    if not sys.stdin.isatty():
+        raise InputError(f"this would {what}", hint="say --yes if that is meant")
+    if not typer.confirm(f"This will {what}. Go on?", err=True):
+        raise typer.Exit(3)

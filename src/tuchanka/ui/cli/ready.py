@@ -1,0 +1,78 @@
+"""The command that asks any PostgreSQL whether its standbys would take over now."""
+
+import asyncio
+from collections.abc import Iterable
+from dataclasses import asdict, replace
+from typing import Annotated
+
+import typer
+
+from tuchanka.measure.client.target import Target
+from tuchanka.measure.session.look import look
+from tuchanka.measure.session.ready import Readiness, Standby
+from tuchanka.postgres.readiness import Reason
+from tuchanka.ui.cli.adopted import find_neighbours, with_topology
+from tuchanka.ui.cli.measure import CONNINFO, as_node
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show, show_json
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command()(ready)
+
+
+def ready(
+    context: typer.Context,
+    conninfo: Annotated[str, CONNINFO] = "",
+    node: Annotated[
+        list[str] | None, typer.Option(metavar="NAME=CONNINFO", help="A node to ask.", show_default="the hosts")
+    ] = None,
+) -> None:
+    """Show whether each standby could take over now, and if not, why; works with any PostgreSQL, by SQL alone.
+
+    Exit status 1 if one would not, there is none, something is wrong with the primary, or this account can't tell.
+    """
+    conninfo, node = with_topology(context, conninfo, node)
+    target = Target.of(conninfo)
+    found = asyncio.run(look(tuple(map(as_node, node)) if node else target.every()))
+    found = replace(found, problems=(*found.problems, *find_neighbours(context)))
+    if settings(context).json:
+        show_json({**asdict(found), "ready": found.holds})
+    else:
+        for line in lines(found):
+            show(line)
+    if not found.holds:
+        raise typer.Exit(1)
+
+
+def lines(found: Readiness) -> list[str]:
+    """Return it for people: a line for each node, below it what to do."""
+    width = max(map(len, (*found.primaries, *(one.name for one in found.standbys))), default=0)
+    told: list[str] = []
+
+    def tell(name: str, verdict: str, reasons: Iterable[Reason]) -> None:
+        for reason in reasons:
+            told.extend((f"{name:<{width}}  {verdict}: {reason.says}", f"{'':<{width}}  {reason.todo}"))
+
+    for name in found.primaries:
+        told.append(f"{name:<{width}}  primary{_also(found, name)}")
+        tell("", "WRONG", found.primary_reasons)
+        tell("", "CAN'T TELL", found.primary_unknown)
+    for one in found.standbys:
+        if not one.reasons and not one.unknown:
+            told.append(f"{one.name:<{width}}  ready{_details(one)}{_also(found, one.name)}")
+        tell(one.name, "NOT READY", one.reasons)
+        tell(one.name, "CAN'T TELL", one.unknown)
+    for problem in found.problems:
+        told += [problem.says, f"  {problem.todo}"]
+    return [*told, "Not seen from here:", *(f"- {one}" for one in found.unseen)]
+
+
+def _also(found: Readiness, name: str) -> str:
+    return f", also called {', '.join(found.also[name])}" if name in found.also else ""
+
+
+def _details(one: Standby) -> str:
+    behind = "" if one.behind is None else f", {one.behind:,} bytes behind"
+    return behind + (f", {one.sync}" if one.sync else "")

@@ -1,0 +1,77 @@
+"""``tuchanka roles``: who may log in to PostgreSQL, and with what."""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tuchanka.cluster.contract.stack import primary_node
+from tuchanka.cluster.deployment import secrets
+from tuchanka.errors import InputError, LabError
+from tuchanka.files import write_atomically
+from tuchanka.postgres.accounts.sync import DRY_RUN, YES
+from tuchanka.services.accounts.names import ROLES_PROGRAM
+from tuchanka.topology.values import ROLE
+from tuchanka.ui.cli.context import open_made, run
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show, show_json
+
+SYNC_S = 60.0
+
+commands = typer.Typer(no_args_is_help=True, help="Who may log in to PostgreSQL, and with what.")
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.add_typer(commands, name="roles")
+
+
+@commands.command()
+def sync(
+    context: typer.Context,
+    instance: Annotated[str, typer.Argument(help="An instance.")],
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Go on even if many people lose their login at once.")] = False,
+) -> None:
+    """Synchronise an instance's roles with the directory: [bold]tuchanka roles sync krogan2 --dry-run[/]."""
+    lab = open_made(context)
+    cluster = lab.topology.cluster_with_instance(instance)
+    if not lab.topology.accounts.directory:
+        raise LabError("there is no directory", where=lab.topology.source, hint="see docs/how-to/accounts.md")
+    primary = lab.machine(run(primary_node(lab, cluster, cluster.instance(instance))))
+    command = [
+        "python3",
+        "-I",
+        "-B",
+        ROLES_PROGRAM,
+        instance,
+        *([DRY_RUN] if dry_run else []),
+        *([YES] if yes else []),
+    ]
+    done = run(primary.run(command, user="postgres", timeout=SYNC_S, check=False))
+    lines = done.stdout.splitlines()
+    if settings(context).json:
+        show_json([dict(zip(("who", "does"), line.split(": ", 1), strict=True)) for line in lines])
+    else:
+        show("\n".join(lines) or ("" if done.status else "every role is as the directory wants it"))
+    if done.status:
+        raise LabError(done.stderr.strip() or f"ended with status {done.status}", where=primary.name)
+
+
+@commands.command()
+def certificate(
+    context: typer.Context,
+    role: Annotated[str, typer.Argument(help="A role of PostgreSQL.")],
+    into: Annotated[Path, typer.Option(help="The folder for ROLE.pem and ROLE.key.")] = Path(),
+) -> None:
+    """Write the certificate and the key with which a service logs in: [bold]tuchanka roles certificate app[/]."""
+    if not ROLE.fullmatch(role):
+        raise InputError("isn't a role", where=repr(role), hint="write lower-case letters, digits and underscores")
+    lab = open_made(context)
+    made, key = secrets.role_certificate(lab.folder, lab.topology, role)
+    try:
+        write_atomically(into / f"{role}.key", key, mode=0o600)
+        write_atomically(into / f"{role}.pem", made)
+    except OSError as error:
+        raise InputError(f"can't be written to ({error.strerror})", where=str(into), hint="name a folder") from error
+    show(f"{into / role}.pem, {into / role}.key")

@@ -1,0 +1,108 @@
+"""The command that serves the live page."""
+
+import asyncio
+import os
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import HostError, InputError
+from tuchanka.machines.providers import registry
+from tuchanka.topology.types import Cluster
+from tuchanka.ui.cli.context import Clusters, choose, lab_path, open_deployment, open_lab, read_topology
+from tuchanka.ui.cli.monitoring import stuck_jobs
+from tuchanka.ui.cli.options import by_hand, settings, worded
+from tuchanka.ui.cli.output import show_json
+from tuchanka.ui.cli.status import made_clusters
+from tuchanka.ui.serve.access import read_place
+from tuchanka.waiting import PACE
+
+LISTEN = "127.0.0.1:8750"
+Opened = tuple[Deployment, tuple[Cluster, ...], float]
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command()(serve)
+
+
+def serve(
+    context: typer.Context,
+    clusters: Clusters = None,
+    listen: Annotated[
+        str | None, typer.Option(metavar="ADDRESS:PORT", help="Beyond loopback it wants TLS.", show_default=LISTEN)
+    ] = None,
+    certificate: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Speak TLS with it (PEM).", show_default="none")
+    ] = None,
+    key: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="The certificate's key.", show_default="in its file")
+    ] = None,
+    url: Annotated[
+        str, typer.Option(help="The https address that browsers use, as a proxy's.", show_default="--listen")
+    ] = "",
+    token_file: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="Keeps the token, so that the address stays.", show_default="a new token"),
+    ] = None,
+    runs: Annotated[
+        list[Path] | None,
+        typer.Option(
+            metavar="DIR", exists=True, file_okay=False, help="More runs to list.", show_default="tuchanka-reports"
+        ),
+    ] = None,
+    runs_only: Annotated[bool, typer.Option("--runs-only", help="Watch no cluster; needs no root.")] = False,
+) -> None:
+    """Serve a live page of the clusters, of what is being measured, and of all reports; it changes nothing."""
+    # The help loads every command's module, and needs no web server.
+    from tuchanka.ui.serve import server  # noqa: PLC0415
+    from tuchanka.ui.serve.deployment import Source  # noqa: PLC0415
+    from tuchanka.ui.serve.page import Page  # noqa: PLC0415
+
+    if key and not certificate:
+        raise InputError("--key belongs to a --certificate", hint="name both")
+    ours, place = settings(context), read_place(listen or LISTEN, tls=certificate is not None, url=url)
+    source = None if runs_only else Source(*_deployment(context, clusters), stuck_jobs)
+    token = server.read_token(token_file)
+    page = Page(
+        source, [Path("tuchanka-reports"), *(runs or ())], partial(worded, ours), by_hand if ours.adopted else str
+    )
+
+    def tell(address: str) -> None:
+        if ours.json:
+            show_json({"address": address})
+        else:
+            typer.echo(f"{address}\nAnybody with this address sees the page. Ctrl-C ends it.")
+
+    with server.listen(place, any_port=not (listen or url or token_file)) as listener:
+        asyncio.run(server.serve(page, listener, place, token, certificate, key, tell))
+
+
+def _deployment(context: typer.Context, names: list[str] | None) -> tuple[LabFolder, Callable[[], Opened]]:
+    """Return the state folder, and what opens the deployment; a lab need not be there yet."""
+    topology, _ = read_topology(context)
+    chosen = choose(topology, names)
+    if topology.on_servers:
+        servers = open_deployment(context)
+        servers.machines_of(chosen)  # without ssh or its configuration there is nothing to wait for
+        return LabFolder(servers.path), lambda: (servers, chosen, 1.0)
+    folder = LabFolder(lab_path(context))
+    if folder.exists:
+        open_lab(context)  # where that needs root, sudo is asked now
+    return folder, partial(_open, context, folder, names)
+
+
+def _open(context: typer.Context, folder: LabFolder, names: list[str] | None) -> Opened:
+    """Return what is in the folder now, the clusters to watch, and the machines' pace."""
+    folder.read_marker()
+    if os.geteuid() != 0 and registry.needs_root(folder.provider):
+        raise HostError("there is a lab now, and watching it needs root", hint="start 'tuchanka serve' again")
+    inner = typer.Context(context.command, parent=context)
+    with inner:
+        lab = open_lab(inner)
+        return lab, choose(lab.topology, names) if names else made_clusters(lab, lab.topology.clusters), PACE.get()

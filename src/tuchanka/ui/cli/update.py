@@ -1,0 +1,114 @@
+"""``tuchanka update`` and ``reboot``: newer packages and kernels, without a longer outage than a switchover's."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from typing import Annotated
+
+import typer
+
+from tuchanka.errors import InputError
+from tuchanka.machines.systems.debian import Change
+from tuchanka.manage.operations import update as rolling_update
+from tuchanka.manage.operations.outage import Gap
+from tuchanka.manage.operations.reboot import refuse_without_spare_vote
+from tuchanka.ui.cli.context import held_deployment, run
+from tuchanka.ui.cli.operations import words
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.progress import TerminalProgress
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.command()(update)
+    app.command()(reboot)
+
+
+def update(
+    context: typer.Context,
+    cluster: Annotated[str, typer.Argument(help="A cluster.")],
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list the packages of each node.")] = False,
+    reboot: Annotated[bool, typer.Option("--reboot", help="Reboot each machine after its packages.")] = False,
+    witness: Annotated[bool, typer.Option("--witness", help="Update the witness, too, as the last one.")] = False,
+) -> None:
+    """Upgrade the packages of a cluster, node by node, the primary last: [bold]tuchanka update tuchanka2[/]."""
+    with held_deployment(context) as lab, TerminalProgress() as progress:
+        chosen = lab.topology.cluster(cluster)
+        voters = [lab.topology.witness.name] if chosen.witness and lab.topology.witness else []
+        included, skipped = (voters, []) if witness else ([], voters)
+        gaps: dict[str, Gap] = {}
+        nodes = run(rolling_update.plan_update(lab, chosen, progress, reboot=reboot))
+        due = run(rolling_update.find_reboots_due(lab, included)) if reboot else []
+        others = {name: run(rolling_update.plan_witness(lab, name, progress)) for name in included}
+        others = {name: changes for name, changes in others.items() if changes or name in due}
+        if nodes and not dry_run:
+            gaps = run(rolling_update.update(lab, chosen, nodes, progress, reboot=reboot))
+        for name in () if dry_run else others:
+            run(rolling_update.update_witness(lab, name, progress, reboot=reboot))
+        due = run(rolling_update.find_reboots_due(lab, [*(node.name for node in chosen.nodes), *included]))
+    planned = nodes | others
+    if settings(context).json:
+        show_json(
+            {
+                "cluster": cluster,
+                "nodes": {node: [asdict(change) for change in changes] for node, changes in planned.items()},
+                "instances": {name: asdict(gap) for name, gap in gaps.items()},
+                "needs_reboot": due,
+                "skipped": skipped,
+            }
+        )
+    else:
+        _show_update(cluster, planned, gaps, dry_run=dry_run)
+        for name in due:
+            show(f"{name} needs a reboot: run 'tuchanka reboot {name}'")
+        for name in skipped:
+            show(f"the witness {name} was left out: --witness includes it")
+    if any(gap.lost for gap in gaps.values()):
+        raise typer.Exit(1)
+
+
+def _show_update(
+    cluster: str, planned: Mapping[str, Sequence[Change]], gaps: Mapping[str, Gap], *, dry_run: bool
+) -> None:
+    if not planned:
+        show(f"{cluster}: every package is up to date")
+    elif dry_run:
+        for node, changes in planned.items():
+            show(f"{node}: {len(changes)} packages")
+            for change in changes:
+                show(f"  {change.package}  {change.old or 'new'} → {change.new}")
+    else:
+        show(f"{cluster}: {', '.join(planned)} updated, in this order")
+        for name, gap in gaps.items():
+            show(f"  {name}: {words(gap)}")
+
+
+def reboot(
+    context: typer.Context,
+    node: Annotated[str, typer.Argument(help="A node, or the witness.")],
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that the cluster can spare it.")] = False,
+) -> None:
+    """Reboot a node while the others serve, and bring it back: [bold]tuchanka reboot tuchanka2a[/]."""
+    with held_deployment(context) as lab, TerminalProgress() as progress:
+        topology, gaps = lab.topology, dict[str, Gap]()
+        if topology.is_node(node):
+            cluster = topology.cluster_of(node)
+            if dry_run:
+                run(lab.stack_of(cluster).plan_absence(lab, cluster, node))
+            else:
+                gaps = run(rolling_update.reboot_node(lab, cluster, node, progress))
+        elif topology.machine(node) != topology.witness:
+            raise InputError("is neither a node nor the witness", where=node, hint="use 'shut-down' and 'power-on'")
+        elif dry_run:
+            run(refuse_without_spare_vote(lab, node))
+        else:
+            run(rolling_update.reboot_witness(lab, node, progress))
+    if settings(context).json:
+        instances = {name: asdict(gap) for name, gap in gaps.items()}
+        show_json({"node": node, "rebooted": not dry_run, "instances": instances})
+    else:
+        show(f"{node} can be rebooted now" if dry_run else f"{node} was rebooted, and takes part again")
+        for name, gap in gaps.items():
+            show(f"  {name}: {words(gap)}")
+    if any(gap.lost for gap in gaps.values()):
+        raise typer.Exit(1)

@@ -1,0 +1,116 @@
+"""``tuchanka upgrade``: an instance to a newer major version."""
+
+import time
+from dataclasses import asdict
+from typing import Annotated, Literal
+
+import typer
+from rich.text import Text
+
+from tuchanka.cluster.deployment.folder import version_key
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.manage.operations import upgrade as upgrading
+from tuchanka.manage.operations.upgrade import UpgradeWish
+from tuchanka.ui.cli.context import held_deployment, run
+from tuchanka.ui.cli.moves import show_comparison
+from tuchanka.ui.cli.operations import words
+from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.progress import TerminalProgress
+
+NO_WAY_BACK = (
+    "stop {name} and turn its data into PostgreSQL {new}'s; after the first write there is no way back to {old}"
+)
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command()(upgrade)
+
+
+def upgrade(
+    context: typer.Context,
+    instance: Annotated[str, typer.Argument(help="An instance.")],
+    to: Annotated[int, typer.Option(help="The new major version of PostgreSQL.")],
+    method: Annotated[
+        Literal["logical", "physical", "link"],
+        typer.Option(
+            help="logical: copy the rows while it serves, with a way back. physical: the same, but with a first copy "
+            "of the data files, for big ones from 17 on. link: pg_upgrade --link, without a way back."
+        ),
+    ] = "logical",
+    budget: Annotated[
+        float, typer.Option(help="Time limit of the cutover in seconds; beyond it, the old version goes on.")
+    ] = 2.0,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether it can be done.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Don't ask.")] = False,
+) -> None:
+    """Upgrade an instance to a newer major version: [bold]tuchanka upgrade shop1 --to 17[/]."""
+    with held_deployment(context) as lab:
+        cluster = lab.topology.cluster_with_instance(instance)
+        wish = UpgradeWish(cluster, cluster.instance(instance), to, method, budget)
+        if not settings(context).json:
+            by_hand = run(upgrading.find_set_by_hand(lab, wish))
+            for line in by_hand.kept:
+                show(f"set by hand, and kept: {line}")
+            for line in by_hand.left:
+                show(Text(f"set by hand, and not taken along: {line}", "yellow"))
+        if method == "link":
+            _by_link(context, lab, wish, dry_run=dry_run, yes=yes)
+        elif dry_run:
+            with TerminalProgress() as progress:
+                run(upgrading.check_online(lab, wish, progress))
+            show(f"{instance} can be upgraded to {to} while it serves")
+        else:
+            _online(context, lab, wish)
+
+
+def _by_link(context: typer.Context, lab: Deployment, wish: UpgradeWish, *, dry_run: bool, yes: bool) -> None:
+    began = time.monotonic()
+    with TerminalProgress() as progress:
+        plan = run(upgrading.plan_link(lab, wish, progress))
+    name, old, to = wish.instance.name, plan.upgrade.old, wish.to
+    if plan.lost and not settings(context).json:
+        show(f"pg_upgrade doesn't bring along from {old}: {', '.join(plan.lost)}")
+    if dry_run:
+        run(upgrading.drop_link(lab, plan))
+        show(f"{name} can be upgraded from {old} to {to}, on {plan.upgrade.node}")
+        return
+    try:
+        sure(NO_WAY_BACK.format(name=name, old=old, new=to), yes=yes or plan.upgrade.begun)
+    except BaseException:
+        run(upgrading.drop_link(lab, plan))
+        raise
+    with TerminalProgress() as progress:
+        gap = run(upgrading.upgrade_by_link(lab, plan, progress))
+    took = round(time.monotonic() - began, 1)
+    if settings(context).json:
+        show_json({"instance": name, "from": old, "to": to, "seconds": took, **(asdict(gap) if gap else {})})
+    else:
+        show(f"{name}: PostgreSQL {old} → {to} in {took} s" + (f", {words(gap)}" if gap else ""))
+        _remind(wish)
+    if gap is not None and gap.lost:
+        raise typer.Exit(1)
+
+
+def _online(context: typer.Context, lab: Deployment, wish: UpgradeWish) -> None:
+    began, name = time.monotonic(), wish.instance.name
+    with TerminalProgress() as progress:
+        done = run(upgrading.upgrade_online(lab, wish, progress))
+    (_, handed), gap = done.result, done.gap
+    took = round(time.monotonic() - began, 1)
+    if settings(context).json:
+        compared = {"rows": handed.rows, "differences": list(map(str, handed.differences))}
+        show_json({"instance": name, "to": wish.to, "seconds": took, **(asdict(gap) if gap else {}), **compared})
+    else:
+        show(f"{name}: PostgreSQL {wish.to} serves, {took} s" + (f", {words(gap)}" if gap else ""))
+        show_comparison(handed.rows, handed.differences)
+        show(f"  back: 'tuchanka move back {name}'; to remove it: 'tuchanka move finish {name}'")
+        _remind(wish)
+    if handed.differences or (gap is not None and gap.lost):
+        raise typer.Exit(1)
+
+
+def _remind(wish: UpgradeWish) -> None:
+    key = version_key(wish.cluster.name, wish.instance.name)
+    show(f"  write it into your own topology file, too: {key} = {wish.to}")

@@ -1,0 +1,93 @@
+"""``tuchanka watchdog``: what the watchdogs of servers are, and how late they reset."""
+
+from collections.abc import Sequence
+from dataclasses import asdict
+from typing import Annotated
+
+import typer
+from rich.table import Table
+from rich.text import Text
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.watchdogs import factors_of, read_record
+from tuchanka.errors import InputError
+from tuchanka.manage.apply import watchdog_rules as rules
+from tuchanka.manage.apply import watchdogs
+from tuchanka.manage.apply.apply import settle
+from tuchanka.manage.apply.watchdog_rules import NodeWatchdog
+from tuchanka.ui.cli.context import held_deployment, open_made, read_topology, run
+from tuchanka.ui.cli.options import settings, worded
+from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.progress import TerminalProgress
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    app.command("watchdog")(show_watchdogs)
+
+
+def show_watchdogs(
+    context: typer.Context,
+    measure: Annotated[
+        str | None,
+        typer.Option("--measure", metavar="NODE", help="Have this standby's node reset.", show_default="none"),
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that it can be measured.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+) -> None:
+    """Show the watchdogs of servers, or time a reset: [bold]tuchanka watchdog --measure pg2[/].
+
+    The exit status is 1 if a watchdog can't be used, or is slower than the timeouts allow for.
+    """
+    topology, _ = read_topology(context)
+    if not topology.on_servers:
+        hint = "machine.watchdog_factor sets how late it resets"
+        raise InputError("a lab's watchdog needs no measurement", where=topology.source, hint=hint)
+    if measure is None:
+        _report(context, open_made(context))
+        return
+    with held_deployment(context) as servers:
+        with TerminalProgress() as progress:
+            run(settle(servers, progress, only_wait=dry_run))
+            absence = run(watchdogs.plan_measurement(servers, measure))
+        if not dry_run:
+            sure(f"reset {measure} without a shutdown", yes=yes)
+            with TerminalProgress() as progress:
+                run(watchdogs.measure_standby(servers, measure, absence, progress))
+        elif not settings(context).json:
+            show(f"{measure} can be measured now")
+        _report(context, servers)
+
+
+def _report(context: typer.Context, servers: Deployment) -> None:
+    topology, found = servers.topology, run(watchdogs.rate_watchdogs(servers))
+    applied, needed = factors_of(topology), rules.needed_factors(topology, found, read_record(servers.path).applied)
+    used = [node.name for cluster in topology.clusters if rules.uses_watchdogs(cluster) for node in cluster.nodes]
+    silent = [name for name in used if name not in {watchdog.node for watchdog in found}]
+    conflicts = [
+        conflict for watchdog in found for conflict in rules.find_conflicts(topology, watchdog, is_bare=False)
+    ]
+    notes = [*conflicts, *rules.explain_factors(topology, found, applied, needed)]
+    if settings(context).json:
+        clusters = {name: {"applied_factor": applied[name], "needed_factor": needed[name]} for name in applied}
+        nodes, warnings = [asdict(watchdog) for watchdog in found], [asdict(note) for note in notes]
+        show_json({"nodes": nodes, "silent": silent, "clusters": clusters, "warnings": warnings})
+    else:
+        show(_table(found, silent) if used else "no cluster uses a watchdog")
+        for note in notes:
+            show(Text(f"{note.where}: {note.what}\n  {worded(settings(context), note.hint)}"))
+    if conflicts or any(rules.is_too_short(topology, name, applied[name], needed[name]) for name in applied):
+        raise typer.Exit(1)
+    if silent:
+        raise typer.Exit(3)
+
+
+def _table(found: Sequence[NodeWatchdog], silent: Sequence[str]) -> Table:
+    table = Table("node", "watchdog", "factor", "basis", "last measured")
+    for watchdog in found:
+        measured = f"{watchdog.measurement.summary}, {watchdog.measurement.date}" if watchdog.measurement else ""
+        identity = Text(watchdog.device.identity if watchdog.device else "none")
+        table.add_row(watchdog.node, identity, f"{watchdog.factor:g}", watchdog.basis or "", measured)
+    for name in silent:
+        table.add_row(name, "no answer")
+    return table

@@ -1,0 +1,174 @@
+"""Two runs beside each other: is a median greater, can so few trials say so, and which helpers differ? Pure."""
+
+import math
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from itertools import product
+
+from tuchanka.measure.events import RunStarted
+from tuchanka.ui.report.groups import (
+    ENOUGH,
+    Group,
+    Interval,
+    Key,
+    Spread,
+    difference_interval,
+    pools,
+)
+from tuchanka.ui.report.runs import Report, Run
+from tuchanka.ui.report.wording import seconds, signed
+
+
+@dataclass(frozen=True, slots=True)
+class Difference:
+    """The write reactions (seconds) of one kind of trial in two runs; None where a run has no such trial.
+
+    ``change`` is by how much the second median is greater, ``ratio`` how many times as great it is (None where one of
+    them is infinite, or the first 0); ``meaning`` says in words what that shows.
+    """
+
+    key: Key
+    before: Group | None
+    after: Group | None
+    before_spread: Spread | None
+    after_spread: Spread | None
+    change: float | None
+    ratio: float | None
+    interval: Interval | None
+    meaning: str
+    tone: str = ""  # "good": the second is faster, "bad": it is slower
+
+
+def differences(report: Report) -> tuple[Difference, ...]:
+    """Return every later run beside the first; nothing where the report doesn't compare."""
+    if not report.compare:
+        return ()
+    first, *others = ({_kind(group.key): group for group in groups} for groups in pools(report))
+    names = [run.name for run in report.runs[1:]]
+    return tuple(
+        _difference(replace(kind, run=name), first.get(before), other.get(after))
+        for name, other in zip(names, others, strict=True)
+        for kind, before, after in _beside(first, other)
+    )
+
+
+def _beside(first: Mapping[Key, Group], other: Mapping[Key, Group]) -> Iterator[tuple[Key, Key, Key]]:
+    """Yield what stands beside each other, and what to call it: what is of one kind.
+
+    Where the two runs have no cluster in common, as a lab and a cluster that was measured by its connection string,
+    the same fault of different clusters does.
+    """
+    if {one.cluster for one in first} & {one.cluster for one in other}:
+        yield from ((kind, kind, kind) for kind in sorted({*first, *other}))
+        return
+    for fault, role in sorted({(one.fault, one.role) for one in (*first, *other)}):
+        nobody = Key("", fault, role)
+        befores = [one for one in sorted(first) if (one.fault, one.role) == (fault, role)] or [nobody]
+        afters = [one for one in sorted(other) if (one.fault, one.role) == (fault, role)] or [nobody]
+        for before, after in product(befores, afters):
+            name = " and ".join(filter(None, (before.cluster, after.cluster)))
+            yield Key(name, fault, role), before, after
+
+
+def _kind(key: Key) -> Key:
+    return Key(key.cluster, key.fault, key.role)
+
+
+def _difference(key: Key, before: Group | None, after: Group | None) -> Difference:
+    one, two = before.writes if before else (), after.writes if after else ()
+    first, second = before.write_spread if before else None, after.write_spread if after else None
+    change = ratio = None
+    if first and second and math.isfinite(first.median) and math.isfinite(second.median):
+        change = second.median - first.median
+        ratio = second.median / first.median if first.median else None
+    interval = difference_interval(one, two)
+    meaning, tone = _meaning(first, second, interval)
+    return Difference(key, before, after, first, second, change, ratio, interval, meaning, tone)
+
+
+def _meaning(first: Spread | None, second: Spread | None, interval: Interval | None) -> tuple[str, str]:
+    if first is None or second is None:
+        return "only in one of the two", ""
+    if first.never or second.never:
+        return f"writes never came back in {first.never} and {second.never} trials", ""
+    if interval is None:
+        return f"not enough trials: {first.count} and {second.count}; it takes {ENOUGH} of each", ""
+    low, high = interval
+    if low > 0:
+        return f"slower, by {seconds(low)} to {seconds(high)}", "bad"
+    if high < 0:
+        return f"faster, by {seconds(-high)} to {seconds(-low)}", "good"
+    return f"no difference shown: {signed(low)} to {signed(high)}", ""
+
+
+# Which helpers were on in one run and off in another: the runs' differences are their gain.
+
+
+@dataclass(frozen=True, slots=True)
+class HelperGain:
+    """A later run beside the first: the helpers that are on only in the one or in the other.
+
+    ``recorded`` is False where one history doesn't say which were on; ``besides`` is what else differs between the
+    runs, so that the helpers alone don't account for the differences.
+    """
+
+    first: str
+    later: str
+    only_first: tuple[str, ...]
+    only_later: tuple[str, ...]
+    besides: tuple[str, ...] = ()
+    recorded: bool = True
+
+    def __str__(self) -> str:
+        """Return it as a sentence or two."""
+        if not self.recorded:
+            return f"Not every history says which helpers were on: what {self.later} has of them is not known."
+        sides = ((self.only_first, self.first, self.later), (self.only_later, self.later, self.first))
+        told = "; ".join(f"on in {one}, off in {other}: {', '.join(names)}" for names, one, other in sides if names)
+        whose = "this helper gains" if len(self.only_first + self.only_later) == 1 else "these helpers gain together"
+        if self.only_first and self.only_later:
+            whose = "the one set of helpers gains over the other"
+        also = f", as far as it is not due to what else differs: {', '.join(self.besides)}" if self.besides else ""
+        return f"Helpers {told}. The differences are what {whose}{also}."
+
+
+def helper_gains(report: Report) -> tuple[HelperGain, ...]:
+    """Return every later run whose helpers aren't known to be those of the first; nothing where none is compared."""
+    if not report.compare:
+        return ()
+    first, *others = report.runs
+    labs = [other for other in others if all(run.started and run.started.provider for run in (first, other))]
+    return tuple(_gain(first, other) for other in labs if _helpers(first) != _helpers(other))
+
+
+def _gain(first: Run, later: Run) -> HelperGain:
+    before, after = _helpers(first), _helpers(later)
+    return HelperGain(
+        first=first.name,
+        later=later.name,
+        only_first=_sorted(name for name, on in before.items() if on and not after.get(name)),
+        only_later=_sorted(name for name, on in after.items() if on and not before.get(name)),
+        besides=_besides(first.started, later.started),
+        recorded=bool(before and after),
+    )
+
+
+def _helpers(run: Run) -> dict[str, bool]:
+    return run.started.helpers if run.started else {}
+
+
+def _sorted(names: Iterable[str]) -> tuple[str, ...]:
+    return tuple(sorted(names))
+
+
+def _besides(first: RunStarted | None, later: RunStarted | None) -> tuple[str, ...]:
+    """Return what else of the runs differs."""
+    if first is None or later is None:
+        return ()
+    facts = {
+        "timing profile": (first.profile, later.profile),
+        "provider": (first.provider, later.provider),
+        "cores of the host": (first.cores, later.cores),
+        "versions": (first.versions, later.versions),
+    }
+    return tuple(name for name, (one, other) in facts.items() if one != other)

@@ -1,0 +1,170 @@
+"""Tables for the terminal: the trials, and where the time of each went. Pure."""
+
+from collections.abc import Sequence
+
+from rich.console import Group, RenderableType
+from rich.table import Table
+from rich.text import Text
+
+from tuchanka.measure.analysis.verdict import Verdict
+from tuchanka.ui.report.charts import phases
+from tuchanka.ui.report.compare import differences, helper_gains
+from tuchanka.ui.report.groups import groups_of
+from tuchanka.ui.report.measured import HEAD as OUTAGES
+from tuchanka.ui.report.measured import is_measured, measured
+from tuchanka.ui.report.runs import Report
+from tuchanka.ui.report.tables import LOAD_HEAD, LoadRow, fencing_line, group_rows, loads_of_groups, loads_of_trials
+from tuchanka.ui.report.transactions import summary
+from tuchanka.ui.report.wording import NONE, away, clean, count, ratio, seconds, signed, title
+
+# Broken by hand, so that the table fits a terminal of ordinary width.
+COLUMNS = (
+    "write\noutage",
+    "read\noutage",
+    "acknow-\nledged",
+    "lost",
+    "warned",
+    "unclear",
+    "two\nprimaries",
+    "healthy\nagain",
+)
+
+
+# More trials than this are shown by their kind: nobody reads a hundred rows.
+FEW = 10
+
+
+def results(report: Report) -> list[RenderableType]:
+    """Return what is printed of a report: every trial of few, the kinds of many; and the differences."""
+    if is_measured(report):
+        return [outages_table(report)]
+    few = len(report.verdicts) <= FEW and not report.compare
+    found = [trials_table(report.verdicts) if few else groups_table(report)]
+    loads = loads_of_trials(report.verdicts) if few else loads_of_groups(groups_of(report))
+    if loads:
+        found.append(load_table(loads))
+    if not report.compare:
+        found += map(Text, summary(judged for trial in report.trials for judged in trial.recorded.transactions))
+    return [*found, differences_table(report)] if report.compare else found
+
+
+def trials_table(verdicts: Sequence[Verdict]) -> RenderableType:
+    """Return a row per trial, and below it the problems of those that failed."""
+    table = Table(title="Trials", title_justify="left")
+    for column in ("#", "fault", "instance", "result"):
+        table.add_column(column)
+    for column in COLUMNS:
+        table.add_column(column, justify="right")
+    for one in verdicts:
+        table.add_row(
+            str(one.subject.trial),
+            Text(title(one)),
+            Text(clean(one.subject.instance)),
+            Text("recovered", "green") if one.recovered else Text("failed", "bold red"),
+            seconds(one.service.reaction_s),
+            seconds(one.service.read_reaction_s),
+            count(one.commits.acknowledged),
+            Text(count(one.commits.lost), "" if one.commits.lost == 0 else "bold red"),
+            Text(count(one.commits.warned), "" if one.commits.warned == 0 else "bold red"),
+            count(one.commits.indeterminate),
+            "never" if one.safety.dual_primary_s == 0 else Text(seconds(one.safety.dual_primary_s), "bold red"),
+            seconds(one.restoration.restored_s),
+        )
+    problems = [
+        Text(f"trial {one.subject.trial}: {clean(problem)}", "red") for one in verdicts for problem in one.problems
+    ]
+    return Group(table, *problems)
+
+
+def outages_table(report: Report) -> RenderableType:
+    """Return a row per outage of what was measured by its connection string, and below it what is wrong."""
+    seen = measured(report)
+    table = Table(title=seen.headline, title_justify="left")
+    for number, column in enumerate(OUTAGES):
+        table.add_column(column, justify="right" if 2 <= number < len(OUTAGES) - 1 else "left")
+    for one in seen.aways:
+        table.add_row(*map(Text, one.cells))
+    return Group(table if seen.aways else Text(seen.headline), *(Text(problem, "red") for problem in seen.problems))
+
+
+def load_table(loads: Sequence[LoadRow]) -> RenderableType:
+    """Return what clients got of the load."""
+    table = Table(title="Under load: acknowledged a second, and 99 of 100 answered within", title_justify="left")
+    table.add_column("trials")
+    for column in LOAD_HEAD:
+        table.add_column(column, justify="right")
+    for one in loads:
+        cells = zip(LOAD_HEAD, one.cells, strict=True)
+        harm = "" if one.safe else "bold red"
+        table.add_row(Text(one.name), *(Text(cell, harm if name == "lost" else "") for name, cell in cells))
+    return table
+
+
+def groups_table(report: Report) -> RenderableType:
+    """Return a row per kind of trial, and below it the trials that failed."""
+    table = Table(title=f"{len(report.verdicts)} trials", title_justify="left")
+    for column in ("cluster", "fault", "target"):
+        table.add_column(column)
+    for column in (
+        "trials",
+        "write outage\nmedian",
+        "95 % interval",
+        "worst",
+        "predicted",
+        "read outage\nmedian",
+        "lost",
+    ):
+        table.add_column(column, justify="right")
+    table.add_column("failed", justify="right")
+    for one in group_rows(groups_of(report)):
+        table.add_row(
+            *map(Text, (one.cluster, one.fault, one.target)),
+            *(one.trials, one.away, one.interval, one.worst, one.predicted, one.reads_away),
+            Text(one.lost, "" if one.safe else "bold red"),
+            Text(str(one.failed), "bold red" if one.failed else "green"),
+        )
+    failed = [one for one in report.verdicts if not one.recovered]
+    told = [Text(f"trial {one.subject.trial}, {title(one)}: {clean(one.problem)}", "red") for one in failed]
+    return Group(table, *told)
+
+
+def differences_table(report: Report) -> RenderableType:
+    """Return how the later runs differ from the first."""
+    table = Table(title=Text(f"compared with {clean(report.runs[0].name)}"), title_justify="left")
+    for column in ("run", "cluster", "fault", "target"):
+        table.add_column(column)
+    for column in ("before", "after", "difference", "ratio"):
+        table.add_column(column, justify="right")
+    table.add_column("what it shows")
+    for one in differences(report):
+        table.add_row(
+            *(Text(clean(name)) for name in (one.key.run, one.key.cluster, one.key.fault, one.key.role)),
+            away(one.before_spread),
+            away(one.after_spread),
+            NONE if one.change is None else signed(one.change),
+            ratio(one.ratio),
+            Text(clean(one.meaning), {"good": "green", "bad": "red"}.get(one.tone, "dim")),
+        )
+    return Group(*(Text(clean(str(one))) for one in helper_gains(report)), table)
+
+
+def has_phases(verdict: Verdict) -> bool:
+    """Say whether the cluster's reaction had any phase: it has none where writes went on and nobody was fenced."""
+    return bool(verdict.fencing) or any(found is not None for found in verdict.anatomy.seconds.values())
+
+
+def phases_table(verdict: Verdict) -> RenderableType:
+    """Return the phases of one trial, predicted and measured, and below them who was fenced, and how."""
+    table = Table(title=Text(f"Trial {verdict.subject.trial}: where the time went"), title_justify="left")
+    table.add_column("phase")
+    for column in ("predicted", "measured", "reached at"):
+        table.add_column(column, justify="right")
+    table.add_column("difference")
+    for row in phases.rows(verdict):
+        if not row.colour:
+            table.add_section()
+        table.add_row(
+            Text(row.name), row.predicted, row.measured, row.reached, Text(row.remark, "yellow" if row.off else "dim")
+        )
+    fenced = [Text(f"  {fencing_line(one)}", "" if one.well else "red") for one in verdict.fencing]
+    return Group(table, *fenced) if fenced else table

@@ -1,0 +1,266 @@
+"""Every figure of one trial, each with its remark, and the few that sum up a report. Pure."""
+
+from collections.abc import Sequence
+from statistics import median
+from typing import Any
+
+from tuchanka.measure.analysis.commits import LoadFigures
+from tuchanka.measure.analysis.verdict import Verdict
+from tuchanka.measure.events.journal import Fencing
+from tuchanka.ui.report.groups import may_still_be
+from tuchanka.ui.report.tables import load_in_short
+from tuchanka.ui.report.wording import (
+    NONE,
+    Figure,
+    clean,
+    count,
+    never,
+    seconds,
+    signed,
+    why_no_dual,
+    why_no_margin,
+    why_no_reaction,
+    why_no_read_reaction,
+    why_not_restored,
+    why_unknown_loss,
+)
+
+
+def details(verdict: Verdict) -> list[Figure]:
+    """Return every figure of a trial, in the order of its table."""
+    service, commits, safety = verdict.service, verdict.commits, verdict.safety
+    found = [
+        Figure("Write outage", seconds(service.reaction_s), why_no_reaction(verdict) or _longer(verdict)),
+        Figure(
+            "Read outage",
+            seconds(service.read_reaction_s),
+            why_no_read_reaction(verdict)
+            or ", ".join(f"{vip}: {seconds(value)}" for vip, value in service.read_reactions.items()),
+        ),
+        Figure("Commits acknowledged", count(commits.acknowledged), _uncounted(verdict)),
+        Figure(
+            "of these, lost",
+            count(commits.lost),
+            why_unknown_loss(verdict)
+            or (f"test writes {_ranges(verdict)}" if commits.lost else "each was found again"),
+            tone="bad" if commits.lost or commits.lost is None else "good",
+        ),
+        Figure(
+            "Commits unclear",
+            count(commits.indeterminate),
+            "sent, and never answered" + _there(commits.indeterminate_survived),
+        ),
+        Figure(
+            "Commits warned of",
+            count(commits.warned),
+            "acknowledged with a warning: perhaps on the primary alone" + _there(commits.warned_survived),
+            tone="bad" if commits.warned else "",
+        ),
+        Figure(
+            "Commits refused",
+            count(commits.refused),
+            f"the server said no, or could not be reached; at once for {seconds(service.refused_s)}, "
+            f"while clients hung for {seconds(service.hanging_s)}",
+        ),
+        Figure(
+            "Two primaries at once",
+            never(safety.dual_primary_s),
+            why_no_dual(verdict) or "as the nodes themselves said",
+            tone="bad" if safety.dual_primary_s or safety.dual_primary_s is None else "good",
+        ),
+        Figure("Margin between the primaries", _margin(verdict), why_no_margin(verdict) or _margin_bounds(verdict)),
+        Figure(
+            "One address on two nodes",
+            never(safety.vip_shared_s),
+            "",
+            tone="bad" if safety.vip_shared_s else "",
+        ),
+        Figure(
+            "Redundancy gone",
+            seconds(verdict.restoration.redundancy_s),
+            "until every standby streamed again, from the fault on",
+        ),
+        Figure(
+            "Healthy again",
+            seconds(verdict.restoration.restored_s),
+            why_not_restored(verdict) or "from the restore's start",
+        ),
+        Figure(
+            "Reads failed / stale",
+            f"{count(service.failed_reads)} / {count(service.stale_reads)}",
+            "" if service.oldest_read_s is None else f"oldest answer {seconds(service.oldest_read_s)} old",
+        ),
+    ]
+    if service.later_failed_reads or service.later_stale_reads:
+        value = f"{count(service.later_failed_reads)} / {count(service.later_stale_reads)}"
+        found.append(Figure("Reads failed / stale during the repair", value, later_reads(verdict)))
+    found += _load(verdict.load) if verdict.load else []
+    found += [_fenced(one) for one in verdict.fencing]
+    if service.reads_back:
+        found.append(
+            Figure("Reads went back", f"{count(service.reads_back)} times", "an older row than the read before")
+        )
+    if service.later_outages:
+        longest = f"the longest {_until(service.later_away_s)}"
+        found.append(Figure("Outages during the repair", count(service.later_outages), longest, tone="bad"))
+    late = f"{count(verdict.recording.recorder_late)} times late" if verdict.recording.recorder_late else "never late"
+    found.append(
+        Figure(
+            "The recorder itself",
+            late,
+            "" if verdict.recording.blind_s is None else f"longest pause {seconds(verdict.recording.blind_s)}",
+        )
+    )
+    return [Figure(one.name, one.value, clean(one.remark), one.tone) for one in found]
+
+
+def later_reads(verdict: Verdict) -> str:
+    """Return how long fresh reads were away while the cluster was repaired; empty where they weren't."""
+    away_s = verdict.service.later_reads_away_s
+    return "" if away_s == 0 else f"no fresh read {_until(away_s)} during the repair"
+
+
+def _until(away_s: float | None) -> str:
+    return "to the end" if away_s is None else f"for {seconds(away_s)}"
+
+
+def _load(load: LoadFigures) -> list[Figure]:
+    """Return what clients got of the load, and what became of its commits."""
+    within = "acknowledged a second, and 99 of 100 answered within"
+    return [
+        Figure("Load before the fault", load_in_short(load.before), within),
+        Figure("Load during the fault", load_in_short(load.during), f"until the service was stable again; {within}"),
+        Figure("Load during the repair", load_in_short(load.after), within),
+        Figure(
+            "Commits of the load, lost",
+            f"{count(load.lost)} of {count(load.acknowledged)}",
+            "nobody counted what is there"
+            if load.lost is None
+            else f"{count(load.indeterminate)} unclear{_there(load.indeterminate_survived)}; "
+            f"{count(load.refused)} refused",
+            tone="good" if load.lost == 0 else "bad",
+        ),
+    ]
+
+
+def _fenced(one: Fencing) -> Figure:
+    """Return who fenced whom, by what, how long that took and when it was asked for."""
+    name = f"{one.target} fenced by {one.by}"
+    asked = f"by {one.how or 'nobody knows what'}, asked for {seconds(one.requested)} after the fault"
+    words = f"{asked}; {one.words}" if one.words else asked
+    if one.ended is None:
+        return Figure(name, "never done", words, tone="bad")
+    if not one.well:
+        return Figure(name, "failed", words, tone="bad")
+    return Figure(name, f"after {seconds(one.seconds)}", words)
+
+
+def _ranges(verdict: Verdict) -> str:
+    """Return the lost sequence numbers as ranges, in order."""
+    return ", ".join(str(low) if low == high else f"{low}{NONE}{high}" for low, high in verdict.commits.lost_ranges)
+
+
+def _there(survived: int | None) -> str:
+    return "" if survived is None else f"; {survived} are there"
+
+
+def against(verdict: Verdict | None) -> str:
+    """Return what was predicted, where anything was."""
+    if verdict is None or verdict.predicted_s is None:
+        return ""
+    return f"{seconds(verdict.predicted_s)} predicted"
+
+
+def _longer(verdict: Verdict) -> str:
+    return ", ".join(filter(None, (verdict.service.noticed_late, against(verdict))))
+
+
+def _uncounted(verdict: Verdict) -> str:
+    if not verdict.commits.uncounted:
+        return ""
+    return f"{count(verdict.commits.uncounted)} of them after the count, while the cluster was repaired"
+
+
+def _margin(verdict: Verdict) -> str:
+    return NONE if verdict.safety.margin_s is None else signed(verdict.safety.margin_s)
+
+
+def _margin_bounds(verdict: Verdict) -> str:
+    told = "old one last seen as primary, new one first"
+    if verdict.safety.margin_least_s is None or verdict.safety.margin_most_s is None:
+        return told
+    return f"{told}; between {signed(verdict.safety.margin_least_s)} and {signed(verdict.safety.margin_most_s)}"
+
+
+# The summary for people in a hurry: few figures.
+
+
+def key_figures(verdicts: Sequence[Verdict], totals: dict[str, Any]) -> list[Figure]:
+    """Return what people in a hurry read below the headline. ``totals`` as in ``summary.totals``."""
+    single = verdicts[0] if len(verdicts) == 1 else None
+    lost, dual = totals["lost"], totals["dual_primary_s"]
+    judged = sum(one.commits.acknowledged - one.commits.uncounted for one in verdicts)
+    failed = int(totals["failed"] or 0)
+    alike = len({(one.subject.cluster, one.subject.fault, one.subject.target_role) for one in verdicts}) == 1
+    return [
+        _reaction(
+            "read outage",
+            [one.service.read_reaction_s for one in verdicts],
+            _of_reads(single) if single else "",
+            alike=alike,
+        ),
+        Figure(
+            "acknowledged commits lost",
+            f"{NONE} of {count(judged)}" if lost is None else f"{count(int(lost))} of {count(judged)}",
+            "not every trial's commits were counted" if lost is None else _no_proof(lost, len(verdicts)),
+            tone="good" if lost == 0 else "bad",
+        ),
+        *([_of_load(totals["load"])] if totals["load"] else []),
+        Figure(
+            "two primaries at once",
+            never(dual),
+            "the nodes were not asked in every trial" if dual is None else "as the nodes themselves said",
+            tone="good" if dual == 0 else "bad",
+        ),
+        Figure(
+            "recovered",
+            ("yes" if single.recovered else "no") if single else f"{len(verdicts) - failed} of {len(verdicts)}",
+            f"healthy {seconds(single.restoration.restored_s)} after the restore began"
+            if single and single.restoration.restored_s is not None
+            else "",
+            tone="bad" if failed or not verdicts else "good",
+        ),
+    ]
+
+
+def _of_reads(verdict: Verdict) -> str:
+    """Return whose figure it is, and that the repair took reads away as well, where it did."""
+    later = later_reads(verdict)
+    return (why_no_read_reaction(verdict) or "the slowest standby VIP") + (f"; {later}" if later else "")
+
+
+def _of_load(load: dict[str, int | None]) -> Figure:
+    """Return what became of the commits of a load beside the heartbeat."""
+    lost = load["lost"]
+    remark = "not every trial's were counted" if lost is None else ""
+    value = f"{count(lost)} of {count(load['acknowledged'])}"
+    return Figure("acknowledged commits of the load lost", value, remark, tone="good" if lost == 0 else "bad")
+
+
+def _no_proof(lost: float, trials: int) -> str:
+    """Return what none lost in a few trials leaves open."""
+    if lost or trials == 1:
+        return ""
+    return f"in none of {trials} trials: up to {100 * may_still_be(trials):.0f} % of such trials may still lose some"
+
+
+def _reaction(name: str, values: Sequence[float | None], remark: str, *, alike: bool) -> Figure:
+    """Return the median of what is alike; of trials of different kinds only the longest says something."""
+    known = [value for value in values if value is not None]
+    if not known:
+        return Figure(name, NONE, remark or f"no {name}")
+    if len(values) == 1:
+        return Figure(name, seconds(known[0]), remark)
+    if alike:
+        return Figure(name, seconds(median(known)), f"median; the worst {seconds(max(known))}")
+    return Figure(f"longest {name}", seconds(max(known)), "over all kinds of trial")

@@ -1,0 +1,228 @@
+"""Trials of one kind together: the same cluster, fault and role of the target; and what a few say about all. Pure.
+
+A value is in seconds, 0 where there was no outage, and infinite where the service never came back: leaving either
+out would make a cluster look better or worse than it is.
+"""
+
+import math
+import random
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cache
+from statistics import median, quantiles
+
+from tuchanka.measure.analysis.verdict import AnatomySum, sum_phases
+from tuchanka.ui.report.other_systems import OtherFigure
+from tuchanka.ui.report.runs import Report, ReportedTrial
+
+# With fewer values than this no interval can hold the median of all with 95 %: of 4 values even the whole range, from
+# the least to the worst, holds it only in 1 - 2 * (1/2)^4 = 88 % of all cases (of 5 in 94 %).
+ENOUGH = 5
+LEVEL = 0.95
+RESAMPLES = 2000
+SEED = 20140929
+
+Interval = tuple[float, float]
+
+
+@dataclass(frozen=True, slots=True)
+class Spread:
+    """A sample in short: seconds. ``low`` and ``high`` are the quartiles; ``interval`` is that of the median.
+
+    ``away`` is how many values aren't 0, ``never`` how many are infinite.
+    """
+
+    count: int
+    away: int
+    never: int
+    median: float
+    low: float
+    high: float
+    least: float
+    worst: float
+    interval: Interval | None
+
+
+def spread(values: Sequence[float]) -> Spread | None:
+    """Return the sample in short; None where it is empty."""
+    if not values:
+        return None
+    low, high = _quartiles(values)
+    return Spread(
+        count=len(values),
+        away=sum(1 for one in values if one > 0),
+        never=sum(1 for one in values if math.isinf(one)),
+        median=median(values),
+        low=low,
+        high=high,
+        least=min(values),
+        worst=max(values),
+        interval=median_interval(values),
+    )
+
+
+def may_still_be(trials: int) -> float:
+    """Return the share that something may still have although none of so many trials showed it, with 95 %.
+
+    A share p is missed by all of them with the probability (1 - p)^trials; this is the p where that is 5 %. Source:
+    the exact form of the "rule of three", Clopper and Pearson's upper bound for nothing seen.
+    """
+    return 1 - math.pow(1 - LEVEL, 1 / trials)
+
+
+def median_interval(values: Sequence[float]) -> Interval | None:
+    """Return the 95 % bootstrap interval (percentile method) of the median; None where there are too few values."""
+    if len(values) < ENOUGH:
+        return None
+    return _middle(_medians(values, SEED))
+
+
+def difference_interval(before: Sequence[float], after: Sequence[float]) -> Interval | None:
+    """Return the 95 % bootstrap interval of how much greater the median of ``after`` is than that of ``before``.
+
+    None where there are too few values in one of them, or one is infinite: then there is no difference.
+    """
+    if min(len(before), len(after)) < ENOUGH or not all(map(math.isfinite, (*before, *after))):
+        return None
+    firsts, seconds = _medians(before, SEED), _medians(after, SEED + 1)
+    return _middle([second - first for first, second in zip(firsts, seconds, strict=True)])
+
+
+def _medians(values: Sequence[float], seed: int) -> list[float]:
+    """Return the medians of as many samples as RESAMPLES, drawn from the values with replacement."""
+    ordered = sorted(values)
+    return [(ordered[low] + ordered[high]) / 2 for low, high in _in_the_middle(len(values), seed)]
+
+
+@cache
+def _in_the_middle(size: int, seed: int) -> tuple[tuple[int, int], ...]:
+    """Draw the samples once for each size, and return the places of the two values in the middle of each."""
+    chance = random.Random(seed)  # noqa: S311 - draws a sample, keeps no secret
+    drawn = (sorted(chance.choices(range(size), k=size)) for _ in range(RESAMPLES))
+    return tuple((one[(size - 1) // 2], one[size // 2]) for one in drawn)
+
+
+def _middle(found: list[float]) -> Interval:
+    """Return the bounds of the LEVEL in the middle."""
+    ordered = sorted(found)
+    outside = math.floor(len(ordered) * (1 - LEVEL) / 2)
+    return ordered[outside], ordered[-1 - outside]
+
+
+def _quartiles(values: Sequence[float]) -> Interval:
+    """Return the quartiles; between a finite and an infinite value nothing is interpolated."""
+    if len(values) == 1:
+        return values[0], values[0]
+    if all(map(math.isfinite, values)):
+        first, _, third = quantiles(values, n=4, method="inclusive")
+        return first, third
+    ordered = sorted(values)
+    last = len(ordered) - 1
+    return ordered[last // 4], ordered[math.ceil(last * 3 / 4)]
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Key:
+    """What the trials of a group have in common. ``run`` is empty where the runs are pooled."""
+
+    cluster: str
+    fault: str
+    role: str
+    run: str = ""
+
+    @property
+    def target(self) -> str:
+        """The role that was hit, and in which run, where each is on its own."""
+        return f"{self.role}, {self.run}" if self.run else self.role
+
+
+@dataclass(frozen=True, slots=True)
+class Group:
+    """Trials of one kind. ``writes`` and ``reads`` are the reactions, in seconds, of those that have one.
+
+    ``write_spread`` and ``read_spread`` are the same in short. ``lost`` is None where one trial's loss is unknown;
+    ``judged`` is how many acknowledged commits were looked for.
+    """
+
+    key: Key
+    trials: tuple[ReportedTrial, ...]
+    writes: tuple[float, ...]
+    reads: tuple[float, ...]
+    write_spread: Spread | None
+    read_spread: Spread | None
+    lost: int | None
+    judged: int
+    failed: int
+    anatomy: AnatomySum
+
+    @property
+    def predicted_s(self) -> float | None:
+        """The reaction that was predicted."""
+        return self.anatomy.whole.predicted_s
+
+
+def figures_elsewhere(report: Report, group: Group) -> list[OtherFigure | None]:
+    """Return each other system's figure for this kind of trial."""
+    return [one.of(group.key.cluster, group.key.fault, group.key.role) for one in report.other_systems]
+
+
+def groups_of(report: Report) -> tuple[Group, ...]:
+    """Return the groups of a report, ordered by cluster, fault, role and run."""
+    return tuple(group for run in pools(report) for group in run)
+
+
+def pools(report: Report) -> tuple[tuple[Group, ...], ...]:
+    """Return the groups: of all runs together, or of each run in a comparison."""
+    if report.compare:
+        return tuple(_grouped(run.trials, run.name) for run in report.runs)
+    return (_grouped(report.trials, ""),)
+
+
+def _grouped(trials: Sequence[ReportedTrial], run: str) -> tuple[Group, ...]:
+    found: dict[Key, list[ReportedTrial]] = {}
+    for trial in trials:
+        one = trial.verdict
+        found.setdefault(Key(one.subject.cluster, one.subject.fault, one.subject.target_role, run), []).append(trial)
+    return tuple(_group(key, found[key]) for key in sorted(found))
+
+
+def _group(key: Key, trials: list[ReportedTrial]) -> Group:
+    verdicts = [trial.verdict for trial in trials]
+    lost = [one.commits.lost for one in verdicts]
+    known = [one for one in lost if one is not None]
+    writes = tuple(value for value in map(write_reaction, trials) if value is not None)
+    reads = tuple(value for value in map(read_reaction, trials) if value is not None)
+    return Group(
+        key=key,
+        trials=tuple(trials),
+        writes=writes,
+        reads=reads,
+        write_spread=spread(writes),
+        read_spread=spread(reads),
+        lost=sum(known) if len(known) == len(lost) else None,
+        judged=sum(one.commits.acknowledged - one.commits.uncounted for one in verdicts),
+        failed=sum(1 for one in verdicts if not one.recovered),
+        anatomy=sum_phases(verdicts)[0],
+    )
+
+
+def write_reaction(trial: ReportedTrial) -> float | None:
+    """Return how long writes were away: 0 if never, infinite if they didn't come back.
+
+    None where nothing was injected.
+    """
+    if trial.recorded.injected is None:
+        return None
+    if trial.verdict.service.reaction_s is not None:
+        return trial.verdict.service.reaction_s
+    return math.inf if trial.verdict.service.outages else 0.0
+
+
+def read_reaction(trial: ReportedTrial) -> float | None:
+    """Return how long fresh reads were away, as ``write_reaction`` does; None, too, if nothing was read."""
+    verdict = trial.verdict
+    if trial.recorded.injected is None or not verdict.service.read_reactions:
+        return None
+    if verdict.service.read_reaction_s is not None:
+        return verdict.service.read_reaction_s
+    return math.inf if verdict.service.reads_lost else 0.0

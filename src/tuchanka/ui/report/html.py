@@ -1,0 +1,295 @@
+"""``report.html``: one page that needs nothing but itself. Pure, but for the names of the evidence's files."""
+
+import math
+import os
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import groupby
+from urllib.parse import quote
+
+import jinja2
+from markupsafe import Markup
+
+from tuchanka.measure.analysis.verdict import Verdict
+from tuchanka.measure.events import WORDS
+from tuchanka.svg import element
+from tuchanka.ui.diagram.draw import svg
+from tuchanka.ui.diagram.plan import planned
+from tuchanka.ui.report import wording
+from tuchanka.ui.report.charts import phases
+from tuchanka.ui.report.charts.distributions import distribution_chart
+from tuchanka.ui.report.charts.outage import outage_chart
+from tuchanka.ui.report.charts.timeline import definitions, overview, timeline
+from tuchanka.ui.report.compare import Difference, differences, helper_gains
+from tuchanka.ui.report.details import details, key_figures
+from tuchanka.ui.report.groups import Group, figures_elsewhere, groups_of
+from tuchanka.ui.report.measured import HEAD, MEANS, is_measured, measured
+from tuchanka.ui.report.other_systems import OtherFigure
+from tuchanka.ui.report.runs import Report, ReportedTrial
+from tuchanka.ui.report.story import Story, story
+from tuchanka.ui.report.summary import totals
+from tuchanka.ui.report.tables import (
+    LOAD_HEAD,
+    LOAD_NOTE,
+    GroupRow,
+    fencing_line,
+    fencing_rows,
+    group_rows,
+    loads_of_groups,
+    tally,
+)
+from tuchanka.ui.report.transactions import Transactions, transactions
+from tuchanka.ui.report.wording import Figure, clean, count, seconds, title, why_no_reaction
+
+# So few trials are read one after the other: they lie open.
+OPEN = 5
+# On a page with more trials than this, for its size, those that recovered have only the chart around the fault.
+SHORT = 150
+
+_ENVIRONMENT = jinja2.Environment(
+    loader=jinja2.PackageLoader("tuchanka.ui.report"),
+    autoescape=True,
+    undefined=jinja2.StrictUndefined,
+    trim_blocks=True,
+    lstrip_blocks=True,
+)
+_SECONDS = re.compile(r"(?<![\w.-])(\d+(?:\.\d+)? s)\b")
+
+
+def _with_figure(headline: str) -> Markup:
+    """Return a headline whose last time is large; no line breaks before a unit."""
+    pieces = _SECONDS.split(headline)
+    return Markup().join(
+        element("strong" if number == len(pieces) - 2 else "span", piece) if number % 2 else piece
+        for number, piece in enumerate(pieces)
+    )
+
+
+_ENVIRONMENT.filters["with_figure"] = _with_figure
+_ENVIRONMENT.globals |= {"figures": wording, "WORDS": WORDS, "colour": phases.colour}
+_STATIC = jinja2.Environment(loader=jinja2.PackageLoader("tuchanka.ui.report", "static"), autoescape=False)  # noqa: S701 - our own style sheet, no values in it
+
+_STACKS = re.compile(r'(<table class="[^"]*\bstacks\b.*?</thead>)(.*?</table>)', re.DOTALL)
+_HEADING = re.compile(r"<th[^>]*>(.*?)</th>", re.DOTALL)
+_ROW, _CELL, _TAG = re.compile(r"<tr.*?</tr>", re.DOTALL), re.compile(r"<t[dh](?=[ >])"), re.compile(r"<[^>]*>")
+
+
+@dataclass(frozen=True, slots=True)
+class _Cluster:
+    """What the template shows of one cluster."""
+
+    name: str
+    rows: list[GroupRow]
+    distributions: Markup | None
+    anatomy: Markup | None
+    offs: list[phases.Off]
+    points: tuple[list[str], list[tuple[Group, list[str]]]]
+    picture: Markup | None
+
+
+@dataclass(frozen=True, slots=True)
+class _Shown:
+    """What the template shows of one trial."""
+
+    verdict: Verdict
+    title: str
+    source: str
+    chart: Markup | None
+    overview: Markup | None
+    bars: Markup | None
+    rows: list[phases.Row]
+    points: list[tuple[str, str]]
+    fenced: list[tuple[bool, str]]
+    figures: list[Figure]
+    evidence: list[tuple[str, str]]
+    story: Story
+    transactions: list[Transactions]
+
+
+def render_html(report: Report) -> str:
+    """Return the report as a page. It holds no script, loads nothing, and shows no secret."""
+    if is_measured(report):
+        return _measured(report)
+    groups = groups_of(report)
+    verdicts = report.verdicts
+    clusters = [_cluster(report, name, list(own)) for name, own in groupby(groups, key=lambda one: one.key.cluster)]
+    single = report.trials[0] if len(verdicts) == 1 else None
+    page = _ENVIRONMENT.get_template("report.html.j2").render(
+        report=report,
+        headline=headline(report),
+        key_figures=[] if report.compare or not verdicts else key_figures(verdicts, totals(verdicts)),
+        single=single,
+        chart=single and outage_chart(single.recorded, single.verdict),
+        groups=groups,
+        glance=[_glance(role, [one for one in groups if one.key.role == role]) for role in _roles(groups)],
+        clusters=clusters,
+        differences=_by_run(report),
+        helper_gains=helper_gains(report),
+        failed=[one for one in verdicts if not one.recovered],
+        promises=tally(verdicts),
+        fenced=fencing_rows(groups),
+        loads=loads_of_groups(groups),
+        load_head=LOAD_HEAD,
+        load_note=LOAD_NOTE,
+        phase_names=phases.group_names(groups),
+        shown=lambda one: _shown(report, one),
+        open=len(verdicts) <= OPEN,
+        beside=[(one, others) for one in groups if any(others := figures_elsewhere(report, one))],
+        definitions=definitions(),
+        why_no_reaction=why_no_reaction,
+        title=title,
+        clean=clean,
+        style=Markup(_STATIC.get_template("report.css").render()),  # noqa: S704 - our own style sheet
+    )
+    return _STACKS.sub(_labelled, page)
+
+
+def _measured(report: Report) -> str:
+    seen = measured(report)
+    hit = (trial for trial in report.trials if trial.verdict.service.outages)
+    longest = max(hit, key=lambda trial: trial.verdict.service.reaction_s or math.inf, default=None)
+    page = _ENVIRONMENT.get_template("measured.html.j2").render(
+        report=report,
+        headline=seen.headline,
+        seen=seen,
+        longest=longest,
+        chart=longest and outage_chart(longest.recorded, longest.verdict),
+        head=HEAD,
+        means=MEANS,
+        open=OPEN,
+        definitions=definitions(),
+        clean=clean,
+        style=Markup(_STATIC.get_template("report.css").render()),  # noqa: S704 - our own style sheet
+    )
+    return _STACKS.sub(_labelled, page)
+
+
+def _labelled(table: re.Match[str]) -> str:
+    """Return a table whose cells say under which heading they are: on a narrow page they stand below each other."""
+    names = [_TAG.sub("", one.partition("<small>")[0]).strip() for one in _HEADING.findall(table[1])]
+
+    def row(cells: re.Match[str]) -> str:
+        headings = iter(names)
+        return _CELL.sub(lambda cell: f'{cell[0]} data-label="{next(headings)}"', cells[0])
+
+    return table[1] + _ROW.sub(row, table[2])
+
+
+def headline(report: Report) -> str:
+    """Return the outcome in one sentence."""
+    verdicts = report.verdicts
+    if not verdicts:
+        return "No trial was recorded"
+    failed = sum(1 for one in verdicts if not one.recovered)
+    if report.compare:
+        names = " and ".join(run.name for run in report.runs)
+        return clean(f"{names}: {len(verdicts)} trials compared")
+    if len(verdicts) > 1:
+        outcome = f"{len(verdicts)} trials, {'each recovered' if not failed else f'{failed} not recovered'}"
+        return f"{outcome}: {_worst(verdicts)}"
+    verdict = verdicts[0]
+    if verdict.service.reaction_s is not None:
+        outcome = f"{verdict.subject.instance} took no writes for {seconds(verdict.service.reaction_s)} after"
+    elif verdict.service.outages:
+        outcome = f"{verdict.subject.instance} took no more writes after"
+    else:
+        outcome = f"{verdict.subject.instance} kept taking writes through"
+    return clean(
+        f"{outcome} the {verdict.subject.fault} of {verdict.subject.target}, its {verdict.subject.target_role}"
+    )
+
+
+def _worst(verdicts: Sequence[Verdict]) -> str:
+    """Return what clients met at worst, for people who read no further."""
+    if any(one.service.outages and one.service.reaction_s is None for one in verdicts):
+        writes = "writes did not always come back"
+    else:
+        longest = max((one.service.reaction_s or 0.0 for one in verdicts), default=0.0)
+        writes = f"write outage {seconds(longest)} at most" if longest else "no write outage"
+    lost = [one.commits.lost for one in verdicts] + [one.load.lost for one in verdicts if one.load]
+    if None in lost:
+        return f"{writes}, not all commits counted"
+    total = sum(filter(None, lost))
+    return f"{writes}, {count(total) if total else 'no'} acknowledged commit{'s' if total > 1 else ''} lost"
+
+
+def _cluster(report: Report, name: str, groups: list[Group]) -> _Cluster:
+    return _Cluster(
+        name=clean(name),
+        rows=group_rows(groups),
+        distributions=distribution_chart(groups, {one.key: _named_figures(report, one) for one in groups}),
+        anatomy=phases.median_bars(groups),
+        offs=phases.offs(groups),
+        points=phases.median_points(groups),
+        picture=_picture(report, name),
+    )
+
+
+def _roles(groups: tuple[Group, ...]) -> list[str]:
+    """Return the roles of the targets, the primary first: its loss stops writes."""
+    return sorted({one.key.role for one in groups}, key=lambda role: (role != "primary", role))
+
+
+def _glance(role: str, groups: list[Group]) -> tuple[str, list[str], list[tuple[str, list[Group | None]]]]:
+    """Return the table of a role: faults down, clusters (and runs) across."""
+    cells = {(one.key.fault, _column(one)): one for one in groups}
+    columns = list(dict.fromkeys(map(_column, groups)))
+    rows = [
+        (fault, [cells.get((fault, column)) for column in columns]) for fault in sorted({key[0] for key in cells})
+    ]
+    return role.capitalize(), columns, rows
+
+
+def _column(one: Group) -> str:
+    return f"{one.key.cluster}, {one.key.run}" if one.key.run else one.key.cluster
+
+
+def _named_figures(report: Report, group: Group) -> list[tuple[str, OtherFigure]]:
+    """Return the other systems that have a figure for this kind of trial, each with it."""
+    others = zip(report.other_systems, figures_elsewhere(report, group), strict=True)
+    return [(system.name, figure) for system, figure in others if figure]
+
+
+def _picture(report: Report, name: str) -> Markup | None:
+    """Return the cluster as planned, from the first topology that has it."""
+    for run in report.runs:
+        for cluster in run.topology.clusters if run.topology else ():
+            if cluster.name == name and run.topology:
+                # Within a page an SVG needs no namespace, and the page names no address at all.
+                text = svg(planned(run.topology, cluster)).replace(' xmlns="http://www.w3.org/2000/svg"', "")
+                return Markup(text)  # noqa: S704 - escaped where it was drawn
+    return None
+
+
+def _by_run(report: Report) -> list[tuple[str, list[Difference]]]:
+    return [(name, list(own)) for name, own in groupby(differences(report), key=lambda one: one.key.run)]
+
+
+def _shown(report: Report, trial: ReportedTrial) -> _Shown:
+    verdict = trial.verdict
+    whole = not verdict.recovered or len(report.verdicts) <= SHORT
+    return _Shown(
+        verdict=verdict,
+        title=title(verdict),
+        source=clean(f"trial {trial.own} of {trial.run}") if trial.run else "",
+        chart=timeline(trial.recorded, verdict),
+        overview=overview(trial.recorded, verdict) if whole else None,
+        bars=phases.bars(verdict) if whole else None,
+        rows=phases.rows(verdict),
+        points=phases.points(verdict),
+        fenced=[(one.well, fencing_line(one)) for one in verdict.fencing],
+        figures=details(verdict),
+        evidence=list(_evidence(report, trial)),
+        story=story(trial),
+        transactions=transactions(trial.recorded.transactions),
+    )
+
+
+def _evidence(report: Report, trial: ReportedTrial) -> Iterator[tuple[str, str]]:
+    """Return name and link of each file that was kept, as seen from the page."""
+    if not trial.evidence:
+        return
+    above = os.path.commonpath([path.parent for path in trial.evidence])
+    for path in trial.evidence:
+        yield clean(os.path.relpath(path, above)), quote(os.path.relpath(path, report.out))

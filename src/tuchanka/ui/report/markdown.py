@@ -1,0 +1,132 @@
+"""``summary.md``: the table of all kinds of trials, for a wiki. Pure."""
+
+from collections.abc import Iterable, Sequence
+
+from tuchanka.ui.report.compare import differences, helper_gains
+from tuchanka.ui.report.groups import figures_elsewhere, groups_of
+from tuchanka.ui.report.measured import HEAD as OUTAGES
+from tuchanka.ui.report.measured import is_measured, measured
+from tuchanka.ui.report.runs import Report
+from tuchanka.ui.report.tables import LOAD_HEAD, LOAD_NOTE, GroupRow, fencing_rows, group_rows, loads_of_groups
+from tuchanka.ui.report.wording import (
+    NONE,
+    clean,
+    ground,
+    ratio,
+    seconds,
+    signed,
+    title,
+    when,
+)
+
+HEAD = (
+    "cluster",
+    "fault",
+    "target",
+    "trials",
+    "write outage, median",
+    "95 % interval",
+    "middle half",
+    "worst",
+    "predicted",
+    "read outage, median",
+    "lost of acknowledged",
+    "result",
+)
+NOTE = (
+    "Seconds from the moment the fault took effect (of an operation: from the first write that failed) to the first "
+    "acknowledged write; 0 without an outage. "
+    "The interval is that of the median (bootstrap), from five trials on."
+)
+FENCING_NOTE = "Seconds from the request to fence a node until it counted as fenced, as the nodes' journals say."
+
+
+def render_markdown(report: Report) -> str:
+    """Return the summary as Markdown."""
+    if is_measured(report):
+        return _measured(report)
+    groups = groups_of(report)
+    others = report.other_systems
+    head = (*HEAD, *(_plain(one.name) for one in others))
+    rows = [
+        _row(row) + [str(figure or "") for figure in figures_elsewhere(report, group)]
+        for row, group in zip(group_rows(groups), groups, strict=True)
+    ]
+    parts = [f"# {_plain(when(report))}", "", *_ground(report), "", *_table(head, rows)]
+    parts += ["", NOTE]
+    parts += [
+        line for one in others for line in ("", _plain(f"{one.name}, measured elsewhere: {one.how}. {one.remark}"))
+    ]
+    if report.compare:
+        head = ("cluster", "fault", "target", "before", "after", "difference", "ratio", "what it shows")
+        rows = [
+            [
+                *map(_plain, (one.key.cluster, one.key.fault, one.key.role)),
+                seconds(one.before_spread.median if one.before_spread else None),
+                seconds(one.after_spread.median if one.after_spread else None),
+                NONE if one.change is None else signed(one.change),
+                ratio(one.ratio),
+                _plain(one.meaning),
+            ]
+            for one in differences(report)
+        ]
+        told = [line for one in helper_gains(report) for line in (_plain(str(one)), "")]
+        parts += ["", f"## Compared with {_plain(report.runs[0].name)}", "", *told, *_table(head, rows)]
+    fenced = fencing_rows(groups)
+    if fenced:
+        head = ("cluster", "fault", "target", "fenced by", "times", "took, median", "longest", "failed")
+        rows = [
+            [
+                *map(_plain, (one.key.cluster, one.key.fault, one.key.target, one.how)),
+                str(one.count),
+                one.median,
+                one.longest,
+                f"**{one.failed}**" if one.failed else "0",
+            ]
+            for one in fenced
+        ]
+        parts += ["", "## How nodes were fenced", "", *_table(head, rows), "", FENCING_NOTE]
+    if loads := loads_of_groups(groups):
+        rows = [[_plain(one.name), *one.cells] for one in loads]
+        parts += ["", "## Under load", "", *_table(("trials", *LOAD_HEAD), rows), "", LOAD_NOTE]
+    failed = [one for one in report.verdicts if not one.recovered]
+    if failed:
+        parts += ["", "## Failed trials", ""]
+        parts += [f"- {one.subject.trial}: {_plain(title(one))}: {_plain(one.problem)}" for one in failed]
+    return "\n".join(parts) + "\n"
+
+
+def _measured(report: Report) -> str:
+    seen = measured(report)
+    parts = [f"# {_plain(seen.headline)}", "", *_ground(report), ""]
+    if seen.aways:
+        parts += [*_table(OUTAGES, ([*map(_plain, one.cells)] for one in seen.aways)), ""]
+    parts += ["Commits: " + ", ".join(f"{value} {name}" for name, value in seen.commits)]
+    if seen.problems:
+        parts += ["", "## Not as it should be", "", *(f"- {_plain(one)}" for one in seen.problems)]
+    return "\n".join(parts) + "\n"
+
+
+def _ground(report: Report) -> list[str]:
+    return [f"- {_plain(' · '.join(ground(run)))}" for run in report.runs if ground(run)]
+
+
+def _row(one: GroupRow) -> list[str]:
+    return [
+        *map(_plain, (one.cluster, one.fault, one.target)),
+        *(one.trials, one.away, one.interval, one.middle, one.worst, one.predicted, one.reads_away, one.lost_of),
+        "recovered" if not one.failed else f"**{one.failed} failed**",
+    ]
+
+
+def _table(head: Sequence[str], rows: Iterable[list[str]]) -> list[str]:
+    lines = [head, ["---"] * len(head), *rows]
+    return [f"| {' | '.join(line)} |" for line in lines]
+
+
+def _plain(text: str) -> str:
+    """Return text that stays within its cell and is no markup."""
+    flat = " ".join(clean(text).split())
+    for sign in "\\`*_[]<>|#":
+        flat = flat.replace(sign, f"\\{sign}")
+    return flat

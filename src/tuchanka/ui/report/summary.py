@@ -1,0 +1,189 @@
+"""``summary.json``: every trial's figures, and their totals. Pure."""
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict
+from statistics import median
+from typing import Any
+
+from tuchanka.measure.analysis.checks import OUTCOMES, PromiseOutcome
+from tuchanka.measure.analysis.commits import LoadFigures
+from tuchanka.measure.analysis.verdict import Verdict, sum_phases
+from tuchanka.ui.report.compare import Difference, differences, helper_gains
+from tuchanka.ui.report.groups import Group, Spread, groups_of
+from tuchanka.ui.report.runs import Report
+
+# Times are measured to a millisecond or so; more digits would only look exact.
+DIGITS = 3
+HELD: Mapping[PromiseOutcome, bool | None] = {"kept": True, "violated": False, "not checked": None}
+
+
+def summarise(verdicts: Sequence[Verdict]) -> dict[str, Any]:
+    """Return the summary, ready for JSON: ``{"trials": [...], "totals": {...}}``.
+
+    Seconds are rounded to the millisecond.
+    """
+    trials = [_trial(one) for one in verdicts]
+    anatomy = [asdict(one) for one in sum_phases(verdicts)]
+    summary: dict[str, Any] = _rounded({"trials": trials, "totals": totals(verdicts) | {"anatomy": anatomy}})
+    return summary
+
+
+def _trial(verdict: Verdict) -> dict[str, Any]:
+    """Return the figures of a trial, without their groups: the keys of a trial are a contract with other programs."""
+    anatomy = verdict.anatomy
+    return {
+        **asdict(verdict.subject),
+        **asdict(verdict.service),
+        **asdict(verdict.commits),
+        **asdict(verdict.safety),
+        "restored_s": verdict.restoration.restored_s,
+        "redundancy_s": verdict.restoration.redundancy_s,
+        **asdict(verdict.recording),
+        "load": None if verdict.load is None else asdict(verdict.load),
+        "recovered": verdict.recovered,
+        "predicted_s": verdict.predicted_s,
+        "predicted": verdict.predicted,
+        "phases": anatomy.seconds,
+        "phases_at": anatomy.at,
+        "points": anatomy.points,
+        "fencing": [asdict(one) | {"seconds": one.seconds} for one in verdict.fencing],
+        "checks": [asdict(check) | {"held": HELD[check.outcome]} for check in verdict.checks],
+        "problems": list(verdict.problems),
+        "problem": verdict.problem,
+    }
+
+
+def totals(verdicts: Sequence[Verdict]) -> dict[str, Any]:
+    """Return the totals over the trials.
+
+    ``lost`` is None where one trial's loss is unknown, and ``dual_primary_s`` where one trial's nodes were never
+    asked: a sum over the others would look like an answer.
+    """
+    reactions = [one.service.reaction_s for one in verdicts if one.service.reaction_s is not None]
+    read_reactions = [one.service.read_reaction_s for one in verdicts if one.service.read_reaction_s is not None]
+    redundancies = [one.restoration.redundancy_s for one in verdicts if one.restoration.redundancy_s is not None]
+    recovered = sum(1 for one in verdicts if one.recovered)
+    return {
+        "trials": len(verdicts),
+        "recovered": recovered,
+        "failed": len(verdicts) - recovered,
+        "reaction_median_s": median(reactions) if reactions else None,
+        "reaction_max_s": max(reactions, default=None),
+        "read_reaction_median_s": median(read_reactions) if read_reactions else None,
+        "read_reaction_max_s": max(read_reactions, default=None),
+        "acknowledged": sum(one.commits.acknowledged for one in verdicts),
+        "lost": _all_or_none([one.commits.lost for one in verdicts], sum),
+        "warned": sum(one.commits.warned for one in verdicts),
+        "indeterminate": sum(one.commits.indeterminate for one in verdicts),
+        "refused": sum(one.commits.refused for one in verdicts),
+        "load": load_totals([one.load for one in verdicts if one.load]),
+        "dual_primary_s": _all_or_none([one.safety.dual_primary_s for one in verdicts], max),
+        "recorder_late": sum(one.recording.recorder_late for one in verdicts),
+        "checks": _checks(verdicts),
+        "margin_min_s": min(
+            (one.safety.margin_s for one in verdicts if one.safety.margin_s is not None), default=None
+        ),
+        "vip_shared_s": _all_or_none([one.safety.vip_shared_s for one in verdicts], max),
+        "redundancy_median_s": median(redundancies) if redundancies else None,
+    }
+
+
+def load_totals(loads: Sequence[LoadFigures]) -> dict[str, Any] | None:
+    """Return what became of the load's commits in all trials; None where none had a load."""
+    if not loads:
+        return None
+    return {
+        "acknowledged": sum(one.acknowledged for one in loads),
+        "lost": _all_or_none([one.lost for one in loads], sum),
+        "warned": sum(one.warned for one in loads),
+        "indeterminate": sum(one.indeterminate for one in loads),
+        "refused": sum(one.refused for one in loads),
+    }
+
+
+def _checks(verdicts: Sequence[Verdict]) -> dict[str, int]:
+    """Count the checks by how they came out; ``held`` and ``broken`` are the words of version 0.1.0."""
+    counts: dict[str, int] = {
+        outcome: sum(1 for one in verdicts for check in one.checks if check.outcome == outcome)
+        for outcome in OUTCOMES
+    }
+    return {**counts, "held": counts["kept"], "broken": counts["violated"]}
+
+
+def _all_or_none(values: Sequence[Any], reduce: Callable[[Sequence[Any]], Any]) -> Any:
+    return reduce(values) if values and None not in values else None
+
+
+def _rounded(value: Any) -> Any:
+    if isinstance(value, float):
+        return round(value, DIGITS)
+    if isinstance(value, dict):
+        return {key: _rounded(one) for key, one in value.items()}
+    if isinstance(value, list | tuple):
+        return [_rounded(one) for one in value]
+    return value
+
+
+def summary(report: Report) -> dict[str, Any]:
+    """Return the summary, ready for JSON: the trials and totals, and what many trials show together."""
+    told = summarise(report.verdicts)
+    for values, trial in zip(told["trials"], report.trials, strict=True):
+        if trial.run:
+            values |= {"run": trial.run, "trial_of_run": trial.own}
+    told["groups"] = [_group(group) for group in groups_of(report)]
+    if report.compare:
+        told["helpers"] = [asdict(one) for one in helper_gains(report)]
+        told["differences"] = [_difference(one) for one in differences(report)]
+    return told
+
+
+def _group(group: Group) -> dict[str, Any]:
+    """Return a group for ``summary.json``; infinity, which JSON doesn't have, is "never"."""
+    return {
+        "cluster": group.key.cluster,
+        "fault": group.key.fault,
+        "target_role": group.key.role,
+        **({"run": group.key.run} if group.key.run else {}),
+        "trials": len(group.trials),
+        "failed": group.failed,
+        "lost": group.lost,
+        "acknowledged": group.judged,
+        "predicted_s": group.predicted_s,
+        "reaction_s": _spread(group.write_spread),
+        "read_reaction_s": _spread(group.read_spread),
+    }
+
+
+def _spread(found: Spread | None) -> dict[str, Any] | None:
+    """Return a sample in short for JSON, seconds to the millisecond."""
+    if found is None:
+        return None
+    return {
+        "count": found.count,
+        "away": found.away,
+        "never": found.never,
+        **{name: _seconds(getattr(found, name)) for name in ("median", "low", "high", "least", "worst")},
+        "interval": None if found.interval is None else [_seconds(bound) for bound in found.interval],
+    }
+
+
+def _seconds(value: float) -> float | str:
+    """Return seconds to the millisecond, infinity as "never"."""
+    return "never" if math.isinf(value) else round(value, 3)
+
+
+def _difference(one: Difference) -> dict[str, Any]:
+    """Return a difference for ``summary.json``."""
+    return {
+        "cluster": one.key.cluster,
+        "fault": one.key.fault,
+        "target_role": one.key.role,
+        "run": one.key.run,
+        "before": _spread(one.before_spread),
+        "after": _spread(one.after_spread),
+        "change_s": None if one.change is None else _seconds(one.change),
+        "ratio": None if one.ratio is None else round(one.ratio, 3),
+        "interval": None if one.interval is None else [_seconds(bound) for bound in one.interval],
+        "meaning": one.meaning,
+    }

@@ -1,0 +1,238 @@
+"""The tables of a report, row by row: the console, the page and the Markdown show the same cells. Pure."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from statistics import median
+
+from tuchanka.measure.analysis.commits import LoadFigures, Served
+from tuchanka.measure.analysis.verdict import Verdict
+from tuchanka.measure.events.journal import SELF, Fencing
+from tuchanka.ui.report.groups import Group, Key, Spread, spread
+from tuchanka.ui.report.wording import (
+    NONE,
+    away,
+    clean,
+    count,
+    interval,
+    latency,
+    loss,
+    middle,
+    reaction,
+    seconds,
+    title,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class GroupRow:
+    """Trials of one kind in words. A table shows the cells that it has room for; ``safe``: nothing was lost."""
+
+    cluster: str
+    fault: str
+    role: str
+    run: str
+    target: str
+    trials: str
+    away: str
+    interval: str
+    middle: str
+    worst: str
+    predicted: str
+    reads_away: str
+    lost: str
+    lost_of: str
+    safe: bool
+    failed: int
+
+
+def group_rows(groups: Iterable[Group]) -> list[GroupRow]:
+    """Return a row for each kind of trial."""
+    return [_group_row(one) for one in groups]
+
+
+def _group_row(one: Group) -> GroupRow:
+    writes = one.write_spread
+    return GroupRow(
+        cluster=clean(one.key.cluster),
+        fault=clean(one.key.fault),
+        role=clean(one.key.role),
+        run=clean(one.key.run),
+        target=clean(one.key.target),
+        trials=str(len(one.trials)),
+        away=away(writes),
+        interval=interval(writes),
+        middle=middle(writes),
+        worst=NONE if writes is None else reaction(writes.worst),
+        predicted=seconds(one.predicted_s),
+        reads_away=away(one.read_spread),
+        lost=count(one.lost),
+        lost_of=loss(one.lost, one.judged),
+        safe=one.lost == 0,
+        failed=one.failed,
+    )
+
+
+# What clients got of a load beside the heartbeat.
+
+LOAD_HEAD = ("before the fault", "during the fault", "during the repair", "acknowledged", "lost", "unclear")
+LOAD_NOTE = (
+    "Acknowledged transactions a second, and the time within which 99 of 100 were answered, from when they were due; "
+    "those that were due during the outage count, too. Of several trials the medians. "
+    "During the fault: until the service was stable again."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class LoadRow:
+    """A trial with a load, or those of one kind; ``cells`` are those of ``LOAD_HEAD``. ``safe``: nothing was lost."""
+
+    name: str
+    cells: tuple[str, ...]
+    safe: bool
+
+
+def loads_of_trials(verdicts: Iterable[Verdict]) -> list[LoadRow]:
+    """Return a row for each trial that had a load."""
+    return [_load_row(f"{one.subject.trial}: {title(one)}", [one.load]) for one in verdicts if one.load]
+
+
+def loads_of_groups(groups: Iterable[Group]) -> list[LoadRow]:
+    """Return a row for each kind of trial that had a load."""
+    found = []
+    for group in groups:
+        loads = [trial.verdict.load for trial in group.trials if trial.verdict.load]
+        names = (group.key.cluster, group.key.fault, group.key.role, group.key.run)
+        if loads:
+            found.append(_load_row(clean(", ".join(filter(None, names))), loads))
+    return found
+
+
+def _load_row(name: str, loads: Sequence[LoadFigures]) -> LoadRow:
+    parts = ([one.before for one in loads], [one.during for one in loads], [one.after for one in loads])
+    lost = [one.lost for one in loads]
+    total = None if None in lost else sum(filter(None, lost))
+    cells = (
+        *(_typical([one for one in part if one]) for part in parts),
+        count(sum(one.acknowledged for one in loads)),
+        count(total),
+        count(sum(one.indeterminate for one in loads)),
+    )
+    return LoadRow(name, cells, total == 0)
+
+
+def _typical(parts: Sequence[Served]) -> str:
+    """Return the medians over trials: ``200/s, 12 ms``."""
+    if not parts:
+        return NONE
+    waits = [one.p99_s for one in parts if one.p99_s is not None]
+    return load_in_short(Served(median(one.per_second for one in parts), median(waits) if waits else None))
+
+
+def load_in_short(part: Served | None) -> str:
+    """Return what clients got in a few signs."""
+    if part is None:
+        return NONE
+    rate = f"{part.per_second:.0f}/s"
+    return rate if part.p99_s is None else f"{rate}, {latency(part.p99_s)}"
+
+
+# Who fenced whom, how, and how long that took: of one trial in words, of many by their kind.
+
+DEVICE, UNTOLD = "its device", "unknown"
+
+
+@dataclass(frozen=True, slots=True)
+class FencingRow:
+    """The fencings of one kind of trial in one way; ``failed``: how many failed, or were never done."""
+
+    key: Key
+    how: str
+    count: int
+    failed: int
+    took: Spread | None
+
+    @property
+    def median(self) -> str:
+        """How long they took from the request on, the median of those that succeeded."""
+        return seconds(self.took.median) if self.took else NONE
+
+    @property
+    def longest(self) -> str:
+        """How long the longest of those took."""
+        return seconds(self.took.worst) if self.took else NONE
+
+
+def fencing_rows(groups: Iterable[Group]) -> list[FencingRow]:
+    """Return a row for each kind of trial and each way in which nodes were fenced in it."""
+    return [row for group in groups for row in _fencing_rows(group)]
+
+
+def fenced_as(one: Fencing) -> str:
+    """Return in which way a node was fenced."""
+    if one.how == SELF:
+        return SELF
+    return DEVICE if one.how else UNTOLD
+
+
+def fencing_line(one: Fencing) -> str:
+    """Return one fencing as a sentence."""
+    if one.ended is None:
+        line = f"{one.target} was to be fenced by {one.by}, {_asked(one)}, and never was"
+    elif not one.well:
+        line = f"{one.by} could not fence {one.target}: given up {seconds(one.seconds)} after the request"
+    elif one.itself:
+        line = f"{one.target} fenced itself {seconds(one.requested)} after the fault: no other node could"
+    elif one.how == SELF:
+        taken = f"counted as done by {one.by} {seconds(one.seconds)} after the request"
+        line = f"{one.target} fenced by {SELF}: {taken}"
+    else:
+        device = f" (device {one.how})" if one.how else ""
+        line = f"{one.target} fenced by {one.by}{device}, {seconds(one.seconds)} after the request"
+    return clean(line)
+
+
+def _asked(one: Fencing) -> str:
+    return f"asked for {seconds(one.requested)} after the fault"
+
+
+def _fencing_rows(group: Group) -> list[FencingRow]:
+    every = [one for trial in group.trials for one in trial.verdict.fencing]
+    found = []
+    for how in (DEVICE, SELF, UNTOLD):
+        ones = [one for one in every if fenced_as(one) == how]
+        if ones:
+            took = [one.seconds for one in ones if one.well and one.seconds is not None]
+            failed = sum(1 for one in ones if not one.well)
+            found.append(FencingRow(group.key, how, len(ones), failed, spread(took)))
+    return found
+
+
+# What was checked: each promise, how often it was kept, violated, or could not be checked.
+
+
+@dataclass(frozen=True, slots=True)
+class Tally:
+    """One check over all trials; ``violated`` and ``unchecked`` are the numbers of the trials."""
+
+    name: str
+    promises: tuple[str, ...]
+    kept: int
+    violated: tuple[int, ...]
+    unchecked: tuple[int, ...]
+
+
+def tally(verdicts: Sequence[Verdict]) -> list[Tally]:
+    """Return every check, in the order in which they were first made."""
+    names = dict.fromkeys(check.name for one in verdicts for check in one.checks)
+    return [_tally(name, verdicts) for name in names]
+
+
+def _tally(name: str, verdicts: Sequence[Verdict]) -> Tally:
+    own = [(one.subject.trial, check) for one in verdicts for check in one.checks if check.name == name]
+    return Tally(
+        name=name,
+        promises=tuple(dict.fromkeys(check.promise for _, check in own)),
+        kept=sum(1 for _, check in own if check.outcome == "kept"),
+        violated=tuple(number for number, check in own if check.outcome == "violated"),
+        unchecked=tuple(number for number, check in own if check.outcome == "not checked"),
+    )

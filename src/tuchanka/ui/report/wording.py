@@ -1,0 +1,199 @@
+"""Figures in words, the same in every report: numbers with their units, titles, why one is missing. Pure."""
+
+import math
+import re
+from dataclasses import dataclass
+
+from tuchanka.measure.analysis.verdict import Verdict
+from tuchanka.ui.report.groups import Spread
+from tuchanka.ui.report.runs import Report, Run
+
+NONE = "\N{EN DASH}"
+
+
+@dataclass(frozen=True, slots=True)
+class Figure:
+    """One figure to show: what it is, its value with its unit, and a remark (why it is missing, what it means)."""
+
+    name: str
+    value: str
+    remark: str = ""
+    tone: str = ""  # "good", "bad", or nothing
+
+
+def seconds(value: float | None) -> str:
+    """Return seconds with their unit: two digits below 1 s, one up to 100 s, none above."""
+    if value is None:
+        return NONE
+    if math.isinf(value):
+        return "never"
+    if 0 < abs(value) < 1:
+        return f"{value:.2f} s"
+    return f"{value:.1f} s" if abs(value) < 100 else f"{value:.0f} s"
+
+
+def latency(value: float) -> str:
+    """Return how long an answer took: milliseconds below 1 s."""
+    return f"{value * 1000:.0f} ms" if value < 1 else seconds(value)
+
+
+def signed(value: float) -> str:
+    """Return a difference in seconds, with its sign; none where it is too small to be seen."""
+    if abs(value) < 0.05:
+        return "0.0 s"
+    return f"{value:+.1f} s".replace("-", "\N{MINUS SIGN}")
+
+
+def ratio(value: float | None) -> str:
+    """Return how many times as long something is: two digits, none after the point from ten times on."""
+    if value is None:
+        return NONE
+    return f"\N{MULTIPLICATION SIGN} {value:.1f}" if value < 10 else f"\N{MULTIPLICATION SIGN} {value:.0f}"
+
+
+def between(first: float, last: float) -> str:
+    """Return a time, or from when to when: seconds from the fault."""
+    begin, end = f"{first:+.1f}", f"{last:+.1f}"
+    return (f"at {begin} s" if begin == end else f"{begin} to {end} s").replace("-", "\N{MINUS SIGN}")
+
+
+def never(value: float | None) -> str:
+    """Return how long a harm lasted; never, where it didn't happen."""
+    return "never" if value == 0 else seconds(value)
+
+
+def count(value: int | None) -> str:
+    """Return a whole number, its thousands set apart."""
+    return NONE if value is None else f"{value:,}".replace(",", "\u202f")
+
+
+def reaction(value: float) -> str:
+    """Return a reaction: 0 is none at all, infinity one that never ended."""
+    return "no outage" if value == 0 else "never back" if math.isinf(value) else seconds(value)
+
+
+def away(found: Spread | None) -> str:
+    """Return a sample's median, and of how many trials it is where not all of them had an outage."""
+    if found is None:
+        return NONE
+    mixed = f" (outage in {found.away} of {found.count})" if 0 < found.away < found.count else ""
+    return reaction(found.median) + mixed
+
+
+def interval(found: Spread | None) -> str:
+    """Return the interval of the median, or why there is none."""
+    if found is None or found.worst == 0:
+        return NONE
+    if found.interval is None:
+        return "not enough trials"
+    return _range(*found.interval)
+
+
+def middle(found: Spread | None) -> str:
+    """Return the spread: the middle half, of fewer than four values the least and the worst."""
+    if found is None or found.worst == 0:
+        return NONE
+    return _range(found.low, found.high) if found.count >= 4 else _range(found.least, found.worst)
+
+
+def _range(low: float, high: float) -> str:
+    first, last = reaction(low), reaction(high)
+    if first == last:
+        return first
+    return f"{first.removesuffix(' s')} to {last}" if first.endswith(" s") else f"{first} to {last}"
+
+
+def loss(lost: int | None, judged: int) -> str:
+    """Return how many acknowledged commits were lost, of how many."""
+    return f"{count(lost)} of {count(judged)}" if lost is not None else f"unknown, of {count(judged)}"
+
+
+# Text that any document may hold.
+
+# What neither XML nor HTML may hold; it can come in with a server's message.
+_CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f\ud800-\udfff\ufffe\uffff]")
+
+
+def clean(text: str) -> str:
+    """Return ``text`` without characters that no document may hold."""
+    return _CONTROL.sub("�", text)
+
+
+# What was measured, when and on what: the words above a report's figures.
+
+
+def title(verdict: Verdict) -> str:
+    """Return what the trial was, in a few words."""
+    return clean(f"{verdict.subject.fault} of {verdict.subject.target} ({verdict.subject.target_role})")
+
+
+def when(report: Report) -> str:
+    """Return a heading: what was measured, and when."""
+    began = ", ".join(run.began for run in report.runs if run.began)
+    return clean(" ".join(filter(None, [f"Trials of {', '.join(report.labs) or 'tuchanka'}", began])))
+
+
+def ground(run: Run) -> list[str]:
+    """Return what a run was measured on and with, in short."""
+    started = run.started
+    if started is None:
+        return []
+    host = f"host with {started.cores} cores"
+    if started.memory_bytes:
+        host += f" and {started.memory_bytes / 2**30:.0f} GiB"
+    # Of what was measured by its connection string alone, nobody knows them.
+    lab = [f"timing profile {started.profile}", f"machines by {started.provider}"] if started.provider else []
+    facts = [run.name, run.began, *lab, host]
+    return [clean(one) for one in facts if one] + [clean(f"{name} {is_}") for name, is_ in started.versions.items()]
+
+
+def again(run: Run) -> str:
+    """Return the command that measures the same again, as it was recorded, or as far as the trials tell."""
+    if run.started and run.started.command:
+        return clean(run.started.command)
+    verdicts = [trial.verdict for trial in run.trials]
+    parts = ["tuchanka", "test", *dict.fromkeys(one.subject.cluster for one in verdicts)]
+    for fault in dict.fromkeys(one.subject.fault for one in verdicts):
+        parts += ["--fault", fault]
+    return clean(" ".join(parts))
+
+
+# Why a figure is missing, in words; nothing where it is there.
+
+
+def why_no_reaction(verdict: Verdict) -> str:
+    """Return why there is no write reaction."""
+    if verdict.service.reaction_s is not None:
+        return ""
+    return "writes never came back" if verdict.service.outages else "no write outage"
+
+
+def why_no_read_reaction(verdict: Verdict) -> str:
+    """Return why there is no read reaction."""
+    if verdict.service.read_reaction_s is not None:
+        return ""
+    if verdict.service.reads_lost:
+        return "fresh reads never came back"
+    return "no read outage" if verdict.service.read_reactions else "nothing was read through a standby VIP"
+
+
+def why_unknown_loss(verdict: Verdict) -> str:
+    """Return why the loss isn't known."""
+    return "" if verdict.commits.lost is not None else "the commits were never counted"
+
+
+def why_no_dual(verdict: Verdict) -> str:
+    """Return why nothing is known about two primaries."""
+    return "" if verdict.safety.dual_primary_s is not None else "nobody asked the nodes for their roles"
+
+
+def why_not_restored(verdict: Verdict) -> str:
+    """Return why there is no restore time."""
+    if verdict.restoration.restored_s is not None:
+        return ""
+    return "never healthy after the restore" if verdict.restoration.began else "nothing was restored"
+
+
+def why_no_margin(verdict: Verdict) -> str:
+    """Return why there is no margin between the primaries."""
+    return "" if verdict.safety.margin_s is not None else "the primary did not change"

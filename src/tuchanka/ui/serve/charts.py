@@ -1,0 +1,52 @@
+"""The page's two charts, which take any width: the last beats, and the last hour. Pure."""
+
+from collections import defaultdict
+from collections.abc import Iterable
+from itertools import pairwise
+
+from markupsafe import Markup
+
+from tuchanka.svg import element
+from tuchanka.ui.report.charts.lanes import log_height
+from tuchanka.ui.report.charts.timeline import LATENCY
+from tuchanka.ui.serve.clusters import HOUR_S
+from tuchanka.ui.serve.course import WINDOW_S, Moment
+from tuchanka.ui.serve.findings import LEVELS, Level
+
+WIDTH, HEIGHT = 3000, 90
+# A failover of seconds has to be seen within an hour, and a write that was refused at once among the others.
+NARROWEST, LOWEST, LOWEST_FAILED = 10.0, 6.0, 30.0
+
+
+def beats(moment: Moment, now: float) -> Markup:
+    """Return a bar for each write, as high as its answer took; the right edge is now."""
+
+    def x(t: float) -> float:
+        return WIDTH * (1 - (now - t) / WINDOW_S)
+
+    bars: dict[str, str] = defaultdict(str)
+    for write in moment.writes:
+        least = LOWEST if write.outcome == "acknowledged" else LOWEST_FAILED
+        high = max(log_height(write.t - write.due, *LATENCY, HEIGHT), least)
+        bars[write.outcome] += f"M{x(write.due):.0f} {HEIGHT}v-{high:.0f}h7V{HEIGHT}"
+    parts = [element("path", d="".join(f"M0 {y}H{WIDTH}" for y in range(0, HEIGHT, HEIGHT // 3)), class_="grid")]
+    parts += [element("path", d=path, class_=outcome) for outcome, path in bars.items()]
+    if moment.injected is not None:
+        parts.append(element("path", d=f"M{x(moment.injected):.0f} 0V{HEIGHT}", class_="fault"))
+    return _chart(parts, "beats", f"{len(moment.writes)} writes of the last {WINDOW_S:g} seconds")
+
+
+def hour(levels: Iterable[tuple[float, Level]], now: float) -> Markup:
+    """Return a band with the colour of each level that a cluster had; the worse lies on top."""
+    spans = [(level, begin, end) for (begin, level), (end, _) in pairwise([*levels, (now, LEVELS[0])])]
+    parts = []
+    for level, begin, end in sorted(spans, key=lambda span: -LEVELS.index(span[0])):
+        if end > now - HOUR_S:
+            right, wide = WIDTH * (1 - (now - end) / HOUR_S), max(WIDTH * (end - begin) / HOUR_S, NARROWEST)
+            parts.append(element("rect", x=right - wide, width=wide, height=HEIGHT, class_=level))
+    return _chart(parts, "band", "how the cluster was in the last hour")
+
+
+def _chart(parts: list[Markup], name: str, label: str) -> Markup:
+    frame = {"viewBox": f"0 0 {WIDTH} {HEIGHT}", "preserveAspectRatio": "none"}
+    return element("svg", *parts, "", class_=name, role="img", aria_label=label, **frame)

@@ -1,0 +1,206 @@
+"""Watches the clusters of a deployment, each by itself: seldom while it is calm, at once when a pulse says so."""
+
+import asyncio
+import math
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from typing import Any, cast
+
+from tuchanka.cluster.changes import Change, changes
+from tuchanka.cluster.deployment import service_health
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.health import with_findings_of
+from tuchanka.cluster.monitoring.prometheus import UNREADABLE
+from tuchanka.cluster.state import ClusterState
+from tuchanka.errors import DeadlineExceeded, TuchankaError
+from tuchanka.machines.base import Completed, Login, Node
+from tuchanka.measure.events import Journal
+from tuchanka.topology.types import Cluster
+from tuchanka.ui.serve.findings import Findings, Level, findings, with_signs
+from tuchanka.ui.serve.pulse import Pulse, Sign, wanted_lines
+from tuchanka.waiting import paced, together
+
+CALM_S, THOROUGH_S = 15.0, 60.0
+# After a change more follows: for so long it is looked at so often.
+STIRRED_S, OFTEN_S = 15.0, 3.0
+# However much happens, the nodes have so long for themselves between two looks.
+REST_S = 1.0
+HOUR_S = 3600.0
+MOST_KEPT = 1000
+
+StuckJobs = Callable[[Deployment, Sequence[tuple[Cluster, ClusterState]]], Awaitable[Mapping[str, int]]]
+
+
+@dataclass
+class Past:
+    """What was seen, oldest first: changes, and from when on a cluster had which level (seconds since 1970)."""
+
+    changes: deque[tuple[float, Change]] = field(default_factory=lambda: deque(maxlen=MOST_KEPT))
+    levels: dict[str, deque[tuple[float, Level]]] = field(default_factory=dict)
+    journal: deque[Journal] = field(default_factory=lambda: deque(maxlen=MOST_KEPT))
+
+    def note(self, now: float, before: Findings, after: Findings) -> bool:
+        """Keep what is different; say whether anything is."""
+        found = (
+            list(changes(_with_watchdogs(before.state, after.state), after.state))
+            if before.state and after.state
+            else []
+        )
+        levels = self.levels.setdefault(after.name, deque(maxlen=MOST_KEPT))
+        if not levels or levels[-1][1] != after.level:
+            if levels and after.level == "good":
+                found.append(Change(after.name, "healthy again", "good"))
+            elif after.level in {"warning", "critical"} and not found:
+                found.append(Change(after.name, after.headline, "bad"))
+            levels.append((now, after.level))
+        self.changes += [(now, change) for change in found]
+        return bool(found)
+
+
+def _with_watchdogs(before: ClusterState, after: ClusterState) -> ClusterState:
+    """Return the former state so that the watchdog of a node that has left or joined is no news of its own."""
+    nodes = (
+        was if was.stack_running and now.stack_running else replace(was, watchdog=now.watchdog)
+        for was, now in zip(before.nodes, after.nodes, strict=True)
+    )
+    return replace(before, nodes=tuple(nodes))
+
+
+class Watch:
+    """Keeps the ``findings`` of one cluster up to date, and calls ``on_news`` when it has looked."""
+
+    def __init__(
+        self, lab: Deployment, cluster: Cluster, past: Past, stuck_jobs: StuckJobs, on_news: Callable[[], None]
+    ) -> None:
+        self.findings = Findings(cluster.name, "unknown", "the nodes are being asked")
+        self.looked: float | None = None
+        self._cluster, self._past, self._stuck_jobs, self._on_news = cluster, past, stuck_jobs, on_news
+        pattern = wanted_lines(lab.stack_of(cluster).journal_rules)
+        self._pulses = {
+            machine.name: Pulse(machine, pattern, self._take_sign, self._take_line)
+            for machine in lab.machines_of((cluster,))
+        }
+        self._lab = cast("Deployment", _WithoutSilent(lab, self._pulses))
+        self._state: ClusterState | None = None
+        self._services: Mapping[str, Sequence[str]] = {}
+        self._jobs: Mapping[str, int] = {}
+        self._due = asyncio.Event()
+        self._changed = self._examined = -math.inf
+
+    @property
+    def signs(self) -> dict[str, Sign]:
+        """What the pulse of each machine says."""
+        return {name: pulse.sign for name, pulse in self._pulses.items()}
+
+    async def run(self) -> None:
+        """Watch until this is cancelled."""
+        try:
+            await together(self._look_on(), *(pulse.listen() for pulse in self._pulses.values()))
+        finally:
+            self._show(Findings(self._cluster.name, "unknown", "not watched"))
+
+    def stir(self, *, thorough: bool = False) -> None:
+        """Have it looked at soon."""
+        if thorough:
+            self._examined = -math.inf
+        self._due.set()
+
+    def _take_sign(self) -> None:
+        self._judge()
+        self.stir()
+
+    def _take_line(self, line: Journal) -> None:
+        self._past.journal.append(line)
+        self.stir()
+
+    async def _look_on(self) -> None:
+        while True:
+            self._due.clear()
+            try:
+                await self._look()
+            except UNREADABLE as error:
+                self._state = None
+                why = f"can't be read: {str(error) or type(error).__name__}"
+                self._show(Findings(self._cluster.name, "critical", why, "'tuchanka status' says more"))
+            await asyncio.sleep(paced(REST_S))
+            stirred = time.monotonic() - self._changed < paced(STIRRED_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(paced((OFTEN_S if stirred else CALM_S) - REST_S)):
+                    await self._due.wait()
+
+    async def _look(self) -> None:
+        lab, cluster, now = self._lab, self._cluster, time.monotonic()
+        # What a thorough look has found goes away only with the next one. None is made in the middle of a failover.
+        every_s = THOROUGH_S if self.findings.level == "good" else CALM_S
+        thorough = self._state is None or (now - self._examined >= every_s and now - self._changed >= OFTEN_S)
+        if thorough:
+            self._examined = now
+        state = await lab.stack_of(cluster).observe(lab, cluster, thorough=thorough)
+        self._state = state if thorough else with_findings_of(self._state, state)
+        self.looked = time.time()
+        self._judge()
+        if thorough:
+            away = {node.name for node in state.nodes if not node.stack_running}
+            asked = (name for name in service_health.around(lab, cluster) if name not in away)
+            self._services = await service_health.problems(lab, asked)
+            self._jobs = await self._stuck_jobs(lab, [(cluster, state)])
+            self._judge()
+
+    def _judge(self) -> None:
+        if self._state is None:
+            return
+        signs = self.signs
+        nodes = {node.name for node in self._cluster.nodes}
+        others = {
+            name: [f"{name} {'is off' if sign == 'off' else 'does not answer'}"]
+            for name, sign in signs.items()
+            if name not in nodes and sign in {"off", "silent"}
+        }
+        state = with_signs(self._state, signs)
+        self._show(findings(self._lab.topology, self._cluster, state, {**self._services, **others}, self._jobs))
+
+    def _show(self, found: Findings) -> None:
+        if self._past.note(time.time(), self.findings, found):
+            self._changed = time.monotonic()
+        self.findings = found
+        self._on_news()
+
+
+@dataclass(frozen=True, slots=True)
+class _Silent:
+    """A machine that isn't asked, because it would only be waited for."""
+
+    name: str
+    error: TuchankaError | None
+
+    async def run(self, *_: object, **__: object) -> Completed:
+        raise (self.error or DeadlineExceeded("does not answer", where=self.name)).with_traceback(None)
+
+
+class _SilentServer(_Silent):
+    """One with a ``Login``, of which the reason is shown."""
+
+    async def log_in(self) -> None:
+        await self.run()
+
+
+class _WithoutSilent:
+    """The deployment for a look: a machine without a pulse fails at once."""
+
+    def __init__(self, lab: Deployment, pulses: Mapping[str, Pulse]) -> None:
+        self._lab, self._pulses = lab, pulses
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._lab, name)
+
+    def machine(self, name: str) -> Node | _Silent:
+        machine, pulse = self._lab.machine(name), self._pulses.get(name)
+        if pulse is None or pulse.sign != "silent":
+            return machine
+        return (_SilentServer if isinstance(machine, Login) else _Silent)(name, pulse.error)
+
+    def nodes(self, cluster: Cluster) -> tuple[Node | _Silent, ...]:
+        return tuple(self.machine(node.name) for node in cluster.nodes)

@@ -1,0 +1,89 @@
+"""The page: what is watched for it, and its parts as HTML. Whatever comes from outside is escaped here."""
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
+from pathlib import Path
+
+import jinja2
+from markupsafe import Markup
+
+from tuchanka.measure.events import WORDS
+from tuchanka.sizes import size
+from tuchanka.trials.campaign.plan import in_words
+from tuchanka.ui.report import wording
+from tuchanka.ui.report.charts.phases import colour
+from tuchanka.ui.serve import charts
+from tuchanka.ui.serve.board import Board
+from tuchanka.ui.serve.clusters import HOUR_S
+from tuchanka.ui.serve.course import STEPS, WINDOW_S
+from tuchanka.ui.serve.deployment import Clusters, Source
+from tuchanka.ui.serve.findings import LEVELS, split_commands
+from tuchanka.ui.serve.runs import Runs
+from tuchanka.waiting import together
+
+VIEWS: Mapping[str, tuple[str, ...]] = {
+    "clusters": ("verdict", "beats", "clusters", "hour"),
+    "running": ("verdict", "beats", "trials"),
+    "runs": ("verdict", "runs"),
+}
+"""A view → its parts, each of which is a template."""
+
+_COPY = Markup('<button type="button" class="command" title="Copy this command"><code>{}</code></button>')
+
+
+class Page:
+    """Of the commands that a text suggests, ``here`` takes out those that don't apply; ``worded`` completes one."""
+
+    def __init__(
+        self,
+        source: Source | None,
+        folders: Sequence[Path],
+        worded: Callable[[str], str] = str,
+        here: Callable[[str], str] = str,
+    ) -> None:
+        self.board = board = Board(self.render)
+        self.clusters = Clusters(source, lambda: board.touch("verdict", "clusters", "hour"))
+        self.runs = Runs(folders, lambda: board.touch("beats"), lambda: board.touch("beats", "trials", "runs"))
+        self.views = [view for view in VIEWS if source or view != "clusters"]
+        self._worded, self._here = worded, here
+        self._templates = jinja2.Environment(
+            loader=jinja2.PackageLoader("tuchanka.ui.serve"),
+            autoescape=True,
+            undefined=jinja2.StrictUndefined,
+            trim_blocks=True,
+            lstrip_blocks=True,
+            auto_reload=False,
+        )
+        self._templates.filters |= {
+            "commands": self._with_commands,
+            "clock": _clock,
+            "colour": colour,
+            "in_words": in_words,
+            "size": size,
+        }
+        self._templates.globals |= {"charts": charts, "wording": wording, "page": self, "WORDS": WORDS}
+        self._templates.globals |= {"HOUR_S": HOUR_S, "WINDOW_S": WINDOW_S, "STEPS": STEPS, "VIEWS": VIEWS}
+
+    async def watch(self) -> None:
+        """Keep the board up to date until this is cancelled."""
+        await together(self.clusters.run(), self.runs.run())
+
+    def render(self, name: str, **values: object) -> str:
+        """Return a template as things are now."""
+        worst_first = sorted(
+            (watch.findings for watch in self.clusters.watches), key=lambda found: LEVELS.index(found.level)
+        )
+        template = self._templates.get_template(f"{name}.html.j2")
+        text = template.render(values, worst_first=worst_first, now=time.monotonic(), wall=time.time())
+        return wording.clean(text).strip()
+
+    def _with_commands(self, text: str) -> Markup:
+        return Markup().join(
+            _COPY.format(self._worded(f"'{piece}'")[1:-1]) if number % 2 else self._worded(piece)
+            for number, piece in enumerate(split_commands(self._here(text)))
+        )
+
+
+def _clock(wall: float, form: str = "%H:%M:%S") -> str:
+    return format(datetime.fromtimestamp(wall).astimezone(), form)

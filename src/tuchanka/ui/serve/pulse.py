@@ -1,0 +1,142 @@
+"""One command that stays on each machine: it gives a sign of life, and passes on the journal's lines of a failover.
+
+A look at a cluster starts dozens of programs on every node. With this it is only needed when something has happened.
+"""
+
+import asyncio
+import re
+import time
+from collections.abc import Callable, Iterable
+from typing import Literal
+
+from tuchanka.errors import DeadlineExceeded, MachineError
+from tuchanka.machines.base import ENVIRONMENT, Power, Runner
+from tuchanka.measure.events import Journal
+from tuchanka.measure.events.journal import JournalRule
+from tuchanka.waiting import paced
+
+Sign = Literal["alive", "silent", "off", "unknown"]
+"""``unknown``: the command hasn't run there, so only a look can tell."""
+
+SILENT_S = 0.75
+# Where this process itself was held up, what came meanwhile is read first.
+GRACE_S = 0.05
+# A connection to a machine that was reset never says that it is dead.
+GIVE_UP_S = 10.0
+# To ask for the power costs next to nothing; a login that fails is a line in somebody's log.
+FIRST_RETRY_S, WHILE_OFF_S, LAST_RETRY_S = 0.1, 1.0, 15.0
+END_S = 2.0
+
+# An empty line four times a second. It ends when nobody reads, and journalctl ends with it.
+PROGRAM = r"""
+$| = 1;
+my ($wanted, $rest, $bits) = (qr/$ARGV[0]/, "", "");
+my $child = open my $journal, "-|", qw(journalctl --quiet --follow --lines=0 --output=short-unix);
+$SIG{$_} = sub { kill "TERM", $child if $child; exit } for qw(PIPE TERM HUP);
+vec($bits, fileno $journal, 1) = 1 if $child;
+while (print "\n") {
+    next if select(my $ready = $bits, undef, undef, 0.25) < 1;
+    sysread $journal, $rest, 1 << 16, length $rest or $bits = "";
+    while ($rest =~ s/\A(.*)\n//) {
+        my ($unit, $message) = $1 =~ /^\S+ \S+ (\S+?)(?:\[\d+\])?:\s+(.*)/ or next;
+        print "$unit $message\n" if $message =~ $wanted;
+    }
+    select undef, undef, undef, 0.02;
+}
+"""
+
+
+def wanted_lines(rules: Iterable[JournalRule]) -> str:
+    """Return the pattern of every message that a rule may apply to, whatever is named in it. Pure."""
+    patterns = (re.sub("INSTANCE|TARGET|VIP", r"\\S+", rule.message) for rule in rules)
+    return "|".join(f"(?:{pattern})" for pattern in dict.fromkeys(patterns)) or "(?!)"
+
+
+class Pulse:
+    """Listens to one machine. ``on_sign`` is called when ``sign`` is another, ``on_line`` with each line.
+
+    ``error`` is why the command could not be begun.
+    """
+
+    def __init__(
+        self, machine: Runner, pattern: str, on_sign: Callable[[], None], on_line: Callable[[Journal], None]
+    ) -> None:
+        self.sign: Sign = "unknown"
+        self._machine, self._pattern, self._on_sign, self._on_line = machine, pattern, on_sign, on_line
+        self.error: MachineError | DeadlineExceeded | None = None
+        self._retry_s = FIRST_RETRY_S
+        self._timer: asyncio.TimerHandle | None = None
+
+    async def listen(self) -> None:
+        """Keep the command running, until this is cancelled."""
+        while True:
+            try:
+                if isinstance(self._machine, Power) and await self._machine.power_state() == "off":
+                    self._set("off")
+                else:
+                    await self._run(await self._machine.command(["perl", "-e", PROGRAM, self._pattern]))
+            except (MachineError, DeadlineExceeded) as error:
+                self.error = error
+                self._set("silent")
+            await asyncio.sleep(self._retry_s)
+            self._retry_s = min(1.5 * self._retry_s, WHILE_OFF_S if self.sign == "off" else LAST_RETRY_S)
+
+    async def _run(self, command: list[str]) -> None:
+        transport, output = await asyncio.get_running_loop().subprocess_exec(
+            lambda: _Output(self._hear),
+            *command,
+            stderr=asyncio.subprocess.DEVNULL,
+            env=ENVIRONMENT,
+            start_new_session=True,  # Ctrl-C is for this process
+        )
+        try:
+            while not output.ended.done():
+                before = output.reads
+                await asyncio.wait([output.ended], timeout=paced(GIVE_UP_S))
+                if output.reads == before:
+                    # One in a frozen machine ends when that thaws; no other is begun beside it.
+                    transport.close()
+            if not output.reads:
+                # Either the machine is going down or coming up, or it only can't run this program.
+                await self._machine.run(["true"], timeout=END_S)
+            self._set("silent" if output.reads else "unknown")
+        finally:
+            transport.close()
+            await asyncio.wait([output.ended], timeout=END_S)
+            if self._timer:
+                self._timer.cancel()
+
+    def _hear(self, lines: list[bytes]) -> None:
+        if self._timer:
+            self._timer.cancel()
+        self._timer = asyncio.get_running_loop().call_later(paced(SILENT_S), self._miss)
+        self._retry_s, self.error = FIRST_RETRY_S, None
+        self._set("alive")
+        for line in filter(None, lines):
+            unit, _, message = line.decode(errors="replace").partition(" ")
+            self._on_line(Journal(time.monotonic(), self._machine.name, unit, message.strip()))
+
+    def _miss(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(GRACE_S, self._set, "silent")
+
+    def _set(self, sign: Sign) -> None:
+        if sign != self.sign:
+            self.sign = sign
+            self._on_sign()
+
+
+class _Output(asyncio.SubprocessProtocol):
+    """Hands on the whole lines that a program writes."""
+
+    def __init__(self, hear: Callable[[list[bytes]], None]) -> None:
+        self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.reads = 0
+        self._hear, self._rest = hear, b""
+
+    def pipe_data_received(self, fd: int, data: bytes) -> None:
+        *lines, self._rest = (self._rest + data).split(b"\n")
+        self.reads += 1
+        self._hear(lines)
+
+    def process_exited(self) -> None:
+        self.ended.set_result(None)

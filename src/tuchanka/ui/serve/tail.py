@@ -1,0 +1,52 @@
+"""Reads files that other processes still write."""
+
+from collections.abc import Hashable
+from pathlib import Path
+
+from tuchanka.measure.events import Event
+from tuchanka.measure.events.history import from_json
+
+AT_ONCE = 1 << 17
+"""Bytes that are read before others have their turn."""
+
+
+def stamp(*paths: Path) -> Hashable:
+    """Return what is different when one of the files was written, made or removed."""
+    found: list[Hashable] = []
+    for path in paths:
+        try:
+            status = path.stat()
+            found.append((status.st_ino, status.st_mtime_ns, status.st_size))
+        except OSError as error:
+            found.append(error.errno)
+    return tuple(found)
+
+
+class Tail:
+    """The events of a file as they come. ``behind``: there are more than the last call gave."""
+
+    def __init__(self, path: Path) -> None:
+        self.behind = False
+        self._path, self._offset = path, 0
+
+    def read(self) -> list[Event]:
+        """Return the next whole lines; a file that has become shorter is read from its beginning.
+
+        Raises:
+            InputError, OSError: it is no history, or can't be read.
+        """
+        self.behind = False
+        try:
+            size = self._path.stat().st_size
+            if size == self._offset:
+                return []
+            with self._path.open("rb") as file:
+                self._offset = file.seek(self._offset if size > self._offset else 0)
+                lines = [line for line in file.readlines(AT_ONCE) if line.endswith(b"\n")]
+        except FileNotFoundError:  # not yet, or no more
+            return []
+        length = sum(map(len, lines))
+        self._offset += length
+        self.behind = length >= AT_ONCE
+        texts = (line.decode("utf-8-sig", "replace") for line in lines if line.strip())
+        return [from_json(text, where=str(self._path)) for text in texts]

@@ -1,0 +1,278 @@
+"""What is done with an archive on machines, in which order, and what a failure leaves; the machines are fake."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+from tests import clock
+from tests.fake_machines import Answer, FakeMachine, FakeProvider, Step
+from tuchanka.cluster.archive import restore
+from tuchanka.cluster.archive.backup import make_backup, push_all, verify_files
+from tuchanka.cluster.archive.contents import info, look_at_archive, push_histories
+from tuchanka.cluster.archive.lineage import Lineage
+from tuchanka.cluster.archive.pgbackrest import Unavailable
+from tuchanka.cluster.archive.restore import LATEST, Aside, Target, delta_restore, refill
+from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Completed
+from tuchanka.postgres.wal import SEGMENT_BYTES, Segment
+
+INFO = Path(__file__).with_name("info.json").read_text(encoding="utf-8")
+PATHS = InstancePaths(17, "krogan2")
+TARGET = Target("lsn", position="0/4000060")
+ASIDE = Aside("krogan2", 17, "a", 5499)
+FILES = '{"000000010000000000000003-aa.zst":{},"000000010000000000000004-bb.zst":{}}'
+BROKEN = CommandFailed("a", "pgbackrest", 25, "2026 P00  ERROR: [025]: unable to open\n")
+
+
+def says(text: str) -> Completed:
+    return Completed(0, text, "")
+
+
+STORE = (
+    *((" info", says(INFO)), ("history", says("{}")), ("--filter=", says('{"0000000100000000":{}}'))),
+    ("repo-ls", says(FILES)),
+)
+
+
+def machine(*script: tuple[str, Answer]) -> FakeMachine:
+    made = FakeProvider(script).machine("a")
+    clock.run(made.power_on())
+    return made
+
+
+def asked(made: FakeMachine, words: Sequence[str]) -> list[str]:
+    """Return which of the words was in which command, in order."""
+    commands = [f"{step.what} {step.stdin}" for step in made.provider.steps]
+    return [word for command in commands for word in words if word in command]
+
+
+def nothing(_: str) -> None: ...
+
+
+def test_a_delta_restore_marks_the_data_until_it_is_whole():
+    made = machine(*STORE)
+    clock.run(delta_restore(made, PATHS))
+    begins = "--set=20261127-191051F_20261127-191052D --target-timeline=1"
+    words = (
+        *('mv "$2.new"', f"--delta --pg1-path=/var/lib/postgresql/17/krogan2 {begins} --type=standby restore"),
+        *("sed -i", "&& rm -f "),
+    )
+    assert asked(made, words) == list(words)
+
+
+def test_one_that_fails_leaves_the_mark():
+    made = machine(*STORE, (" restore", BROKEN))
+    with pytest.raises(CommandFailed):
+        clock.run(delta_restore(made, PATHS))
+    assert asked(made, ("sync -f", "&& rm -f ")) == ["sync -f"]
+
+
+def test_an_empty_folder_is_restored_without_delta():
+    made = machine(*STORE, ("test -e", Completed(1, "", "")))
+    clock.run(delta_restore(made, PATHS))
+    assert asked(made, ("--delta",)) == []
+
+
+def test_a_refill_up_to_a_target_ends_as_a_stopped_standby():
+    made = machine(*STORE, ("psql", says("f\n")))
+    clock.run(refill(made, PATHS, 5432, TARGET, nothing))
+    words = (
+        *('mv "$2.new"', "--type=lsn --target=0/4000060 --target-action=promote restore"),
+        *("hot_standby=off", "pg_is_in_recovery", "sed -i", "standby.signal", "&& rm -f "),
+    )
+    assert asked(made, words) == list(words)
+    started = next(step.what for step in made.provider.steps if "hot_standby=off" in step.what)
+    assert "-c archive_mode=off " in started
+    assert "-c max_worker_processes=0 " in started
+
+
+def test_log_that_ends_before_the_target_is_all_that_there_was_by_then():
+    fatal = "recovery ended before configured recovery target was reached"
+    script = (*STORE, ("pg_ctl status", Completed(3, "", "")), ("journalctl", says(f"FATAL:  {fatal}\n")))
+    whole: list[Step] = []
+
+    def answer(step: Step) -> Answer | None:
+        whole.extend([step] if "/^recovery_target_" in step.what else [])
+        if "psql" in step.what:
+            return says("f\n") if whole else Completed(2, "", "no server")
+        return next((found for words, found in script if words in step.what), None)
+
+    made = FakeProvider(answer).machine("a")
+    clock.run(made.power_on())
+    clock.run(refill(made, PATHS, 5432, TARGET, nothing))
+    assert asked(made, ("hot_standby=off", "&& rm -f ")) == ["hot_standby=off", "hot_standby=off", "&& rm -f "]
+
+
+def test_a_recovery_that_fails_is_one_line():
+    fatal = "could not open directory"
+    made = machine(
+        *STORE,
+        ("psql", Completed(2, "", "no server")),
+        ("pg_ctl status", Completed(3, "", "")),
+        ("journalctl", says(f"FATAL:  {fatal}\n")),
+    )
+    with pytest.raises(LabError) as caught:
+        clock.run(refill(made, PATHS, 5432, TARGET, nothing))
+    assert str(caught.value).startswith(f"a: krogan2: the recovery did not come to 0/4000060: {fatal}; ")
+    assert asked(made, ("&& rm -f ",)) == []
+
+
+def test_a_refill_up_to_the_end_replays_everything_that_the_archive_has():
+    made = machine(*STORE, ("psql", says("0/4000050\n")))
+    clock.run(refill(made, PATHS, 5432, LATEST, nothing))
+    words = ("--type=standby restore", "pg_last_wal_replay_lsn", "&& rm -f ")
+    assert list(dict.fromkeys(asked(made, words))) == list(words)
+
+
+@pytest.mark.parametrize(
+    ("answer", "what"),
+    [
+        ("/var/lib/postgresql/17/krogan2.aside\n@@\n@@\nAvail\n99999999999\n", "stands aside there already"),
+        ("@@\nLISTEN 0 200\n@@\nAvail\n99999999999\n", "the port 5499 is taken"),
+        ("@@\n@@\nAvail\n1000\n", "the backup takes 1024 MiB, 0 MiB are free"),
+    ],
+)
+def test_what_can_not_stand_aside(answer: str, what: str):
+    made = machine(("ls -d", says(answer)))
+    with pytest.raises(LabError, match=what):
+        clock.run(restore.check_aside(made, ASIDE, 1 << 30))
+    assert [step.verb for step in made.provider.steps].count("put") == 0
+
+
+def test_a_server_aside_touches_nothing_of_the_instance():
+    made = machine(
+        ("ls -d", says("@@\n@@\nAvail\n99999999999\n")),
+        *STORE,
+        ("psql", says("f\n")),
+    )
+    clock.run(restore.check_aside(made, ASIDE, 1 << 20))
+    clock.run(restore.make_aside(made, ASIDE, TARGET, "10.0.0.0/24", nothing))
+    conf = made.files["/etc/postgresql/17/krogan2.aside/postgresql.conf"].content
+    assert "include '/etc/postgresql/17/krogan2/postgresql.conf'" in conf
+    assert "data_directory = '/var/lib/postgresql/17/krogan2.aside'" in conf
+    assert "archive_mode = 'off'\n" in conf
+    touched = [step.what for step in made.provider.steps if "/var/lib/postgresql/17/krogan2" in step.what]
+    assert all("/var/lib/postgresql/17/krogan2.aside" in what for what in touched)
+    assert asked(made, ("systemd-run", "--uid=postgres")) == ["systemd-run", "--uid=postgres"]
+
+
+def test_it_can_be_discarded_twice():
+    made = machine(("test -e", Completed(1, "", "")))
+    assert clock.run(restore.discard_aside(made, ASIDE)) is False
+    assert asked(made, ("systemctl stop", "rm -rf -- /var/lib/postgresql/17/krogan2.aside")) == [
+        *("systemctl stop", "rm -rf -- /var/lib/postgresql/17/krogan2.aside")
+    ]
+
+
+def test_a_backup_waits_for_the_one_that_is_made():
+    locked = CommandFailed("a", "pgbackrest", 50, "ERROR: [050]: unable to acquire lock on file '/tmp/x'\n")
+    answers: list[Answer] = [locked, says("")]
+    made = machine()
+    made.provider.script = lambda step: (
+        answers.pop(0) if step.what.endswith("backup") else says(INFO) if step.what.endswith("info") else None
+    )
+    assert clock.run(make_backup(made, "a", "krogan2", "full", 17)).label == "20261127-191051F_20261127-191052D"
+    assert answers == []
+
+
+def test_a_checkpoint_comes_before_a_backup():
+    """Right after a promotion pg_control still has the old timeline, and pgBackRest refuses that."""
+    made = machine((" info", says(INFO)))
+    clock.run(make_backup(made, "a", "krogan2", "full", 17))
+    assert asked(made, ("checkpoint;", "full backup")) == ["checkpoint;", "full backup"]
+
+
+def test_a_backup_begins_the_archive_where_there_is_none():
+    """As right after ``up``, when the keeper's timer hasn't called it yet."""
+    answers: list[Answer] = [says("[]"), says(INFO)]
+    made = machine()
+    made.provider.script = lambda step: answers.pop(0) if step.what.endswith("info") else None
+    assert clock.run(make_backup(made, "a", "krogan2", "diff", 17)).kind == "full"
+    assert asked(made, ("start archive-keeper-krogan2.service", " backup")) == [
+        "start archive-keeper-krogan2.service"
+    ]
+
+
+@pytest.mark.parametrize("last", ["00000002.history", "000000010000000000000003.partial", "000000010000000000000003"])
+def test_log_is_archived_when_nothing_of_it_waits_any_more(last: str):
+    """Whatever the archiver had last: the name of a history compares as newer than that of any file."""
+    left = ["f\n", "f\n", "t\n"]
+    made = machine()
+
+    def answer(step: Step) -> Completed:
+        if "pg_switch_wal" in step.stdin:
+            return says(f"{last}.ready\n")
+        if "repo-ls" in step.what:
+            return says("{}")
+        return says(left.pop(0) if f"{last}.ready" in step.stdin else INFO if " info" in step.what else "")
+
+    made.provider.script = answer
+    clock.run(push_all(made, "a", "krogan2", 5432))
+    assert not left
+    assert "last_archived_wal" not in "".join(step.stdin for step in made.provider.steps)
+
+
+def test_a_history_that_the_archive_lacks_is_pushed_first():
+    made = machine((" info", says(INFO)), ("repo-ls", says('{"00000002.history":{}}')))
+    made.provider.script = [*made.provider.script, ("ls ", says("00000002.history\n00000003.history\n"))]
+    clock.run(push_histories(made, "krogan2", "/data"))
+    assert [step.what for step in made.provider.steps if "archive-push" in step.what] == [
+        "pgbackrest --stanza=krogan2 archive-push /data/pg_wal/00000003.history"
+    ]
+
+
+def test_a_backup_that_fails_says_why():
+    for recovers, why in (("f", "failed: unable to open"), ("t", "ended, because the primary left the node")):
+        made = machine((" info", says(INFO)), (" backup", BROKEN), ("psql", says(f"{recovers}\n")))
+        with pytest.raises(LabError, match=rf"^a: the backup of krogan2 {why}; "):
+            clock.run(make_backup(made, "a", "krogan2", "full", 17))
+
+
+def test_a_store_that_refuses_is_asked_for_no_backup():
+    made = machine((" info", BROKEN))
+    for work in (make_backup(made, "a", "krogan2", "full", 17), verify_files(made, "a", "krogan2")):
+        with pytest.raises(LabError, match=r"^a: the archive of krogan2 can't be asked: unable to open; "):
+            clock.run(work)
+    assert asked(made, (" backup", " verify")) == []
+
+
+def test_log_that_does_not_get_to_the_archive_has_a_deadline(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("tuchanka.cluster.archive.backup.PUSH_S", 0.3)
+    made = machine(*STORE, ("psql", says("f\n")))
+    with pytest.raises(DeadlineExceeded, match="on its way from a to the archive"):
+        clock.run(push_all(made, "a", "krogan2", 5432))
+
+
+def test_an_archive_that_can_not_be_verified_says_why():
+    made = machine((" info", says(INFO)), ("verify", Completed(25, "", "ERROR: [049]: unable to connect\n")))
+    with pytest.raises(LabError, match="can't be verified: unable to connect"):
+        clock.run(verify_files(made, "a", "krogan2"))
+
+
+@pytest.mark.parametrize(
+    ("answer", "why"),
+    [
+        (
+            DeadlineExceeded("'pgbackrest' had not ended after 15 s", where="a"),
+            "the store had not answered after 15 s",
+        ),
+        (BROKEN, "unable to open"),
+        (says("[{}]"), "pgbackrest info says what isn't known here"),
+    ],
+)
+def test_a_store_that_can_not_be_asked(answer: Answer, why: str):
+    made = machine(("info", answer))
+    with pytest.raises(Unavailable, match=why):
+        clock.run(info(made, "krogan2"))
+    seen = clock.run(look_at_archive(made, "krogan2", Lineage(1), 3, 9, size=SEGMENT_BYTES))
+    assert seen.problem.startswith(why)
+
+
+def test_what_an_archive_has_for_a_copy():
+    files = '{"000000010000000000000003-aa.zst":{},"000000010000000000000004-bb.zst":{}}'
+    made = machine((" info", says(INFO)), ("repo-ls", says(files)))
+    seen = clock.run(look_at_archive(made, "krogan2", Lineage(1), 4, 9, size=SEGMENT_BYTES))
+    assert seen.segments == {Segment(1, 3), Segment(1, 4)}
+    assert (seen.backup, seen.begins) == ("20261127-191051F_20261127-191052D", Segment(1, 3))

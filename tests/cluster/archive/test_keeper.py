@@ -1,0 +1,263 @@
+"""The keeper: what it does follows from what is there. Its commands are answered by the test."""
+
+import asyncio
+import json
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.fake_machines import FakeProvider, Step
+from tuchanka.cluster.archive import contents, keeper, pgbackrest
+from tuchanka.cluster.archive.contents import expected_files, missing_files, whole_until
+from tuchanka.cluster.archive.keeper import ClockError, due
+from tuchanka.cluster.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
+from tuchanka.errors import CommandFailed, LabError
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Completed
+from tuchanka.postgres.wal import SEGMENT_BYTES, Segment
+from tuchanka.services.archive.paths import KeptInstance, keeper_json, read_kept
+
+DAY, HOUR = 86400, 3600
+FULL = Backup("F1", "full", 900, 1000, "000000010000000000000002", "000000010000000000000002", "", "", 1, 1, False)
+DIFF = replace(FULL, label="D1", kind="diff", begun=1000 + 5 * HOUR, ended=1000 + 6 * HOUR)
+BACKED_UP = replace(NOTHING, exists=True, backups=(FULL,))
+
+
+def kind(info: Info, now: float, gap: str = "") -> str | None:
+    found = due(info, now, full_s=DAY, differential_s=6 * HOUR, gap=gap)
+    return found.kind if found else None
+
+
+def test_the_first_backup_is_a_full_one():
+    assert kind(replace(BACKED_UP, backups=()), 0) == "full"
+    assert kind(NOTHING, 0) == "full"
+
+
+def test_backups_become_due():
+    assert kind(BACKED_UP, 1000) is None
+    assert kind(BACKED_UP, 1000 + 6 * HOUR) == "diff"
+    both = replace(BACKED_UP, backups=(FULL, DIFF))
+    assert kind(both, 1000 + 7 * HOUR) is None
+    assert kind(both, 1000 + 12 * HOUR) == "diff"
+    assert kind(both, 1000 + DAY) == "full"
+
+
+def test_a_gap_makes_one_due_at_once():
+    found = due(BACKED_UP, 1001, full_s=DAY, differential_s=6 * HOUR, gap="000000010000000000000009")
+    assert found is not None
+    assert found.kind == "diff"
+    assert "lacks 000000010000000000000009" in found.why
+
+
+def test_a_clock_that_went_back_is_no_reason_for_a_backup():
+    with pytest.raises(ClockError) as error:
+        kind(BACKED_UP, 500)
+    assert error.value.seconds == 500
+    assert kind(BACKED_UP, 990) is None
+
+
+def test_log_across_timelines():
+    wanted = expected_files(Segment(1, 2), Segment(3, 8), {1: "0/4000100", 2: "0/6000000"}, SEGMENT_BYTES)
+    assert wanted == (Segment(1, 2), Segment(1, 3), Segment(2, 4), Segment(2, 5), Segment(3, 6), Segment(3, 7))
+
+
+@given(st.integers(0, 40), st.integers(0, 40), st.sets(st.integers(0, 40)), st.sets(st.integers(0, 40)))
+def test_what_is_missing_is_neither_archived_nor_waiting(first: int, length: int, there: set[int], ready: set[int]):
+    wanted = expected_files(Segment(1, first), Segment(1, first + length), {}, SEGMENT_BYTES)
+    archived, waiting = [{Segment(1, number) for number in numbers} for numbers in (there, ready)]
+    lost = missing_files(wanted, archived, waiting)
+    assert {one.number for one in lost} == set(range(first, first + length)) - there - ready
+    whole = whole_until(wanted, archived)
+    if whole is None:
+        assert not wanted or wanted[0] not in archived
+    else:
+        assert {one for one in wanted if one.number <= whole.number} <= archived
+        assert whole == wanted[-1] or Segment(1, whole.number + 1) not in archived
+
+
+KEPT = KeptInstance("k", 17, 5432, full_s=86400, differential_s=21600)
+INFO = json.loads(Path(__file__).with_name("info.json").read_text(encoding="utf-8"))
+NAMES = [f"00000001{number:016X}" for number in range(3, 8)]
+
+
+class Node:
+    """A primary that writes to 000000010000000000000007, and an archive."""
+
+    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.wal = folder / "data" / "pg_wal"
+        self.wal.mkdir(parents=True)
+        self.sockets = folder / "run"
+        self.sockets.mkdir()
+        self.archived = set(NAMES[:4])
+        self.histories: set[str] = set()
+        self.current = NAMES[4]
+        self.waiting: list[str] = []
+        self.info = json.loads(json.dumps(INFO))
+        self.asked: list[str] = []
+        # The newest backup is of now, so that none is due by its age.
+        for backup in self.info[0]["backup"]:
+            backup["timestamp"] = {"start": int(time.time()) - 2, "stop": int(time.time()) - 1}
+        monkeypatch.setattr(keeper, "SOCKETS", str(self.sockets))
+        monkeypatch.setattr(InstancePaths, "data", property(lambda _: str(folder / "data")))
+        self.machine = FakeProvider(lambda step: Completed(0, self.answer(step), "")).machine("")
+        asyncio.run(self.machine.power_on())
+
+    def answer(self, step: Step) -> str:
+        words = step.what.split()
+        if words[-1] == "info":
+            return json.dumps(self.info)
+        if "--filter=" in step.what:
+            return json.dumps({key: {} for key in self.histories})
+        if "repo-ls" in words:
+            return json.dumps({f"{name}-abc.zst": {} for name in self.archived if name[:16] == words[-1][-16:]})
+        if step.stdin == contents.WRITTEN:
+            file = self.wal / f"{self.current[:8]}.history"
+            found = {"current": self.current, "segment": 1 << 24, "waiting": self.waiting, "failing": False}
+            found |= {"history": file.read_text() if file.exists() else "", "archived": "", "age": None}
+            return json.dumps(found)
+        self.asked.append(step.stdin or " ".join(words[2:]))
+        if words[-2:-1] == ["archive-push"]:
+            self.archived.add(Path(words[-1]).name)
+        return ""
+
+    def keep(self) -> list[str]:
+        self.asked.clear()
+        asyncio.run(keeper.keep(self.machine, KEPT))
+        return self.asked
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
+    return Node(tmp_path, monkeypatch)
+
+
+def test_a_whole_archive_is_left_alone(node: Node):
+    assert node.keep() == []
+
+
+def test_it_begins_an_archive_and_makes_the_first_backup(node: Node):
+    node.info = []
+    assert node.keep() == ["stanza-create", pgbackrest.BEFORE, "--type=full backup"]
+
+
+def test_after_an_upgrade_the_archive_takes_the_new_versions_log_and_gets_a_full_backup(node: Node):
+    node.info[0]["db"][0]["version"] = "15"
+    answer = node.answer
+
+    def upgraded(step: Step) -> str:
+        if step.what.endswith("stanza-upgrade"):
+            node.info[0]["db"].append({"id": 2, "repo-key": 1, "system-id": 2, "version": "17"})
+            node.info[0]["archive"].append(
+                {"database": {"id": 2, "repo-key": 1}, "id": "17-2", "max": None, "min": None}
+            )
+        return answer(step)
+
+    node.answer = upgraded  # type: ignore[method-assign]
+    assert node.keep() == ["stanza-upgrade", pgbackrest.BEFORE, "--type=full backup"]
+
+
+def test_what_an_old_primary_had_not_pushed_is_pushed(node: Node):
+    node.archived -= {NAMES[1], NAMES[2]}
+    for name in NAMES:
+        (node.wal / name).touch()
+    assert node.keep() == [f"archive-push {node.wal}/{name}" for name in NAMES[1:3]]
+    assert node.keep() == []
+
+
+def test_what_waits_for_the_archiver_is_its(node: Node):
+    node.archived -= {NAMES[3]}
+    (node.wal / NAMES[3]).touch()
+    node.waiting = [NAMES[3]]
+    assert node.keep() == []
+
+
+def test_a_gap_that_nobody_can_close_asks_for_a_backup(node: Node):
+    node.archived -= {NAMES[1]}
+    assert node.keep() == [pgbackrest.BEFORE, "--type=diff backup"]
+
+
+def test_a_timeline_that_was_given_up_asks_for_a_backup(node: Node):
+    """The newest backup ends at 0/4000050, and the instance was set back to before that."""
+    node.current = NAMES[0].replace("00000001", "00000002", 1)
+    (node.wal / "00000002.history").write_text("1\t0/3000060\tbefore 2026-11-27 19:10:52.5+00\n")
+    node.histories = {"00000002.history"}
+    answer, window, said = node.answer, node.sockets / "k.archive-window", list[str]()
+
+    def backed_up(step: Step) -> str:
+        said.extend([window.read_text()] if "backup" in step.what else [])
+        return answer(step)
+
+    node.answer = backed_up  # type: ignore[method-assign]
+    assert node.keep() == [pgbackrest.BEFORE, "--type=diff backup"]
+    # What `status` says until then.
+    assert "of a timeline that was given up: a restore begins with 20261127-191051F until the next is made" in said[0]
+    assert not window.exists()
+
+
+def test_a_history_that_is_missing_is_pushed(node: Node):
+    node.current = NAMES[4].replace("00000001", "00000003", 1)
+    (node.wal / "00000002.history").write_text("1\t0/7000000\tx\n")
+    (node.wal / "00000003.history").write_text("1\t0/7000000\tx\n2\t0/7000000\tx\n")
+    node.histories = {"00000003.history"}
+    assert node.keep() == [f"archive-push {node.wal}/00000002.history"]
+    # What was whole is remembered, and is not looked at again on this timeline.
+    (node.sockets / "k.archive-whole").write_text(f"{node.info[0]['backup'][-1]['label']} 00000003{NAMES[3][8:]}\n")
+    assert node.keep() == []
+
+
+def test_what_failed_while_the_store_was_away_is_tried_at_once(node: Node):
+    (node.sockets / "k.push-failed").write_text("1\n")
+    assert node.keep() == ["SELECT pg_reload_conf();"]
+    assert node.keep() == []
+
+
+def test_a_clock_that_went_back_is_one_line(node: Node):
+    for backup in node.info[0]["backup"]:
+        backup["timestamp"]["stop"] = int(time.time()) + 7200
+    with pytest.raises(LabError, match=r"^the clock is \d+ s behind the newest backup: set it$"):
+        node.keep()
+
+
+def test_a_store_that_is_away_is_one_line(node: Node):
+    node.info = [{"repo": [{"status": {"message": "[X] unable to connect"}}], "status": {"code": 99}}]
+    with pytest.raises(Unavailable, match=r"^unable to connect$"):
+        node.keep()
+
+
+def test_a_backup_that_fails_says_why(node: Node):
+    node.archived -= {NAMES[1]}
+    failure = CommandFailed("", "pgbackrest", 25, "2026 P00  ERROR: [025]: unable to open\n")
+    answer = node.answer
+    node.machine.provider.script = lambda step: failure if "backup" in step.what else Completed(0, answer(step), "")
+    with pytest.raises(LabError, match=r"^'pgbackrest backup' failed: unable to open$"):
+        node.keep()
+
+
+def test_a_primary_without_its_history_is_one_line(node: Node):
+    node.current = NAMES[4].replace("00000001", "00000003", 1)
+    with pytest.raises(LabError, match="the history of 000000030000000000000007 isn't in pg_wal"):
+        node.keep()
+
+
+@pytest.mark.parametrize(
+    ("server", "status", "said"),
+    [
+        (2, 0, "k: the server takes no connections now\n"),
+        (3, 1, "k: 'psql' ended with status 3: FATAL: it is wrong\n"),
+    ],
+)
+def test_a_server_that_starts_is_no_problem_of_the_archive(
+    node: Node, capsys: pytest.CaptureFixture[str], server: int, status: int, said: str
+):
+    answer, failure = node.answer, CommandFailed("", "psql", server, "FATAL: it is wrong\n")
+    node.machine.provider.script = lambda step: failure if "psql" in step.what else Completed(0, answer(step), "")
+    assert keeper.run(node.machine, KEPT) == status
+    assert capsys.readouterr().err == said
+
+
+def test_its_settings_are_read_as_they_were_written():
+    assert read_kept(keeper_json([KEPT]), "k") == KEPT

@@ -1,0 +1,178 @@
+"""Which state of a cluster raises which alarm, and that one cause raises one."""
+
+import asyncio
+import json
+import re
+import uuid
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from prometheus_client import generate_latest
+
+from tests.fake_machines import FakeMachine, FakeProvider
+from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
+from tests.stacks.patroni import test_reports
+from tuchanka.cluster.alarms import ALARMS, HELP, figures, figures_of, judged
+from tuchanka.cluster.health import problems
+from tuchanka.cluster.monitoring.dashboard import dashboard
+from tuchanka.cluster.monitoring.prometheus import as_figures, registry, rules
+from tuchanka.cluster.state import ClusterState, Copy, DeviceState
+from tuchanka.postgres.readiness import Reason
+from tuchanka.services.zabbix.service import template
+from tuchanka.stacks.pacemaker.observe.reports import join_reports
+from tuchanka.topology.load import load
+from tuchanka.topology.types import Cluster
+from tuchanka.ui.cli.status import ClusterWatch
+
+HEALTHY = join_reports(CLUSTER, healthy())
+
+
+def alarms(state: ClusterState) -> list[tuple[str, str]]:
+    found = judged(figures(CLUSTER, state, problems(state, CLUSTER), {}))
+    return [(one.alarm.name, one.about) for one in found if one.on]
+
+
+def copies(**changes: dict[str, Any]) -> ClusterState:
+    """The healthy cluster with changes to its copies, by node."""
+    (instance,) = HEALTHY.instances
+    found: tuple[Copy, ...] = tuple(replace(copy, **changes.get(copy.node, {})) for copy in instance.copies)
+    return replace(HEALTHY, instances=(replace(instance, copies=found),))
+
+
+def nodes(state: ClusterState, name: str, **changes: Any) -> ClusterState:
+    return replace(state, nodes=tuple(replace(one, **changes) if one.name == name else one for one in state.nodes))
+
+
+GONE = {"role": "stopped", "in_recovery": None, "state": None}
+NO_QUORUM = replace(copies(**{A: GONE, B: GONE}), quorum=replace(HEALTHY.quorum, quorate=False, device=False))
+
+
+@pytest.mark.parametrize(
+    ("state", "found"),
+    [
+        (HEALTHY, []),
+        (copies(**{B: GONE}), [("StandbyMissing", "krogan2")]),
+        (nodes(copies(**{B: GONE}), B, online=False, fail_counts={"krogan2": "1"}), [("StandbyMissing", "krogan2")]),
+        (copies(**{A: GONE, B: {"state": None}}), [("NoPrimary", "krogan2")]),
+        (
+            copies(**{A: {"in_recovery": None, "refused": "has none free"}}),
+            [("NotReady", f"krogan2 on {A}")],
+        ),
+        (NO_QUORUM, [("NoQuorum", "tuchanka2")]),
+        (nodes(HEALTHY, A, watchdog="disarmed"), [("WatchdogOff", A)]),
+        (nodes(HEALTHY, A, fail_counts={"krogan2": "1"}), [("FailuresCounted", A)]),
+        (replace(HEALTHY, maintenance=True), [("Maintenance", "tuchanka2")]),
+        (replace(HEALTHY, quorum=replace(HEALTHY.quorum, device=False)), [("QuorumDeviceSilent", "tuchanka2")]),
+        (replace(HEALTHY, vips=tuple(replace(vip, nodes=()) for vip in HEALTHY.vips[:1])), [("VipAway", "krogan2")]),
+    ],
+)
+def test_one_cause_is_one_alarm(state: ClusterState, found: list[tuple[str, str]]) -> None:
+    assert alarms(state) == found
+
+
+def test_a_service_that_fails_is_an_alarm_but_not_that_of_a_lost_node() -> None:
+    lost = nodes(copies(**{B: GONE}), B, online=False)
+    services = {"depot": ["the KDC gives no tickets"], B: ["it can't be asked"], A: []}
+    found = judged(figures(CLUSTER, lost, (), services))
+    assert [(one.alarm.name, one.about) for one in found if one.on] == [
+        ("StandbyMissing", "krogan2"),
+        ("ServiceFailing", "depot"),
+    ]
+
+
+def test_every_figure_is_told_and_explained() -> None:
+    device = DeviceState(A, "fence-a", nodes=(B,), failed=False, askable=True)
+    seen = [(CLUSTER, replace(HEALTHY, devices=(device,))), (test_reports.CLUSTER, test_reports.seen())]
+    found = figures_of(seen, {"depot": ()}, {"krogan2": 0})
+    text = generate_latest(registry((*found, *as_figures(judged(found))))).decode()
+    for name in HELP:
+        assert f"\n{name}{{" in text
+    assert 'tuchanka_instance_primaries{cluster="tuchanka2",instance="krogan2"} 1.0' in text
+
+
+def test_prometheus_gets_the_same_alarms() -> None:
+    (group,) = rules()["groups"]
+    assert [one["alert"] for one in group["rules"]] == ["NothingTold", *(alarm.name for alarm in ALARMS)]
+    vip = next(one for one in group["rules"] if one["alert"] == "VipAway")
+    assert vip["expr"] == 'tuchanka_alarm{alarm="VipAway"} == 1'
+
+
+def test_zabbix_finds_every_label_that_it_uses() -> None:
+    (one,) = template()["zabbix_export"]["templates"]
+    (alarm, *_) = as_figures(judged(figures(CLUSTER, HEALTHY, (), {})))
+    for rule in one["discovery_rules"]:
+        macros = {path["lld_macro"] for path in rule["lld_macro_paths"]}
+        assert macros == {f"{{#{label.upper()}}}" for label in alarm.labels}
+    identifiers = re.findall(r'"uuid": "([0-9a-f]{32})"', json.dumps(template()))
+    assert len(identifiers) == len({*identifiers}) == 9
+    assert {uuid.UUID(one).version for one in identifiers} == {4}
+
+
+def test_the_dashboard_asks_for_figures_that_there_are() -> None:
+    queries = [target["expr"] for panel in dashboard()["panels"] for target in panel["targets"]]
+    assert all(any(name in query for name in HELP) for query in queries)
+    # Without honor_labels, "instance" is Prometheus' own: the address that it reads.
+    assert not [one for one in json.dumps(dashboard()).split('"') if "{{instance}}" in one]
+
+
+def test_the_rules_for_prometheus_wait_as_long_as_the_alarm_says():
+    (group,) = rules()["groups"]
+    told = {one["alert"]: one["for"] for one in group["rules"]}
+    assert {one.name: told[one.name] for one in ALARMS} == {one.name: f"{one.seconds}s" for one in ALARMS}
+    assert len(told) == len(ALARMS) + 1  # one that is on where nothing is told at all
+
+
+class Late:
+    """A stack whose cluster looks like this and then like that, and a lab that has nothing else."""
+
+    topology = load(None)
+
+    def __init__(self, *looks: ClusterState) -> None:
+        self.looks = looks
+        self.asked = 0
+
+    def stack_of(self, _: Cluster) -> "Late":
+        return self
+
+    def machine(self, name: str) -> FakeMachine:
+        machine = FakeProvider().machine(name)
+        machine.on = True
+        return machine
+
+    async def observe(self, *_: object, **__: object) -> ClusterState:
+        self.asked += 1
+        return self.looks[self.asked - 1]
+
+
+SILENT, DOWN = copies(**{A: {"in_recovery": None}}), copies(**{B: GONE})
+FROZEN = nodes(SILENT, A, silent=True)
+CUT_OFF = copies(**{B: {"found": (Reason("network", f"could not stream from {A}: timeout expired", "look"),)}})
+
+
+@pytest.mark.parametrize(
+    ("looks", "wrong"),
+    [
+        ((SILENT, HEALTHY), False),
+        ((SILENT, SILENT), True),
+        ((DOWN,), True),
+        ((FROZEN,), True),
+        ((CUT_OFF, HEALTHY), False),
+        ((CUT_OFF, CUT_OFF), True),
+    ],
+    ids=[
+        "a late answer",
+        "none at all",
+        "a server that is gone",
+        "a silent machine",
+        "a late connection",
+        "no connection",
+    ],
+)
+def test_who_only_answers_late_raises_no_alarm(
+    monkeypatch: pytest.MonkeyPatch, looks: tuple[ClusterState, ...], wrong: bool
+):
+    monkeypatch.setattr("tuchanka.ui.cli.status.AGAIN_S", 0)
+    lab = Late(*looks)
+    seen = asyncio.run(ClusterWatch(lab, (CLUSTER,)).look_twice())  # type: ignore[arg-type]
+    assert (lab.asked, bool(seen.reasons[CLUSTER.name])) == (len(looks), wrong)

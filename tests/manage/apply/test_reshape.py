@@ -1,0 +1,178 @@
+"""Nodes, instances and the witness come and go: in which order, and what is refused."""
+
+from contextlib import suppress
+from dataclasses import replace
+
+import pytest
+from hypothesis import assume, given
+from hypothesis import strategies as st
+
+from tests.manage.apply.test_timeouts import plan_between
+from tuchanka.errors import LabError, TopologyError
+from tuchanka.manage.apply.model import Difference, Plan
+from tuchanka.manage.apply.reshape import what_lasts
+from tuchanka.manage.apply.steps import Step, decide
+from tuchanka.manage.apply.words import step_line
+from tuchanka.topology.load import parse
+from tuchanka.topology.types import Topology
+
+HEAD = """\
+name = "prod"
+provider = "servers"
+network.subnet = "10.0.0.0/24"
+sites.a = {}
+witness = { name = "qw", address = "10.0.0.99", site = "a" }
+[clusters.c]
+"""
+
+
+def topology(nodes: str, instances: str = "x", *, witness: bool | None = None, more: str = "") -> Topology:
+    """A digit for each node, which is its number, too; a letter for each instance."""
+    lines = [f"witness = {str(len(nodes) % 2 == 0 if witness is None else witness).lower()}"]
+    lines += (f'nodes.n{node} = {{ address = "10.0.0.{node}", site = "a", number = {node} }}' for node in nodes)
+    for name in instances:
+        vip = f'{{ name = "{name}", address = "10.0.0.{ord(name)}" }}'
+        lines.append(
+            f'instances.{name} = {{ port = {5400 + ord(name)}, home = "n{nodes[0]}", primary_vip = {vip}{more} }}'
+        )
+    return parse(HEAD + "\n".join(lines), "my.toml")
+
+
+def steps_between(was: Topology, now: Topology, *begun: Topology, prune: bool = True) -> tuple[Step, ...]:
+    bare = tuple(one.name for one in now.machines if one.name not in [old.name for old in was.machines])
+    plan = plan_between(was, now)
+    shared = Difference("c", "shared", "resource x-clone meta clone-max", "topology", "nothing", asked=True)
+    differences = (*(one for one in plan.differences if one.where not in bare), shared)
+    return decide(replace(plan, differences=differences, bare=bare), was, now, begun, prune=prune).steps
+
+
+def actions(steps: tuple[Step, ...]) -> list[str]:
+    return [step.action for step in steps if step.action not in {"write", "configure", "equip"}]
+
+
+@pytest.mark.parametrize(
+    ("was", "now", "order"),
+    [
+        (topology("12"), topology("123"), ["make", "copy", "regroup", "share"]),
+        (topology("123"), topology("1234"), ["make", "copy", "share", "regroup"]),
+        (topology("123"), topology("23"), ["leave", "share", "regroup", "retire"]),
+        (topology("1234"), topology("124"), ["leave", "regroup", "share", "retire"]),
+        (topology("12"), topology("12", "xy"), ["create", "share"]),
+        (topology("12", "xy"), topology("12"), ["share", "set aside", "set aside"]),
+        (topology("123"), topology("123", more=', nodes = ["n1", "n2"]'), ["hand over", "share", "set aside"]),
+    ],
+)
+def test_the_longer_wait_for_a_fencing_holds_while_the_witness_votes(was: Topology, now: Topology, order: list[str]):
+    assert actions(steps_between(was, now)) == order
+
+
+def test_a_node_that_has_begun_to_come_leaves_again():
+    steps = steps_between(topology("12"), topology("12"), topology("123"))
+    assert [step.where for step in steps if step.action in {"leave", "retire"}] == ["n3", "n3"]
+
+
+@pytest.mark.parametrize(
+    ("was", "now", "words"),
+    [
+        (topology("12"), topology("123", witness=True), "no quorum by themselves"),
+        (topology("12"), topology("1234"), "one node with each apply"),
+        (topology("123"), topology("124"), "add with one apply, and remove with the next"),
+        (topology("12"), replace(topology("123"), profile="fast"), "an apply of their own"),
+        (topology("12"), topology("123", more=", synchronous = { count = 2 }"), "would wait for a standby"),
+    ],
+)
+def test_what_would_cost_the_service_is_refused(was: Topology, now: Topology, words: str):
+    with pytest.raises(LabError, match=words):
+        steps_between(was, now)
+
+
+def test_nothing_goes_unasked():
+    with pytest.raises(LabError, match="n3 would go; --prune"):
+        steps_between(topology("123"), topology("12"), prune=False)
+
+
+def test_an_instance_whose_data_may_be_aside_is_not_made_anew():
+    with pytest.raises(LabError, match="the removal of y has begun"):
+        steps_between(topology("12", "xy"), topology("12", "xy"), topology("12"))
+
+
+def test_a_node_keeps_its_number():
+    nodes = 'nodes.n2 = { address = "10.0.0.2", site = "a" }\nnodes.n3 = { address = "10.0.0.3", site = "a"%s }\n'
+    rest = 'witness = true\n[clusters.c.instances.x]\nport = 5520\nhome = "n2"\n'
+    rest += 'primary_vip = { name = "x", address = "10.0.0.120" }'
+    with pytest.raises(LabError, match="write number = 2 for it"):
+        steps_between(topology("123"), parse(HEAD + nodes % "" + rest, "my.toml"))
+    with pytest.raises(TopologyError, match="n2 has the number 1, too"):
+        parse(HEAD + nodes % ", number = 1" + rest, "my.toml")
+
+
+def test_an_empty_machine_takes_its_place_before_anything_else_changes():
+    pair = topology("12")
+    work = decide(Plan(bare=("n2",)), pair, pair)
+    assert (actions(work.steps), work.clusters, work.serving) == (["make", "replace"], ("c",), ())
+    with pytest.raises(LabError, match="brings it back first"):
+        decide(Plan(bare=("n2",)), pair, topology("12", "xy"))
+
+
+def test_bare_servers_are_installed_and_get_their_cluster():
+    pair = topology("12")
+    assert actions(decide(Plan(bare=("n1", "n2", "qw"), new=("c",)), pair, pair).steps) == ["make", "found"]
+
+
+SHAPES = st.builds(
+    topology,
+    st.sampled_from(["12", "13", "123", "134", "1234"]),
+    st.sampled_from(["x", "xy"]),
+    witness=st.none() | st.booleans(),
+)
+
+
+@pytest.mark.slow
+@given(SHAPES, SHAPES)
+def test_a_copy_is_made_where_it_comes_and_set_aside_where_it_goes(was: Topology, now: Topology):
+    steps = None
+    with suppress(LabError):
+        steps = steps_between(was, now)
+    assume(steps is not None)
+    copies, wanted = ({(i.name, node) for i in one.cluster("c").instances for node in i.nodes} for one in (was, now))
+    lasting = what_lasts(now, [was]).cluster("c")
+    for step in steps or ():
+        assert step_line(step, now)
+        if step.action == "create":
+            made = {copy for copy in wanted if copy[0] == step.instance}
+            assert not made & copies
+            copies |= made
+        elif step.action == "copy":
+            copies.add((step.instance, step.where))
+        elif step.action in {"set aside", "retire"}:
+            copies = {copy for copy in copies if copy[1] != step.where or step.instance not in {"", copy[0]}}
+        assert copies >= {(instance.name, node) for instance in lasting.instances for node in instance.nodes}
+    assert copies == wanted
+
+
+def test_under_patroni_etcd_changes_with_the_nodes_and_at_no_other_time():
+    def patroni(nodes: str, **more: bool) -> Topology:
+        made = topology(nodes, **more)
+        return replace(made, clusters=(replace(made.clusters[0], stack="patroni"),))
+
+    assert actions(steps_between(patroni("12"), patroni("123"))) == ["make", "copy", "regroup", "share"]
+    assert actions(steps_between(patroni("123"), patroni("23"))) == ["leave", "share", "regroup", "retire"]
+    four = patroni("1234", witness=False)
+    moved = replace(
+        four.clusters[0], nodes=(*four.clusters[0].nodes[:3], replace(four.clusters[0].nodes[3], site="b"))
+    )
+    with pytest.raises(LabError, match="can't change /etc/default/etcd"):
+        steps_between(four, replace(four, clusters=(moved,)))
+
+
+def test_new_passwords_come_by_themselves_and_to_every_machine():
+    pair = topology("12")
+    work = decide(Plan(), pair, pair, renew=["passwords"])
+    assert (actions(work.steps), work.serving) == (["renew"], ("c",))
+    refused = [
+        (Plan(keys=("profile: fast",)), "passwords", "no other change"),
+        (Plan(silent={"n2": "is off"}), "passwords", "n2: has to get them"),
+    ]
+    for plan, what, words in refused:
+        with pytest.raises(LabError, match=words):
+            decide(plan, pair, pair, renew=[what])

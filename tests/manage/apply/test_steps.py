@@ -1,0 +1,144 @@
+"""What ``apply`` does about a plan, in which order, and what it refuses."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tuchanka.errors import LabError
+from tuchanka.manage.apply.compare import WantedSettings, setting_differences
+from tuchanka.manage.apply.model import Difference, Plan
+from tuchanka.manage.apply.reshape import what_lasts
+from tuchanka.manage.apply.server import Line, Server, Setting
+from tuchanka.manage.apply.steps import decide, is_below_primary
+from tuchanka.manage.apply.wanted import wanted_on
+from tuchanka.manage.apply.words import outages, step_line
+from tuchanka.topology.load import default_text, load, parse
+from tuchanka.topology.types import Topology
+
+DEFAULT = load(None)
+NODES = A, B, C, D = DEFAULT.cluster("tuchanka4").instances[0].nodes
+VIP = 'standby_vips = [{ name = "krogan2s1", address = "192.168.89.104" }]'
+
+
+def variant(old: str, new: str) -> Topology:
+    assert old in default_text()
+    return parse(default_text().replace(old, new), "my.toml")
+
+
+def differences(node: str, runs: int, wanted: int, name: str = "max_connections", by: str = "") -> list[Difference]:
+    """Of a server whose value is that of the earlier topology, or was set ``by`` hand or first aid."""
+    setting = Setting(name, str(runs), "integer", "", "postmaster", "configuration file", "100")
+    line = Line("postgresql.auto.conf" if by else "ours", name, str(runs))
+    server = Server(False, 0, {name: setting}, (line,), frozenset([name] if by == "first aid" else []))
+    earlier = ({name: str(wanted if by else runs)},)
+    return list(setting_differences(WantedSettings(node, "krogan4", {name: str(wanted)}, earlier, "ours"), server))
+
+
+def plan_of(found: list[Difference], primary: str = A) -> Plan:
+    return Plan(differences=tuple(found), primaries={"krogan4": primary})
+
+
+VALUES = st.sampled_from([50, 100, 150, 200])
+
+
+@given(st.tuples(*4 * [st.tuples(VALUES, st.sampled_from(["", "hand", "first aid"]))]), VALUES)
+def test_no_standby_ever_has_less_than_its_primary_whichever_server_crashes(
+    copies: tuple[tuple[int, str], ...], wanted: int
+):
+    running = {node: value for node, (value, _) in zip(NODES, copies, strict=True)}
+    files, primary = dict(running), min(NODES, key=lambda node: running[node])
+    found = [differences(node, value, wanted, by=by) for node, (value, by) in zip(NODES, copies, strict=True)]
+    plan = plan_of([difference for own in found for difference in own], primary)
+    steps = decide(plan, DEFAULT, DEFAULT, take_over=True).steps
+    for step in steps:
+        if step.action == "configure":
+            files[step.where] = wanted
+        else:
+            assert (step.where == primary) == (step.action != "restart standby")
+            running[step.where] = files[step.where]
+        least = min(min(running[node], files[node]) for node in NODES if node != primary)
+        assert max(running[primary], files[primary]) <= least
+    assert {*running.values()} == {wanted}
+    assert "switchover" not in [step.action for step in steps[:-1]]
+
+
+def test_the_plan_says_what_clients_notice():
+    plan = plan_of([*differences(A, 100, 150), *differences(B, 100, 150)])
+    steps = decide(plan, DEFAULT, DEFAULT).steps
+    assert step_line(steps[1], DEFAULT) == "tuchanka4b: restart the standby of krogan4"
+    assert outages(plan, steps, DEFAULT) == {"tuchanka4": "writes are away for a switchover (2.5 s in an idle lab)"}
+
+
+def test_a_standby_that_a_failover_has_left_below_its_primary_is_known():
+    assert is_below_primary(plan_of(differences(B, 100, 150)), "krogan4")
+    assert not is_below_primary(plan_of([*differences(A, 100, 150), *differences(B, 100, 150)]), "krogan4")
+
+
+def test_up_and_down_at_once_is_refused():
+    plan = plan_of([*differences(A, 100, 50), *differences(B, 20, 30, "max_wal_senders")])
+    with pytest.raises(LabError, match="raise with one apply, and lower with the next"):
+        decide(plan, DEFAULT, DEFAULT)
+
+
+def test_what_first_aid_raised_goes_unless_the_primary_keeps_more():
+    raised = differences(B, 150, 100, by="first aid")
+    assert decide(plan_of(raised), DEFAULT, DEFAULT).steps[0].resets == (("postgresql.auto.conf", "max_connections"),)
+    with pytest.raises(LabError, match="no standby may have less"):
+        decide(plan_of([*raised, *differences(A, 150, 100, by="hand")]), DEFAULT, DEFAULT)
+
+
+def test_a_change_by_hand_stays_and_is_never_put_in_force_on_the_way():
+    (hand,), other = differences(A, 9, 3, "autovacuum_max_workers", "hand"), differences(B, 100, 150)
+    assert decide(plan_of([hand, *other]), DEFAULT, DEFAULT).left == (hand,)
+    for in_the_way in (replace(hand, dormant=True), replace(hand, asked=True)):
+        with pytest.raises(LabError, match="--take-over"):
+            decide(plan_of([in_the_way, *other]), DEFAULT, DEFAULT)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "words"),
+    [
+        ('domain = "tuchanka"', 'domain = "example"', "domain: apply can't change this key; make a cluster"),
+        ("postgresql = 17", "postgresql = 18", "tuchanka upgrade"),
+        ("192.168.89.103", "192.168.89.113", "primary_vip.address: apply can't"),
+        ("192.168.89.104", "192.168.89.114", "remove the VIP with one apply"),
+        (VIP, "", "--prune"),
+    ],
+)
+def test_other_changes_are_refused_with_what_to_do(old: str, new: str, words: str):
+    with pytest.raises(LabError, match=words):
+        decide(Plan(), DEFAULT, variant(old, new))
+
+
+def test_nothing_is_done_without_knowing_all():
+    with pytest.raises(LabError, match="doesn't answer"):
+        decide(Plan(asked={A: ("/etc/hosts",)}, silent={A: "is off"}), DEFAULT, DEFAULT)
+    with pytest.raises(LabError, match="has to know the CIB"):
+        decide(replace(plan_of(differences(B, 100, 150)), unseen=(("tuchanka4", "the CIB"),)), DEFAULT, DEFAULT)
+
+
+def test_a_vip_that_comes_need_not_be_there_before():
+    less = variant(VIP, "")
+    assert what_lasts(DEFAULT, [less]).clusters == less.clusters
+
+
+def test_nor_need_a_synchronous_standby():
+    more = variant(VIP, f'{VIP}\nsynchronous = {{ method = "ANY", count = 1 }}')
+    assert what_lasts(more, [DEFAULT]).clusters == DEFAULT.clusters
+    assert what_lasts(more, [more]) == more
+
+
+@pytest.mark.parametrize(
+    ("example", "others"), [("services", {"monitored.json"}), ("patroni", {"17-krogan2.yml"}), ("fencing", set())]
+)
+def test_every_other_file_that_has_settings_can_be_written(example: str, others: set[str]):
+    was = load(Path(__file__).parents[3] / "examples" / f"{example}.toml")
+    cluster, *rest = was.clusters
+    instance = replace(cluster.instances[0], settings={"max_connections": "150"}, hba=("host all x all reject",))
+    now = replace(was, clusters=(replace(cluster, instances=(instance, *cluster.instances[1:])), *rest))
+    wanted = [wanted_on(machine.name, now, [was], {}) for machine in now.machines]
+    plan = Plan(asked={files.machine: tuple(filter(files.is_asked, files.usages)) for files in wanted})
+    assert {Path(path).name for step in decide(plan, was, now).steps for path in step.subjects} == others

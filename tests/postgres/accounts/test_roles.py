@@ -1,0 +1,107 @@
+"""The roles of people: what is changed makes them as the directory wants them, and touches nothing else."""
+
+import re
+from collections.abc import Mapping
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tuchanka.postgres.accounts.directory import Membership
+from tuchanka.postgres.accounts.roles import MOST_OUT, Change, Role, changes, without_asking
+from tuchanka.services.accounts.names import PEOPLE
+
+GROUPS = {"dba": ["pg_monitor", "owners"], "readers": ["pg_read_all_data"]}
+GIVEN = ("pg_monitor", "owners", "pg_read_all_data")
+OTHERS = tuple(Role(name, may_log_in=False, member_of=frozenset()) for name in (PEOPLE, *GIVEN, "sales"))
+NAMES = ("alice", "bob", "o'neil", 'a "b"')
+
+
+def of(name: str, *member_of: str, may_log_in: bool = True) -> Role:
+    return Role(name, may_log_in, frozenset(member_of))
+
+
+def done(roles: Mapping[str, Role], found: tuple[Change, ...]) -> dict[str, Role]:
+    """What PostgreSQL makes of the statements."""
+    after = dict(roles)
+    for statement in "".join(change.statements for change in found).splitlines():
+        names = [name.replace('""', '"') for name in re.findall(r'"((?:[^"]|"")+)"', statement)]
+        match statement.split()[0]:
+            case "create":
+                assert names[0] not in after
+                after[names[0]] = of(names[0], PEOPLE)
+            case "alter":
+                had = after[names[0]]
+                after[names[0]] = of(had.name, *had.member_of, may_log_in=statement.endswith(" login;"))
+            case "grant":
+                role, who = names
+                after[who] = of(who, *after[who].member_of, role, may_log_in=after[who].may_log_in)
+            case "revoke":
+                role, who = names
+                after[who] = of(who, *(after[who].member_of - {role}), may_log_in=after[who].may_log_in)
+    return after
+
+
+@given(
+    people=st.dictionaries(st.sampled_from(NAMES), st.sets(st.sampled_from([*GROUPS, "cooks"]))),
+    there=st.dictionaries(
+        st.sampled_from(NAMES), st.tuples(st.booleans(), st.booleans(), st.sets(st.sampled_from([*GIVEN, "sales"])))
+    ),
+)
+def test_afterwards_everybody_has_what_the_directory_says(
+    people: dict[str, set[str]], there: dict[str, tuple[bool, bool, set[str]]]
+):
+    before = {role.name: role for role in OTHERS} | {
+        name: of(name, *member_of, *([PEOPLE] if ours else []), may_log_in=login)
+        for name, (login, ours, member_of) in there.items()
+    }
+    after = done(before, changes(people, GROUPS, before.values()))
+    for name, role in after.items():
+        if PEOPLE not in role.member_of:
+            assert role == before[name]  # not of the directory: nothing is changed
+            continue
+        groups = people.get(name, set()) & GROUPS.keys()
+        assert role.may_log_in == bool(groups)
+        assert role.member_of & set(GIVEN) == {one for group in groups for one in GROUPS[group]}
+        assert ("sales" in role.member_of) == ("sales" in before.get(name, role).member_of)
+    assert not [change for change in changes(people, GROUPS, after.values()) if change.statements]
+
+
+def test_connections_end_once_the_way_in_is_closed():
+    (out, *_) = changes({}, GROUPS, [*OTHERS, of("o'neil", PEOPLE, "owners")])
+    nologin, end = out.statements.splitlines()
+    assert nologin == 'alter role "o\'neil" nologin;'
+    assert "pg_terminate_backend" in end
+    assert end.endswith(r"usename = E'o\'neil';")
+
+
+def test_a_role_that_is_missing_is_told_and_keeps_nobody_out():
+    found = changes({"bob": {"readers"}}, GROUPS, [OTHERS[0]])
+    assert [(one.who, one.does) for one in found] == [
+        *((name, "is no role here, and nobody gets it") for name in sorted(GIVEN)),
+        ("bob", "may log in"),
+    ]
+
+
+def test_a_persons_name_that_a_role_has_already_is_told():
+    (only,) = changes({"postgres": {"readers"}}, GROUPS, [*OTHERS, of("postgres")])
+    assert only == Change("postgres", "is a role of its own here, and stays as it is")
+
+
+@pytest.mark.parametrize(
+    ("leave", "stay", "kept"), [(1, 0, False), (2, 0, True), (MOST_OUT, 9, False), (MOST_OUT + 1, 9, True)]
+)
+def test_many_people_lose_their_login_at_once_only_if_somebody_says_so(leave: int, stay: int, kept: bool):
+    there = [of(f"p{number}", PEOPLE, "owners") for number in range(leave + stay)]
+    told = Membership({f"p{number}": frozenset({"dba"}) for number in range(leave, leave + stay)})
+    found = changes(told.people, GROUPS, [*OTHERS, *there])
+    made, why = without_asking(found, told, there)
+    assert bool(why) == kept
+    assert ({"p0"} <= {one.who for one in made}) != kept
+
+
+@pytest.mark.parametrize("name", ["pg_alice", "public", "none", "a" * 64, "ж" * 32])
+def test_a_name_that_no_role_can_have_keeps_nobody_else_out(name: str):
+    found = changes({name: {"readers"}, "bob": {"readers"}}, GROUPS, OTHERS)
+    assert [one.does for one in found if one.who == name] == ["can't be the name of a role, and gets none"]
+    assert "bob" in {one.who for one in found if one.statements}

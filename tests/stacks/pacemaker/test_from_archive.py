@@ -1,0 +1,55 @@
+"""A cluster that starts from copies of its archive: what is stopped how, and when the others' data is given up."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from tests.fake_machines import FakeProvider
+from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Note, Silent
+from tuchanka.stacks.pacemaker.restore import from_archive
+from tuchanka.topology.load import load
+
+TOPOLOGY = load(None)
+PAIR = TOPOLOGY.cluster("tuchanka2")
+
+
+@pytest.mark.parametrize(
+    ("discards", "alone", "expected"),
+    [
+        ("", True, ["off", "off", "fill", "aside", "plan", "start", "restore", "healthy"]),
+        ("the data on tuchanka2b", True, ["stop", "fill", "aside", "plan", "start", "restore", "healthy"]),
+        ("everything after noon", False, ["stop", "fill", "plan", "start", "restore", "healthy"]),
+    ],
+)
+def test_a_copy_is_filled_while_nothing_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, discards: str, alone: bool, expected: list[str]
+) -> None:
+    done: list[str] = []
+
+    def does(name: str) -> Callable[..., Awaitable[Any]]:
+        async def one(*_: object, **__: object) -> None:
+            done.append(name)
+
+        return one
+
+    async def fill(note: Note) -> None:
+        note("copying")
+        done.append("fill")
+
+    monkeypatch.setattr(from_archive, "control", SimpleNamespace(stop=does("stop"), wait_healthy=does("healthy")))
+    starts = SimpleNamespace(start_from_nothing=does("start"), restore_all=does("restore"))
+    monkeypatch.setattr(from_archive, "bring_up", starts)
+    monkeypatch.setattr(from_archive, "cold_start", SimpleNamespace(plan=does("plan")))
+    monkeypatch.setattr(from_archive, "put_others_aside", does("aside"))
+    provider = FakeProvider(before=lambda step: done.append("off") if step.verb == "power_off" else None)
+    lab = Lab(LabFolder(tmp_path), TOPOLOGY, provider)
+    refill = Refill("krogan2", "tuchanka2a", "the end", fill, alone=alone, discards=discards)
+    asyncio.run(from_archive.start_from(lab, PAIR, [refill], Silent()))
+    assert done == expected

@@ -1,0 +1,44 @@
+"""The room for a copy, where the node that makes it can't learn how much the primary's data takes."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.stacks.pacemaker.test_restore_node import Copy, on_the_node
+from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
+from tests.stacks.pacemaker.views import changed
+from tuchanka.errors import LabError
+from tuchanka.stacks.pacemaker.restore.plan import RestoreStep, Room, make_plan
+
+FULL = Copy(half_rewound=True, size=100 << 20, free=1 << 20)
+
+
+def test_a_node_takes_its_own_copys_size_for_the_primarys():
+    assert "its data takes about 100.0 MiB, 101.0 MiB can be had; make room" in str(on_the_node(FULL, force=False))
+    tight = on_the_node(replace(FULL, free=300 << 20), force=False)
+    assert [step.action for step in tight if isinstance(step, RestoreStep)][:2] == ["delete-data", "base-backup"]
+
+
+def test_data_that_can_not_be_read_says_nothing_of_the_primarys_size():
+    steps = on_the_node(replace(FULL, readable=False), force=False)
+    assert next(step.action for step in steps if isinstance(step, RestoreStep)) == "base-backup"
+
+
+@pytest.mark.parametrize(
+    ("free", "outcome"), [(5 << 30, ["base-backup"]), (2 << 30, ["delete-data", "base-backup"]), (1 << 30, None)]
+)
+def test_the_disk_of_a_tablespace_needs_room_as_well(free: int, outcome: list[str] | None):
+    fast = Room(data=2 << 30, free=free, primary=4 << 30, location="/srv/fast")
+    seen = changed(LOST, room=Room(data=1 << 20, free=1 << 40, primary=1 << 20, others=(fast,)))
+    if outcome is None:
+        with pytest.raises(LabError, match=r"its data in /srv/fast takes 4\.0 GiB, 3\.0 GiB can be had; make room"):
+            make_plan((seen,), NODE, force=False)
+        return
+    steps = [step.action for step in make_plan((seen,), NODE, force=False)]
+    assert [action for action in steps if action in {"delete-data", "base-backup"}] == outcome
+
+
+def test_tablespaces_that_outlived_their_data_directory_are_kept_until_the_standby_streams():
+    fast = Room(data=2 << 30, free=1 << 40, primary=2 << 30, location="/srv/fast")
+    seen = changed(LOST, data=None, room=Room(free=1 << 40, primary=1 << 20, others=(fast,)))
+    assert make_plan((seen,), NODE, force=False)[-1].action == "drop-old"

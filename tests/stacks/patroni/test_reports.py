@@ -1,0 +1,132 @@
+"""What a node of a real lab showed, read and joined to a state."""
+
+import base64
+import json
+from dataclasses import replace
+from pathlib import Path
+
+from tests.stacks.patroni.clusters import VIP, changed, example
+from tuchanka.cluster.alarms import figures, judged
+from tuchanka.cluster.health import problems
+from tuchanka.postgres.readiness import Facts
+from tuchanka.stacks.common.readiness import Inspected
+from tuchanka.stacks.patroni.audit_facts import read
+from tuchanka.stacks.patroni.operate import missing
+from tuchanka.stacks.patroni.reports import NodeReport, PatroniState, join_reports, read_report
+
+SEEN = Path(__file__).parent / "seen"
+TOPOLOGY = example()
+(CLUSTER,) = TOPOLOGY.clusters
+A, B = "tuchanka2a", "tuchanka2b"
+SYNC = "/postgresql-common/17-krogan2/sync"
+PRIMARY = read_report((SEEN / "report.txt").read_text(encoding="utf-8"))
+STANDBY = replace(
+    PRIMARY,
+    addresses=("192.168.98.12",),
+    answers={"krogan2": {"in_recovery": True, "timeline": 2, "lsn": "0/3000000"}},
+)
+
+
+def seen(primary: NodeReport = PRIMARY, standby: NodeReport = STANDBY) -> PatroniState:
+    return join_reports(TOPOLOGY, CLUSTER, {A: primary, B: standby})
+
+
+def test_a_healthy_cluster() -> None:
+    state = seen()
+    assert problems(state, CLUSTER) == ()
+    (instance,) = state.instances
+    assert [(copy.node, copy.role, copy.state) for copy in instance.copies] == [
+        (A, "primary", None),
+        (B, "standby", "streaming"),
+    ]
+    assert state.vips[0].nodes == (A,)
+    assert (state.quorum.votes, state.quorum.expected, state.quorum.device) == (3, 3, True)
+
+
+def test_a_server_that_goes_on_without_its_lease_is_a_second_primary() -> None:
+    writes = replace(STANDBY, answers={"krogan2": {"in_recovery": False, "timeline": 2, "standbys": {}}})
+    assert any("two primaries" in problem for problem in problems(seen(standby=writes), CLUSTER))
+
+
+def test_a_synchronous_instance_is_healthy_once_a_standby_could_be_promoted() -> None:
+    topology = changed((VIP, f"{VIP}\nsynchronous = {{}}"))
+    (cluster,) = topology.clusters
+    for standbys, wrong in ((None, True), (B, False)):
+        keys = {**(PRIMARY.keys or {}), SYNC: json.dumps({"leader": A, "sync_standby": standbys})}
+        state = join_reports(topology, cluster, {A: replace(PRIMARY, keys=keys), B: replace(STANDBY, keys=keys)})
+        told = "krogan2 has no synchronous standby: Patroni would promote nobody"
+        assert problems(state, cluster) == ((told,) if wrong else ())
+
+
+def test_without_an_answer_of_etcd_nothing_is_known() -> None:
+    silent = {"keys": None, "etcds": {}}
+    state = seen(replace(PRIMARY, **silent), replace(STANDBY, **silent))
+    assert problems(state, CLUSTER) == ("etcd does not answer on any node",)
+
+
+def test_a_member_of_etcd_that_is_silent_is_an_alarm() -> None:
+    witness = str(TOPOLOGY.machine("witness").address)
+    for address, alarm in ((witness, "QuorumDeviceSilent"), ("192.168.98.12", "EtcdSilent")):
+        state = seen(
+            *(
+                replace(one, etcds={a: b for a, b in PRIMARY.etcds.items() if a != address})
+                for one in (PRIMARY, STANDBY)
+            )
+        )
+        found = judged(figures(CLUSTER, state, problems(state, CLUSTER), {}))
+        assert [one.alarm.name for one in found if one.on] == [alarm]
+
+
+def test_a_node_that_is_off_is_named() -> None:
+    assert f"{B} is off" in problems(seen(standby=NodeReport("off")), CLUSTER)
+
+
+def test_the_facts_of_an_audit() -> None:
+    facts = read(CLUSTER, A, (SEEN / "audit.txt").read_text(encoding="utf-8"), "unknown")
+    assert {*(facts.daemons or {})} == {"etcd", "patroni", "vip-manager"}
+    assert facts.quorum is not None
+    assert (facts.quorum.votes, facts.quorum.expected) == (3, 3)
+    assert [name.partition("/")[2] for name in facts.settings or {}] == ["config"]
+    assert facts.copies["krogan2"].streaming == (B,)
+    assert facts.watchdog is None
+
+
+def test_the_empty_plan_that_a_switchover_leaves_is_no_setting() -> None:
+    text = (SEEN / "audit.txt").read_text(encoding="utf-8")
+    key = base64.b64encode(b"/postgresql-common/17-krogan2/failover").decode()
+
+    def settings(plan: str) -> list[str]:
+        coded = base64.b64encode(plan.encode()).decode()
+        kept = text.replace('"kvs":[', f'"kvs":[{{"key":"{key}","value":"{coded}"}},')
+        return [name.partition("/")[2] for name in read(CLUSTER, A, kept, "unknown").settings or {}]
+
+    assert settings("{}") == ["config"]
+    assert settings('{"leader":"tuchanka2a"}') == ["failover", "config"]
+
+
+def test_a_node_that_was_taken_off_the_service_is_in_standby() -> None:
+    units = {unit: "active" if unit == "etcd.service" else "disabled" for unit in PRIMARY.units}
+    keys = {name: value for name, value in (PRIMARY.keys or {}).items() if not name.endswith(f"members/{B}")}
+    off = replace(STANDBY, units=units, answers={}, keys=keys)
+    state = seen(replace(PRIMARY, keys=keys), off)
+    assert problems(state, CLUSTER)[0] == f"{B} is in standby"
+    assert missing(state, B) == ("krogan2 is stopped",)
+
+
+def test_a_copy_that_patroni_makes_is_no_failure() -> None:
+    keys = dict(PRIMARY.keys or {})
+    member = next(name for name in keys if name.endswith(f"members/{B}"))
+    keys[member] = json.dumps({**json.loads(keys[member]), "state": "creating replica"})
+    state = seen(replace(PRIMARY, keys=keys), replace(STANDBY, answers={}, keys=keys))
+    assert state.copying == {("krogan2", B)}
+    assert missing(state, B) == ("krogan2 is being copied from the primary",)
+
+
+def test_a_standby_that_would_not_take_over_says_why() -> None:
+    paused = Inspected(Facts(170000, in_recovery=True, paused=True), free=1, disk=100)
+    state = seen(standby=replace(STANDBY, inspected={"krogan2": paused}))
+    (instance,) = state.instances
+    assert [[reason.kind for reason in copy.found] for copy in instance.copies] == [[], ["paused", "room"]]
+    assert any(line.startswith(f"krogan2 on {B} has its replay paused") for line in problems(state, CLUSTER))
+    found = judged(figures(CLUSTER, state, problems(state, CLUSTER), {}))
+    assert [(one.alarm.name, one.about) for one in found if one.on] == [("NotReady", f"krogan2 on {B}")]

@@ -1,0 +1,47 @@
+"""A history that another program has written may have values that no event has."""
+
+import json
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from tuchanka.errors import InputError
+from tuchanka.measure.events import KINDS, Event
+from tuchanka.measure.events.facts import CopyFacts, NodeFacts
+from tuchanka.measure.events.history import from_json, to_json
+from tuchanka.measure.events.shape import misfit
+
+JOURNAL = {"kind": "journal", "t": 335.9, "node": "tuchanka2b", "unit": "corosync", "message": "Token …"}
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("message", None),
+        ("node", 7),
+        ("t", "335.9"),
+        ("t", None),
+        ("t", float("nan")),
+        ("t", float("inf")),
+        ("t", True),
+    ],
+)
+def test_a_value_that_can_not_be_is_named(name: str, value: Any):
+    assert from_json(json.dumps(JOURNAL))
+    with pytest.raises(InputError, match=f"^history: not an event of a history: '{name}' can't have its value"):
+        from_json(json.dumps(JOURNAL | {name: value}))
+
+
+def test_what_an_event_holds_is_looked_at_too():
+    copy = CopyFacts(True, 1, 7, (), 0, (1, "1"), {1: 7})
+    facts = NodeFacts(boot="b", daemons={"corosync": (7,)}, instances={"krogan2": copy})
+    audited: Any = KINDS["audited"](t=1.0, trial=1, node="a", found=facts, before=NodeFacts())  # type: ignore[call-arg]
+    assert from_json(to_json(audited)) == audited
+    assert misfit(replace(audited, found=replace(facts, instances={"krogan2": replace(copy, lsn=None)}))) == "found"
+    assert misfit(replace(audited, found=replace(facts, daemons={"corosync": ("7",)}))) == "found"
+
+
+def test_whole_seconds_are_seconds():
+    event: Event = from_json(json.dumps(JOURNAL | {"t": 336}))
+    assert event.t == 336

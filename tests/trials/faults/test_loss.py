@@ -1,0 +1,145 @@
+"""An accident and a total loss: what is done to machines, and that the healing touches nothing else."""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.fake_machines import FakeProvider, Step
+from tests.postgres.test_controldata import PRIMARY
+from tests.trials.faults.test_services import target_of
+from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.errors import DeadlineExceeded
+from tuchanka.machines.base import Completed
+from tuchanka.measure.events import CopiesLost, Event, PointRestored, RestoreStarted
+from tuchanka.stacks.pacemaker.stack import Pacemaker
+from tuchanka.topology.types import Cluster
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.services import accident, archive
+from tuchanka.trials.faults.services.accident import differences
+
+INFO = (Path(__file__).parents[2] / "archive" / "info.json").read_text(encoding="utf-8")
+BEGUN = [1_900_000_000 + number / 10 for number in range(40)]
+DELETED = 1_900_000_004.3
+FILES = {
+    "history": "{}",
+    "--filter=": '{"0000000100000000":{}}',
+    "repo-ls": '{"000000010000000000000003-aa.zst":{},"000000010000000000000004-bb.zst":{}}',
+}
+
+
+def says(text: str) -> Completed:
+    return Completed(0, f"{text}\n", "")
+
+
+def test_rows_on_either_side_of_the_time():
+    # The third was under way at that time: it may be there or not.
+    begun = [1.0, 2.0, 3.0, 4.0, 5.0]
+    assert differences(begun, 3.5, {1.0, 2.0}) == (2, 0, 0)
+    assert differences(begun, 3.5, {1.0, 2.0, 3.0}) == (2, 0, 0)
+    assert differences(begun, 3.5, {1.0, 4.0}) == (2, 1, 1)
+
+
+@given(st.lists(st.floats(0, 100), unique=True, min_size=2).map(sorted), st.floats(0, 100))
+def test_what_was_committed_in_order_is_exact_and_one_row_less_or_more_is_not(begun: list[float], at: float):
+    rows, missing, surplus = differences(begun, at, begun[: sum(one <= at for one in begun)])
+    assert (missing, surplus) == (0, 0)
+    if rows:
+        assert differences(begun, at, begun[1:rows])[1] == 1
+
+
+def servers(step: Step) -> Completed | None:
+    """Answer as the pair's primary on tuchanka2a, a store with a backup, and a server aside."""
+    beside = "-p 5499" in step.what
+    rows = [one for one in BEGUN if not beside or one <= 1_900_000_003]
+    answers = {
+        " info": INFO,
+        **FILES,
+        "df -B1": f"@@\n@@\nAvail\n{1 << 40}",
+        "select pg_walfile_name": "000000010000000000000009",
+        "from pg_stat_archiver": "t",
+        "select pg_is_in_recovery()": "f",
+        "SELECT pg_is_in_recovery()": "f" if step.machine == "tuchanka2a" else "t",
+        "select pg_current_wal_lsn()": "0/9000000|",
+        accident.ROWS: "\n".join(f"{one:.1f}" for one in rows),
+        accident.DELETE: str(DELETED),
+    }
+    command = f"{step.what} {step.stdin}"
+    return next((says(answer) for words, answer in answers.items() if words in command), None)
+
+
+def test_an_accident_is_looked_at_and_taken_away(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("tuchanka.trials.faults.services.accident.time.time", lambda: DELETED + 1)
+    provider, fault = FakeProvider(servers), CATALOGUE["accident"]
+    recorded: list[Event] = []
+    target = replace(target_of(tmp_path, provider, fault), record=recorded.append)
+    assert target.machine_names == ("tuchanka2b",)
+    asyncio.run(fault.apply(target))
+    (point,) = recorded
+    assert isinstance(point, PointRestored)
+    assert (point.node, point.at, point.rows, point.missing, point.surplus) == (
+        *("tuchanka2b", 1_900_000_003, 30),
+        *(0, 0),
+    )
+
+    def taken_away() -> list[str]:
+        provider.steps.clear()
+        asyncio.run(fault.heal(target))
+        return [step.machine for step in provider.steps if "rm -rf" in step.what or step.stdin == accident.DROP]
+
+    assert taken_away() == ["tuchanka2b", "tuchanka2b", "tuchanka2a"]  # the configuration, the data, the table
+    assert taken_away() == []
+
+
+def test_without_a_backup_nothing_is_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("tuchanka.trials.faults.services.archive.BACKUP_S", 0.0)
+    provider, fault = FakeProvider([("info", says("[]"))]), CATALOGUE["total-loss"]
+    with pytest.raises(DeadlineExceeded, match="the first backup of krogan2 did not happen"):
+        asyncio.run(fault.apply(target_of(tmp_path, provider, fault)))
+    assert not any("mv" in command for command in provider.commands())
+
+
+class Restores(Pacemaker):
+    """Remembers what it was started from."""
+
+    def __init__(self) -> None:
+        self.asked: list[Refill] = []
+
+    async def start_from(self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+        del lab, cluster, progress
+        self.asked += refills
+
+
+def test_everything_is_lost_at_once_and_restored_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(archive, "MOST_S", 0.0)
+    fault, stack = CATALOGUE["total-loss"], Restores()
+
+    def answers(step: Step) -> Completed | None:
+        """Have a copy left from the second time on."""
+        if "pg_controldata" in step.what and stack.asked:
+            return says(PRIMARY)
+        if "df -B1" in step.what:
+            return says(f"{1 << 40}\n0")
+        return next((says(found) for words, found in {" info": INFO, **FILES}.items() if words in step.what), None)
+
+    provider = FakeProvider(answers)
+    recorded: list[Event] = []
+    target = target_of(tmp_path, provider, fault)
+    lab = Lab(target.lab.folder, target.lab.topology, provider, lambda _: stack)
+    target = replace(target, lab=lab, record=recorded.append)
+    asyncio.run(fault.heal(target))
+    assert stack.asked == []
+    for _ in range(2):
+        asyncio.run(fault.apply(target))
+        asyncio.run(fault.heal(target))
+        asyncio.run(fault.heal(target))
+    assert [(one.instance, one.node, one.alone) for one in stack.asked] == [("krogan2", "tuchanka2a", True)]
+    lost = {step.machine for step in provider.steps if "pkill -KILL -x postgres" in step.what}
+    assert lost == {"tuchanka2a", "tuchanka2b"}
+    assert [type(event) for event in recorded] == [CopiesLost, RestoreStarted] * 2
