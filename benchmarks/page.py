@@ -16,7 +16,7 @@ from urllib.request import ProxyHandler, build_opener
 from playwright.async_api import async_playwright
 
 from tuchanka.cluster.contract.blueprint import watchdog_s
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.machines.providers import registry
 from tuchanka.ui.cli.context import built_from
 
@@ -27,14 +27,14 @@ WHEN_SHOWN = """() => { window.shown = new Promise((done) => new MutationObserve
 }).observe(document.body, {subtree: true, attributes: true, childList: true})) }"""
 
 
-def used(lab: LabFolder, pid: int) -> tuple[float, float, int]:
+def used(lab: StateFolder, pid: int) -> tuple[float, float, int]:
     """Return the processor seconds of the server, those of what it ran on the nodes, and how often it did."""
     ticks = [int(field) for field in Path(f"/proc/{pid}/stat").read_text().split()[13:17]]
     commands = sum(log.read_text().count(": sh\n") for log in lab.logs.glob(f"*-serve.{pid}.log"))
     return sum(ticks[:2]) / os.sysconf("SC_CLK_TCK"), sum(ticks[2:]) / os.sysconf("SC_CLK_TCK"), commands
 
 
-def idle(lab: LabFolder, pid: int, address: str, viewers: int) -> None:
+def idle(lab: StateFolder, pid: int, address: str, viewers: int) -> None:
     with ExitStack() as stack:
         for _ in range(viewers):
             stack.enter_context(build_opener(ProxyHandler({})).open(f"{address}events/clusters")).readline()
@@ -44,14 +44,14 @@ def idle(lab: LabFolder, pid: int, address: str, viewers: int) -> None:
     print(f"{viewers} viewers: {own / IDLE_S:.1%} of a core, {nodes / IDLE_S:.1%} on the nodes, {commands} commands")
 
 
-async def cut_power(lab: LabFolder, node: str) -> float:
+async def cut_power(lab: StateFolder, node: str) -> float:
     """Return when, in seconds since 1970."""
     topology = built_from(lab)
     machine = registry.make(lab.path, topology, watchdog_s=watchdog_s(topology)).machine(node)
     return await machine.power_off() + time.time() - time.monotonic()
 
 
-async def power_loss(lab: LabFolder, node: str, address: str) -> None:
+async def power_loss(lab: StateFolder, node: str, address: str) -> None:
     async with async_playwright() as driver:
         offline = ["--disable-gpu", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
         browser = await driver.chromium.launch(executable_path=shutil.which("chromium"), args=offline)
@@ -66,7 +66,7 @@ async def power_loss(lab: LabFolder, node: str, address: str) -> None:
 
 
 def main(folder: str, node: str) -> None:
-    lab = LabFolder(Path(folder).resolve())
+    lab = StateFolder(Path(folder).resolve())
     argv = [str(Path(sys.executable).with_name("tuchanka")), "--lab", folder, "serve"]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as server:
         try:

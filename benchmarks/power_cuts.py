@@ -19,7 +19,7 @@ from pathlib import Path
 
 from results import record
 
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import CommandFailed
 from tuchanka.instance_paths import InstancePaths
@@ -154,7 +154,7 @@ def main() -> None:
     topology = load(wanted.topology)
     provider = registry.kind(topology.provider)
     with tempfile.TemporaryDirectory(prefix="tuchanka-cuts.", dir="/var/tmp") as name:
-        folder = LabFolder(Path(name) / "cuts")
+        folder = StateFolder(Path(name) / "cuts")
         folder.found(wanted.topology.read_text(), topology.provider)
         lab = Lab(folder, topology, registry.make(folder.path, topology, watchdog_s=5))
         try:

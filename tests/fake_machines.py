@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, MachineError, UnknownName, in_words
+from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName, in_words
 from tuchanka.files import File
 from tuchanka.machines.base import BmcBehaviour, Completed, Cut, Missing, PowerState, WatchdogState
 from tuchanka.machines.providers.recipe import Recipe
@@ -170,7 +170,7 @@ class FakeMachine:
 
     def _must_be_off(self) -> None:
         if self.on:
-            raise LabError("is on, so its disk can't be changed", where=self.name, hint="switch it off first")
+            raise DeploymentError("is on, so its disk can't be changed", where=self.name, hint="switch it off first")
 
     async def run(
         self,

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tuchanka import logbook
-from tuchanka.errors import DeadlineExceeded, HostError, InputError, LabError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, HostError, InputError
 from tuchanka.machines import programs
 from tuchanka.waiting import truth, wait_until
 
@@ -117,8 +117,8 @@ def test_only_what_succeeded_is_shortened_and_never_within_a_secret(tmp_path: Pa
 def test_the_log_is_named_for_what_failed_and_not_for_a_refusal(tmp_path: Path):
     with logbook.keeping("restore", tmp_path):
         logbook.log("pg1", ["true"], time.monotonic(), 0)
-        assert not logbook.may_explain(LabError("it is in standby"))
+        assert not logbook.may_explain(DeploymentError("it is in standby"))
         logbook.log_step("streaming", "pg1", time.monotonic(), failed=True)
-        assert logbook.may_explain(LabError("it doesn't stream"))
+        assert logbook.may_explain(DeploymentError("it doesn't stream"))
         assert not logbook.may_explain(InputError("no such node"))
         assert "== streaming pg1: failed" in logbook.place().read_text()

@@ -9,8 +9,8 @@
     ├── NotHeld                   1: it ran, and what was asked about doesn't hold (a failed trial)
     ├── HostError                 this host lacks something (root, a program, a kernel feature, room)
     ├── ImageError                the base image can't be built, or the cached one is broken
-    ├── LabError                  the lab's state doesn't allow it
-    │   └── LabBusy               another command works on the lab
+    ├── DeploymentError                  the lab's state doesn't allow it
+    │   └── DeploymentBusy               another command works on the lab
     ├── MachineError              a machine can't be started, reached or stopped
     │   ├── NoRoot                a server lets us in, and sudo refuses
     │   └── CommandFailed         a command in a machine ended with a status other than 0
@@ -105,11 +105,11 @@ class ImageError(TuchankaError):
     """The base image can't be built, or the cached one is broken."""
 
 
-class LabError(TuchankaError):
+class DeploymentError(TuchankaError):
     """The lab's state doesn't allow it."""
 
 
-class LabBusy(LabError):
+class DeploymentBusy(DeploymentError):
     """Another command works on the lab."""
 
 

@@ -17,7 +17,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import IO
 
-from tuchanka.errors import DeadlineExceeded, HostError, ImageError, LabError, MachineError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, HostError, ImageError, MachineError
 
 KEPT = 20
 """How many files stay in a folder; those of commands that still run don't count."""
@@ -200,7 +200,7 @@ def may_explain(error: BaseException) -> bool:
     if book is None or book.path is None:
         return False
     failure = isinstance(error, HostError | ImageError | MachineError | DeadlineExceeded)
-    return failure or (isinstance(error, LabError) and (book.step_failed or error.__cause__ is not None))
+    return failure or (isinstance(error, DeploymentError) and (book.step_failed or error.__cause__ is not None))
 
 
 def machines() -> set[str]:

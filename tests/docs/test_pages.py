@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 from typing import get_args
 
-from tuchanka.cluster.deployment.folder import DEFAULT_ROOT, LabFolder
+from tuchanka.cluster.deployment.folder import DEFAULT_ROOT, StateFolder
 from tuchanka.machines.providers.images import CACHE
 from tuchanka.machines.providers.paths import RUN
 from tuchanka.manage.install.pipeline import STAGES
@@ -58,7 +58,7 @@ def test_every_link_leads_somewhere():
 
 def test_the_lab_is_where_the_page_says():
     text = page("reference/lab.md")
-    folder = LabFolder(DEFAULT_ROOT / "NAME")
+    folder = StateFolder(DEFAULT_ROOT / "NAME")
     inside = (folder.marker.name, folder.topology_file.name, f"{folder.secrets.name}/", f"{folder.ssh.name}/")
     for name in (*inside, str(folder.path), f"{RUN}/LAB/NAME/", f"{CACHE}/"):
         assert f"`{name}`" in text, name

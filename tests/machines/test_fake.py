@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from tests.fake_machines import FakeMachine, FakeProvider, Step
-from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, MachineError, UnknownName
+from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName
 from tuchanka.files import File
 from tuchanka.machines import base
 from tuchanka.machines.base import Completed
@@ -147,7 +147,7 @@ def test_snapshots_hold_the_files_and_a_rollback_forgets_the_later_ones():
 
 @pytest.mark.parametrize("verb", [lambda one: one.snapshot("s"), lambda one: one.rollback(None)])
 def test_the_disk_of_a_machine_that_is_on_stays_as_it_is(verb: Verb):
-    with pytest.raises(LabError, match="is on"):
+    with pytest.raises(DeploymentError, match="is on"):
         with_machine(FakeProvider(), lambda one: one.power_on(), verb)
 
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.imports import imports
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.errors import TopologyError
 from tuchanka.machines.base import bmc_of
 from tuchanka.machines.providers import registry
@@ -132,7 +132,7 @@ def test_the_witness_has_such_a_name_too():
 
 
 def test_a_labs_provider_is_known_without_its_topology(tmp_path: Path):
-    folder = LabFolder(tmp_path / "lab")
+    folder = StateFolder(tmp_path / "lab")
     assert folder.provider == "nspawn"
     folder.found("", "libvirt")
     assert folder.provider == "libvirt"

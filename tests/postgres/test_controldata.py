@@ -2,7 +2,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.postgres.controldata import ControlData, lsn, parse_controldata, parse_history, position_text
 
 # pg_controldata of PostgreSQL 17 in the C locale; what isn't read is left out.
@@ -65,13 +65,13 @@ def test_a_standby_vouches_for_the_end_of_its_recovery():
     ],
 )
 def test_what_makes_no_sense_is_refused(wrong: str):
-    with pytest.raises(LabError, match="tuchanka2a: pg_controldata makes no sense"):
+    with pytest.raises(DeploymentError, match="tuchanka2a: pg_controldata makes no sense"):
         parse_controldata(wrong, where="tuchanka2a")
 
 
 @given(st.text())
 def test_any_text_is_read_or_refused(anything: str):
-    with pytest.raises(LabError):
+    with pytest.raises(DeploymentError):
         parse_controldata(anything)
     parse_history(anything)
 

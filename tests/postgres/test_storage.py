@@ -14,7 +14,7 @@ import pytest
 from tests.conftest import ROOT
 from tuchanka import directories
 from tuchanka.cluster.archive import apart
-from tuchanka.errors import CommandFailed, InputError, LabError
+from tuchanka.errors import CommandFailed, DeploymentError, InputError
 from tuchanka.files import File
 from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
 from tuchanka.machines.providers.machine import Executor
@@ -140,7 +140,7 @@ def test_a_link_in_place_of_the_password_file_reads_nothing_of_root(node: Namesp
 )
 def test_a_tablespace_gives_postgres_no_directory_of_the_system(node: Namespace, location: str) -> None:
     node.sh("mkdir /srv/empty; ln -s /srv/empty /var/lib/postgresql/link")
-    with pytest.raises(LabError, match="postgres can't write"):
+    with pytest.raises(DeploymentError, match="postgres can't write"):
         asyncio.run(data_files.handle(node, USUAL, "prepare", [location]))
     assert node.sh("find /etc/new.d /srv -user postgres 2> /dev/null || true") == ""
 
@@ -174,7 +174,7 @@ def test_new_disks_are_given_to_postgres_and_nothing_above_them(node: Namespace)
 def test_a_layout_that_cannot_work_is_refused_and_left_alone(node: Namespace, layout: str, what: str) -> None:
     node.sh(f"D={NAMED.data} W={NAMED.wal}; {layout}")
     before = node.sh("find /srv /var/lib -printf '%p %u\\n'")
-    with pytest.raises(LabError, match=what):
+    with pytest.raises(DeploymentError, match=what):
         asyncio.run(refuse_data(node, NAMED))
     assert node.sh("find /srv /var/lib -printf '%p %u\\n'") == before
 
@@ -194,14 +194,14 @@ def test_a_mount_that_fstab_lacks_is_missed_once_it_had_data(node: Namespace) ->
     node.mount("/srv/data")
     asyncio.run(storage.make_parents(node, NAMED))
     node.sh("umount /srv/data; chown postgres /srv/data")
-    with pytest.raises(LabError, match="/srv/data is not mounted"):
+    with pytest.raises(DeploymentError, match="/srv/data is not mounted"):
         asyncio.run(data_files.handle(node, NAMED, "prepare"))
     assert node.sh("ls -A /srv/data") == ""
 
 
 def test_data_that_was_moved_behind_a_link_is_not_replaced_on_another_disk(node: Namespace) -> None:
     node.sh(f"mkdir /var/lib/postgresql/17 /var/lib/postgresql/disk; ln -s ../disk {USUAL.data}", "postgres")
-    with pytest.raises(LabError, match="is a link or a mount point"):
+    with pytest.raises(DeploymentError, match="is a link or a mount point"):
         asyncio.run(data_files.handle(node, USUAL, "prepare"))
 
 

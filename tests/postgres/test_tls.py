@@ -8,7 +8,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import authority, certificate_files
 from tuchanka.manage.apply.wanted import settings_in
 from tuchanka.postgres.config import NONLOCAL_BIND
@@ -75,14 +75,14 @@ def test_a_server_always_listens_on_its_node_and_its_vips() -> None:
 
 
 def anchors(folder: Path, certificate: str, ca_file: str = "") -> subprocess.CompletedProcess[str]:
-    ours = authority(LabFolder(folder), topology())
+    ours = authority(StateFolder(folder), topology())
     script = resources.files("tuchanka.postgres").joinpath("tls_anchors.sh").read_text()
     argv = ["sh", "-s", str(folder), certificate, ca_file, str(ours)]
     return subprocess.run(argv, input=script, capture_output=True, text=True, check=False)
 
 
 def test_a_certificate_is_verified_by_its_chain_or_by_ssl_ca_file(tmp_path: Path) -> None:
-    theirs = LabFolder(tmp_path / "theirs")
+    theirs = StateFolder(tmp_path / "theirs")
     theirs.path.mkdir()
     certificate_files(theirs, topology(), topology().machine("pg1"))
     leaf, key, root = ((theirs.secrets / name).read_text() for name in ("pg1.pem", "pg1.key", "ca.pem"))
@@ -96,7 +96,7 @@ def test_a_certificate_is_verified_by_its_chain_or_by_ssl_ca_file(tmp_path: Path
 
 
 def test_a_node_whose_clock_is_years_behind_accepts_the_certificates(tmp_path: Path) -> None:
-    folder = LabFolder(tmp_path)
+    folder = StateFolder(tmp_path)
     certificate_files(folder, topology(), topology().machine("pg1"))
     argv = ["openssl", "verify", "-x509_strict", "-attime", "1600000000", "-trusted", "ca.pem", "pg1.pem"]
     subprocess.run(argv, cwd=folder.secrets, check=True, capture_output=True)

@@ -12,7 +12,7 @@ from tests.random.administrator import Room
 from tests.random.mortal import Done, Story, Wrong, tuchanka
 from tests.random.steps import load
 from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, UP_S, RealLab
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.topology.load import load as read_topology
 
 WITH_ARCHIVE = Path(__file__).parents[2] / "examples" / "archive.toml"
@@ -31,7 +31,7 @@ class Cluster(Story):
         self.lab = lab
         self.rows = 0
         self.turn = 0
-        cluster = read_topology(LabFolder(lab.folder).topology_file).cluster(CLUSTER)
+        cluster = read_topology(StateFolder(lab.folder).topology_file).cluster(CLUSTER)
         self.stack = cluster.stack
         self.paths = cluster.instance(INSTANCE).paths
         self.table = f"kept_{time.monotonic_ns()}"

@@ -18,7 +18,7 @@ from tests.real.servers import NODE, Container, image
 from tests.real.servers import topology as of_versions
 from tuchanka.cluster.contract.blueprint import profile_timeouts
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import ensure_secrets
 from tuchanka.files import File
 from tuchanka.postgres import pg_ctl
@@ -149,7 +149,7 @@ def ground() -> Iterator[Ground]:
     hold = ["unshare", "--mount", "--pid", "--fork", "--kill-child=KILL", "sh", "-c", HOLD]
     with own_folder() as folder, running(hold) as pid:
         made = Ground(child(pid), found, folder)
-        lab = LabFolder(made.folder / "lab")
+        lab = StateFolder(made.folder / "lab")
         lab.found(TOPOLOGY, "nspawn", profile=profile_timeouts(topology()))
         with made.making() as node:
             asyncio.run(make_all(node, ensure_secrets(lab, ()).replication))

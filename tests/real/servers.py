@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from tuchanka.cluster.contract.stack import Stack, machine_files
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.secrets import authority_files, certificate_files
 from tuchanka.instance_paths import InstancePaths
@@ -159,7 +159,7 @@ def servers(folder: Path, versions: Sequence[int]) -> Iterator[Lab]:
     wanted = topology(versions)
     with container(image(folder, wanted)) as node:
         known: Any = Servers(node)
-        lab = Lab(LabFolder(folder), wanted, cast("Provider", known), lambda _: cast("Stack", known))
+        lab = Lab(StateFolder(folder), wanted, cast("Provider", known), lambda _: cast("Stack", known))
         for instance in instances(lab):
             asyncio.run(serve(lab, instance))
         yield lab

@@ -19,7 +19,7 @@ from tests.patience import until
 from tests.real.bed.__main__ import KEPT
 from tests.real.test_adopt import BED, Bed, roles
 from tests.real.test_deploy import APPLY
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import authority, authority_files, certificate_files, ensure_secrets
 from tuchanka.machines.servers import server
 from tuchanka.machines.systems.debian import add_packages, lacking_packages
@@ -87,7 +87,7 @@ async def make_depot(bed: Bed) -> None:
     """Install the owner's services, and put the files that name them beside the topology."""
     text = SERVERS.replace('provider = "servers"', "").replace("[network]", '[network]\nhost = "10.77.0.254"')
     topology, beside = parse(text + OWNERS, "owners.toml"), bed.file.parent
-    folder, depot = LabFolder(beside), server("depot", "depot", str(bed.config))
+    folder, depot = StateFolder(beside), server("depot", "depot", str(bed.config))
     secrets = ensure_secrets(folder, registry.secrets(topology)).services
     await add_packages(depot, await lacking_packages(depot, registry.machine_packages(topology)))
     await depot.run(

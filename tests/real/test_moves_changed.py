@@ -12,7 +12,7 @@ from tests.real.servers import NODE, ask, instances, servers
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import CommandFailed, InputError, LabError
+from tuchanka.errors import CommandFailed, DeploymentError, InputError
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.global_objects import let_follow
 from tuchanka.manage.moves.plan import begin_move, examine, find_request
@@ -102,7 +102,7 @@ def test_a_side_that_somebody_has_opened_is_not_removed(lab: Lab) -> None:
         async with world(lab):
             move = await begin(lab)
             await ask(lab, "v17", "alter database shop connection limit -1;", "postgres")
-            with pytest.raises(LabError, match="lets clients into shop, and what they wrote would be lost"):
+            with pytest.raises(DeploymentError, match="lets clients into shop, and what they wrote would be lost"):
                 await engine.finish(lab, move)
             node, port = lab.machine(NODE), instances(lab)[1].port
             await psql(node, port, let_follow(["shop"]))
@@ -116,9 +116,9 @@ def test_the_only_copy_of_a_database_is_not_removed(lab: Lab) -> None:
             move = await begin(lab)
             await ask(lab, "v17", f"{OURS}alter subscription tuchanka_move disable;")
             await ask(lab, "v15", f"{drop_slots(['shop'])}drop database shop with (force);", "postgres")
-            with pytest.raises(LabError, match="no longer has shop, and v17 may have its only rows"):
+            with pytest.raises(DeploymentError, match="no longer has shop, and v17 may have its only rows"):
                 await engine.finish(lab, move)
-            with pytest.raises(LabError, match="no longer has shop"):
+            with pytest.raises(DeploymentError, match="no longer has shop"):
                 await engine.follow(lab, move, Silent())
             assert await ask(lab, "v17", "table t;") == ["1"]
             await ask(lab, "v15", "create database shop;", "postgres")
@@ -143,7 +143,9 @@ def test_what_was_made_since_an_upgrade_began_is_not_left_behind(lab: Lab) -> No
             move = await engine.follow(lab, await begin_move(lab, wish), Silent())
             await ask(lab, "v15", "create database late;\ncreate table notes (a int);", "postgres")
             try:
-                with pytest.raises(LabError, match="has the database late, the table notes in postgres, which"):
+                with pytest.raises(
+                    DeploymentError, match="has the database late, the table notes in postgres, which"
+                ):
                     await engine.hand(lab, move, 20.0, Silent())
             finally:
                 await ask(lab, "v15", "drop table notes;\ndrop database late;", "postgres")

@@ -11,7 +11,7 @@ from tests.real.conftest import Watched
 from tests.real.servers import NODE, ask, instances, servers, start
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Note, Silent
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.moves import engine, hand_over, record
 from tuchanka.manage.moves.copying import remove
 from tuchanka.manage.moves.hand_over import compare_rows, pin_together, sessions_with
@@ -164,7 +164,7 @@ def test_what_would_be_lost_with_the_cut_keeps_the_source_serving(
         async with shop(lab) as move:
             following = await engine.follow(lab, move, Silent())
             await ask(lab, "v15", made)
-            with pytest.raises(LabError, match=words):
+            with pytest.raises(DeploymentError, match=words):
                 await engine.hand(lab, following, 20.0, Silent())
             assert await ask(lab, "v15", "select datconnlimit from pg_database where datname = 'shop';") == ["-1"]
             await ask(lab, "v15", removed)

@@ -13,7 +13,7 @@ from tests.render.corosync import parse
 from tests.render.recorded import recorded
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment import secrets
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.manage.install.machines import tree
 from tuchanka.postgres.config import synchronous_standby_names
 from tuchanka.postgres.effective import GUARDED, effective
@@ -250,7 +250,7 @@ def test_the_quorum_device_decides_before_the_watchdog_fires_and_that_before_the
 
 
 def test_nothing_secret_is_rendered(tmp_path: Path):
-    made = secrets.ensure_secrets(LabFolder(tmp_path), ("heartbeat",))
+    made = secrets.ensure_secrets(StateFolder(tmp_path), ("heartbeat",))
     for name, text in TREE.items():
         for word in ("PRIVATE KEY", made.replication, made.corosync_key, made.services["heartbeat"]):
             assert word not in text, name

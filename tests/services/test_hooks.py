@@ -12,7 +12,7 @@ from tests import clock
 from tests.fake_machines import FakeProvider, Step
 from tests.made import make
 from tuchanka.cluster.deployment import service_health
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.deployment.service_health import MachineHealth
@@ -92,7 +92,7 @@ def new_lab(path: Path, topology: Topology = WITH) -> tuple[Lab, FakeProvider]:
         return Completed(0, problems, "")
 
     provider.script = answer
-    return Lab(LabFolder(path), topology, provider), provider
+    return Lab(StateFolder(path), topology, provider), provider
 
 
 def test_the_examples_topology_has_no_errors_and_is_usable():

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import InputError
@@ -32,7 +32,7 @@ def test_a_lab_s_copy_of_the_topology_means_the_files_beside_the_original(file: 
 
 def test_without_its_key_nothing_is_made(file: Path, tmp_path: Path):
     provider = FakeProvider()
-    lab = Lab(LabFolder(tmp_path / "lab"), load(file), provider)
+    lab = Lab(StateFolder(tmp_path / "lab"), load(file), provider)
     with pytest.raises(InputError, match=r"s3\.key: can't be read \(No such file or directory\)"):
         asyncio.run(pipeline.install(lab, lab.topology.clusters, Silent()))
     assert provider.steps == []

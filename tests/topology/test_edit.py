@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tuchanka.cluster.deployment.folder import with_version, with_vips
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.topology.edit import set_key
 from tuchanka.topology.load import parse
 
@@ -64,7 +64,7 @@ def test_version_and_vips_change_and_comments_stay(spelling: str):
 def test_an_unknown_vip_is_refused():
     text = HEAD + SPELLINGS["dotted"]
     vip = parse(text, "t").cluster("prod").instance("shop").primary_vip
-    with pytest.raises(LabError, match="no VIP of the applied topology"):
+    with pytest.raises(DeploymentError, match="no VIP of the applied topology"):
         with_vips(text, {IPv4Address("10.77.0.9"): vip})
 
 

@@ -26,7 +26,7 @@ S = TypeVar("S")
 
 @asynccontextmanager
 async def running(
-    lab: Deployment,
+    deployment: Deployment,
     module: str,
     config: str,
     sink: Callable[[Event], None],
@@ -43,7 +43,7 @@ async def running(
         HostError: the process ended with an error.
     """
     process = await asyncio.create_subprocess_exec(
-        *lab.inside([sys.executable, "-m", module]),
+        *deployment.inside([sys.executable, "-m", module]),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
@@ -98,7 +98,7 @@ def _stream(stream: S | None) -> S:
 
 
 def configure(
-    lab: Deployment,
+    deployment: Deployment,
     instances: Sequence[tuple[Cluster, Instance]],
     *,
     rate: float | None = None,
@@ -108,10 +108,10 @@ def configure(
 
     ``rate`` is in beats a second, by default the topology's.
     """
-    password = lab.secrets().services[PASSWORD]
+    password = deployment.secrets().services[PASSWORD]
     return Config(
         run=uuid.uuid4().hex,
-        rate=rate or lab.topology.heartbeat.rate,
+        rate=rate or deployment.topology.heartbeat.rate,
         duration_s=duration_s,
         instances=tuple(
             InstanceConfig(
@@ -133,7 +133,7 @@ def configure(
 
 @asynccontextmanager
 async def recording(
-    lab: Deployment, config: Config, sink: Callable[[Event], None]
+    deployment: Deployment, config: Config, sink: Callable[[Event], None]
 ) -> AsyncIterator[asyncio.Task[None]]:
     """Keep a recorder running inside the block, see ``running``; ``sink`` gets every event.
 
@@ -143,15 +143,17 @@ async def recording(
     async with AsyncExitStack() as ways:
         instances = []
         for instance in config.instances:
-            cluster = lab.topology.cluster_with_instance(instance.name)
+            cluster = deployment.topology.cluster_with_instance(instance.name)
             addresses = (instance.primary, *(reader.address for reader in instance.readers))
             addresses += tuple(probe.address for probe in instance.probes)
-            near, port = await ways.enter_async_context(lab.way_to(cluster, addresses, instance.port))
+            near, port = await ways.enter_async_context(deployment.way_to(cluster, addresses, instance.port))
             readers = tuple(replace(reader, address=near[reader.address]) for reader in instance.readers)
             probes = tuple(replace(probe, address=near[probe.address]) for probe in instance.probes)
             instances += [
                 replace(instance, port=port, primary=near[instance.primary], readers=readers, probes=probes)
             ]
         told = to_json(replace(config, instances=tuple(instances)))
-        async with running(lab, "tuchanka.measure.heartbeat", told, sink, what="the heartbeat's recorder") as process:
+        async with running(
+            deployment, "tuchanka.measure.heartbeat", told, sink, what="the heartbeat's recorder"
+        ) as process:
             yield process

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import accumulate
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 
 # PostgreSQL ended in one of these while it was no standby. PAF takes such data for a primary that failed.
 CRASHED = frozenset({"in production", "in crash recovery", "starting up", "shutting down"})
@@ -47,7 +47,7 @@ def parse_controldata(text: str, *, where: str = "") -> ControlData:
     """Read the output of pg_controldata in the C locale.
 
     Raises:
-        LabError: it isn't one.
+        DeploymentError: it isn't one.
     """
     fields = {
         name.strip(): value.strip()
@@ -68,7 +68,9 @@ def parse_controldata(text: str, *, where: str = "") -> ControlData:
             segment_bytes=int(fields.get("Bytes per WAL segment", 16 << 20)),
         )
     except (KeyError, ValueError) as error:
-        raise LabError("pg_controldata makes no sense", where=where, hint="is the data directory damaged?") from error
+        raise DeploymentError(
+            "pg_controldata makes no sense", where=where, hint="is the data directory damaged?"
+        ) from error
 
 
 def least_settings(text: str) -> dict[str, int]:

@@ -53,7 +53,7 @@ async def handle(machine: Runner, paths: InstancePaths, verb: Verb, locations: I
       (``locations``) get a folder.
 
     Raises:
-        LabError: a disk is not mounted, or a directory can't be replaced; nothing was changed.
+        DeploymentError: a disk is not mounted, or a directory can't be replaced; nothing was changed.
         CommandFailed, DeadlineExceeded: it failed; it can be repeated.
     """
     locations = tuple(locations)

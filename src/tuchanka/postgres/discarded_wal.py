@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Runner
 from tuchanka.postgres.controldata import lsn, parse_controldata, parse_history
@@ -86,7 +86,7 @@ async def save_wal(machine: Runner, paths: InstancePaths, wal: DiscardedWal) -> 
     """Copy the segments, one by one, so that no deadline depends on their number; the server is stopped.
 
     Raises:
-        LabError: a segment can't be copied.
+        DeploymentError: a segment can't be copied.
     """
     source = f"{paths.data}/pg_wal"
     listed = await machine.run(
@@ -97,7 +97,7 @@ async def save_wal(machine: Runner, paths: InstancePaths, wal: DiscardedWal) -> 
         done = await machine.run(argv, user="postgres", timeout=FILE_S, check=False)
         if done.status:
             what = f"{wal.instance}: the WAL that the restore would discard can't be saved: {done.stderr.strip()}"
-            raise LabError(what, where=machine.name, hint=f"make room in {SAVED}, or link it to another disk")
+            raise DeploymentError(what, where=machine.name, hint=f"make room in {SAVED}, or link it to another disk")
     await machine.run(["sh", "-c", PRUNE, "prune", f"{SAVED}/{wal.instance}"], user="postgres", check=False)
 
 

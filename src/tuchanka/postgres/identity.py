@@ -3,7 +3,7 @@
 import shlex
 from typing import TYPE_CHECKING
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.instance_paths import InstancePaths
 
 if TYPE_CHECKING:  # 'measure' imports this module, and nothing of the providers
@@ -29,10 +29,12 @@ def describe_other_server(directory: str) -> str:
 
 
 async def refuse_other_server(machine: "Runner", paths: InstancePaths, port: int) -> None:
-    """Raise ``LabError`` if the server on the instance's port has another data directory."""
+    """Raise ``DeploymentError`` if the server on the instance's port has another data directory."""
     found = await machine.run(["sh", "-c", other_server_command(paths, port), "identity"], check=False)
     if directory := found.stdout.strip():
-        raise LabError(f"{paths.instance} {describe_other_server(directory)}", where=machine.name, hint=STOP_IT)
+        raise DeploymentError(
+            f"{paths.instance} {describe_other_server(directory)}", where=machine.name, hint=STOP_IT
+        )
 
 
 async def forget_identifier(machine: "Runner", instance: str) -> None:

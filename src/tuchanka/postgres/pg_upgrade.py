@@ -6,7 +6,7 @@ old data can be served again; from its first start on there is no way back.
 
 import re
 
-from tuchanka.errors import CommandFailed, LabError
+from tuchanka.errors import CommandFailed, DeploymentError
 from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.machines.base import Runner
 from tuchanka.postgres import storage
@@ -100,7 +100,7 @@ async def check_release(machine: Runner, old: InstancePaths, port: int, new: Ins
     """Refuse a release of the new version that can't read what the running server has in its catalogue.
 
     Raises:
-        LabError: so it is.
+        DeploymentError: so it is.
     """
     # Whether it is there at all, is another question.
     reads = ["sh", "-c", 'test ! -e "$0" || grep -q "$1" "$0"', f"{new.programs}/pg_dump", COLUMN_VERSION]
@@ -108,7 +108,7 @@ async def check_release(machine: Runner, old: InstancePaths, port: int, new: Ins
         return
     for database in (await psql(machine, port, DATABASES)).stdout.splitlines():
         if (await psql(machine, port, HAS_VERSIONS, database=database)).stdout == "t\n":
-            raise LabError(
+            raise DeploymentError(
                 f"its PostgreSQL {new.version} is an older release than {old.instance}'s {old.version}, "
                 f"and can't read its catalogue (database {database})",
                 where=machine.name,
@@ -128,7 +128,7 @@ async def check(machine: Runner, old: InstancePaths, new: InstancePaths) -> None
     """Have it look for whatever would keep it from its end; the old server may run, and nothing of it is changed.
 
     Raises:
-        LabError: something would; the reason.
+        DeploymentError: something would; the reason.
     """
     await _run(machine, old, new, CHECK_S, "--check")
 
@@ -137,7 +137,7 @@ async def link(machine: Runner, old: InstancePaths, new: InstancePaths) -> None:
     """Make the new data; both servers are stopped.
 
     Raises:
-        LabError: it failed; the reason. ``take_back`` makes the old data usable again.
+        DeploymentError: it failed; the reason. ``take_back`` makes the old data usable again.
     """
     await _run(machine, old, new, LINK_S)
     await machine.run(["touch", f"{work_folder(new)}/done"], user="postgres")
@@ -175,7 +175,7 @@ async def _run(machine: Runner, old: InstancePaths, new: InstancePaths, seconds:
             # What a server or pg_restore said, it doesn't say itself.
             said = await machine.run(["tail", "--lines=20", log[1]], user="postgres", check=False)
             why = failure(said.stdout) or why
-        raise LabError(
+        raise DeploymentError(
             f"pg_upgrade refuses {old.instance}: {why.replace(new.data, folder)}",
             where=machine.name,
             hint=f"correct that; its reports are in {folder}/{REPORTS}",

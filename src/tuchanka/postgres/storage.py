@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from tuchanka import directories
 from tuchanka.directories import OWNER, Verb, parent_of
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Runner
 from tuchanka.postgres.long_work import run_long
@@ -16,13 +16,13 @@ async def run_as_root(machine: Runner, verb: Verb, paths: Iterable[str]) -> None
     """Run a verb of ``directories.sh``.
 
     Raises:
-        LabError: a file system is not mounted, or a directory can't be used.
+        DeploymentError: a file system is not mounted, or a directory can't be used.
     """
     argv = directories.command(verb, paths)
     done = await machine.run(argv, stdin=directories.SCRIPT.encode(), timeout=MOUNT_S, check=False)
     if done.status:
         what, _, hint = done.stderr.strip().rpartition("\n")[2].partition("; ")
-        raise LabError(what or f"can't prepare {argv[-1]}", where=machine.name, hint=hint)
+        raise DeploymentError(what or f"can't prepare {argv[-1]}", where=machine.name, hint=hint)
 
 
 async def check_layout(machine: Runner, paths: InstancePaths) -> None:

@@ -13,7 +13,7 @@ from tuchanka.cluster.archive.contents import info, look_at_archive, push_histor
 from tuchanka.cluster.archive.lineage import Lineage
 from tuchanka.cluster.archive.pgbackrest import Unavailable
 from tuchanka.cluster.archive.restore import LATEST, Aside, Target, delta_restore, refill
-from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError
+from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Completed
 from tuchanka.postgres.wal import SEGMENT_BYTES, Segment
@@ -113,7 +113,7 @@ def test_a_recovery_that_fails_is_one_line():
         ("pg_ctl status", Completed(3, "", "")),
         ("journalctl", says(f"FATAL:  {fatal}\n")),
     )
-    with pytest.raises(LabError) as caught:
+    with pytest.raises(DeploymentError) as caught:
         clock.run(refill(made, PATHS, 5432, TARGET, nothing))
     assert str(caught.value).startswith(f"a: krogan2: the recovery did not come to 0/4000060: {fatal}; ")
     assert asked(made, ("&& rm -f ",)) == []
@@ -136,7 +136,7 @@ def test_a_refill_up_to_the_end_replays_everything_that_the_archive_has():
 )
 def test_what_can_not_stand_aside(answer: str, what: str):
     made = machine(("ls -d", says(answer)))
-    with pytest.raises(LabError, match=what):
+    with pytest.raises(DeploymentError, match=what):
         clock.run(restore.check_aside(made, ASIDE, 1 << 30))
     assert [step.verb for step in made.provider.steps].count("put") == 0
 
@@ -226,14 +226,14 @@ def test_a_history_that_the_archive_lacks_is_pushed_first():
 def test_a_backup_that_fails_says_why():
     for recovers, why in (("f", "failed: unable to open"), ("t", "ended, because the primary left the node")):
         made = machine((" info", says(INFO)), (" backup", BROKEN), ("psql", says(f"{recovers}\n")))
-        with pytest.raises(LabError, match=rf"^a: the backup of krogan2 {why}; "):
+        with pytest.raises(DeploymentError, match=rf"^a: the backup of krogan2 {why}; "):
             clock.run(make_backup(made, "a", "krogan2", "full", 17))
 
 
 def test_a_store_that_refuses_is_asked_for_no_backup():
     made = machine((" info", BROKEN))
     for work in (make_backup(made, "a", "krogan2", "full", 17), verify_files(made, "a", "krogan2")):
-        with pytest.raises(LabError, match=r"^a: the archive of krogan2 can't be asked: unable to open; "):
+        with pytest.raises(DeploymentError, match=r"^a: the archive of krogan2 can't be asked: unable to open; "):
             clock.run(work)
     assert asked(made, (" backup", " verify")) == []
 
@@ -247,7 +247,7 @@ def test_log_that_does_not_get_to_the_archive_has_a_deadline(monkeypatch: pytest
 
 def test_an_archive_that_can_not_be_verified_says_why():
     made = machine((" info", says(INFO)), ("verify", Completed(25, "", "ERROR: [049]: unable to connect\n")))
-    with pytest.raises(LabError, match="can't be verified: unable to connect"):
+    with pytest.raises(DeploymentError, match="can't be verified: unable to connect"):
         clock.run(verify_files(made, "a", "krogan2"))
 
 

@@ -15,7 +15,7 @@ from tuchanka.cluster.archive import contents, keeper, pgbackrest
 from tuchanka.cluster.archive.contents import expected_files, missing_files, whole_until
 from tuchanka.cluster.archive.keeper import ClockError, due
 from tuchanka.cluster.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
-from tuchanka.errors import CommandFailed, LabError
+from tuchanka.errors import CommandFailed, DeploymentError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Completed
 from tuchanka.postgres.wal import SEGMENT_BYTES, Segment
@@ -218,7 +218,7 @@ def test_what_failed_while_the_store_was_away_is_tried_at_once(node: Node):
 def test_a_clock_that_went_back_is_one_line(node: Node):
     for backup in node.info[0]["backup"]:
         backup["timestamp"]["stop"] = int(time.time()) + 7200
-    with pytest.raises(LabError, match=r"^the clock is \d+ s behind the newest backup: set it$"):
+    with pytest.raises(DeploymentError, match=r"^the clock is \d+ s behind the newest backup: set it$"):
         node.keep()
 
 
@@ -233,13 +233,13 @@ def test_a_backup_that_fails_says_why(node: Node):
     failure = CommandFailed("", "pgbackrest", 25, "2026 P00  ERROR: [025]: unable to open\n")
     answer = node.answer
     node.machine.provider.script = lambda step: failure if "backup" in step.what else Completed(0, answer(step), "")
-    with pytest.raises(LabError, match=r"^'pgbackrest backup' failed: unable to open$"):
+    with pytest.raises(DeploymentError, match=r"^'pgbackrest backup' failed: unable to open$"):
         node.keep()
 
 
 def test_a_primary_without_its_history_is_one_line(node: Node):
     node.current = NAMES[4].replace("00000001", "00000003", 1)
-    with pytest.raises(LabError, match="the history of 000000030000000000000007 isn't in pg_wal"):
+    with pytest.raises(DeploymentError, match="the history of 000000030000000000000007 isn't in pg_wal"):
         node.keep()
 
 

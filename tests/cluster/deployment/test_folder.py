@@ -12,14 +12,14 @@ import pytest
 from tests.patience import HANGS_S
 from tuchanka.cluster.deployment import folder as module
 from tuchanka.cluster.deployment.folder import (
-    LabFolder,
+    StateFolder,
     keep_topology,
     lock_file,
     read_stages,
     recall_topology,
     with_version,
 )
-from tuchanka.errors import InputError, LabBusy, LabError
+from tuchanka.errors import DeploymentBusy, DeploymentError, InputError
 from tuchanka.machines.providers.nspawn.provider import NspawnProvider
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Instance
@@ -29,23 +29,23 @@ import sys
 from pathlib import Path
 from tuchanka.cluster.deployment import folder
 folder.lock_file = lambda _: Path(sys.argv[2])
-with folder.LabFolder(Path(sys.argv[1])).locked("up"):
+with folder.StateFolder(Path(sys.argv[1])).locked("up"):
     print("held", flush=True)
     sys.stdin.read()
 """
 
 
 @pytest.fixture
-def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LabFolder:
+def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> StateFolder:
     monkeypatch.setattr(module, "lock_file", lambda _: tmp_path / "locks" / "lab")
-    return LabFolder(tmp_path / "lab")
+    return StateFolder(tmp_path / "lab")
 
 
 def names(folder: Path) -> set[str]:
     return {path.name for path in folder.iterdir()}
 
 
-def test_a_lab_is_founded_once_and_keeps_its_first_topology(lab: LabFolder):
+def test_a_lab_is_founded_once_and_keeps_its_first_topology(lab: StateFolder):
     assert not lab.exists
     lab.found("first", "nspawn")
     lab.found("second", "nspawn")
@@ -54,7 +54,7 @@ def test_a_lab_is_founded_once_and_keeps_its_first_topology(lab: LabFolder):
     assert lab.read_marker()["version"] == module.VERSION
 
 
-def test_a_founding_that_was_killed_is_completed(lab: LabFolder):
+def test_a_founding_that_was_killed_is_completed(lab: StateFolder):
     lab.path.mkdir()
     lab.found("text", "nspawn", Path("/first"))
     lab.topology_file.unlink()
@@ -63,7 +63,7 @@ def test_a_founding_that_was_killed_is_completed(lab: LabFolder):
     assert lab.topology_folder == Path("/second")
 
 
-def test_a_lab_remembers_where_the_paths_in_its_topology_begin(lab: LabFolder):
+def test_a_lab_remembers_where_the_paths_in_its_topology_begin(lab: StateFolder):
     assert lab.topology_folder is None
     lab.found("text", "nspawn", Path("here"))
     lab.found("text", "nspawn", Path("/elsewhere"))
@@ -73,7 +73,7 @@ def test_a_lab_remembers_where_the_paths_in_its_topology_begin(lab: LabFolder):
     assert lab.topology_folder is None
 
 
-def test_a_founding_that_was_killed_while_it_wrote_its_first_file_is_completed(lab: LabFolder):
+def test_a_founding_that_was_killed_while_it_wrote_its_first_file_is_completed(lab: StateFolder):
     lab.path.mkdir()
     (lab.path / ".lab.json.x7_3k2").write_text('{"ver')
     lab.found("text", "nspawn")
@@ -83,7 +83,7 @@ def test_a_founding_that_was_killed_while_it_wrote_its_first_file_is_completed(l
 @pytest.mark.parametrize(
     "foreign", ["file", "folder with a file", "folder with a folder", "folder with a hidden file"]
 )
-def test_what_belongs_to_someone_else_is_refused_and_not_touched(lab: LabFolder, foreign: str):
+def test_what_belongs_to_someone_else_is_refused_and_not_touched(lab: StateFolder, foreign: str):
     match foreign:
         case "file":
             lab.path.write_text("mine")
@@ -101,30 +101,30 @@ def test_what_belongs_to_someone_else_is_refused_and_not_touched(lab: LabFolder,
     assert set(lab.path.rglob("*")) == before
 
 
-def test_a_folder_without_a_lab_says_how_to_make_one(lab: LabFolder):
-    with pytest.raises(LabError, match="there is no lab; make it with 'tuchanka up'"):
+def test_a_folder_without_a_lab_says_how_to_make_one(lab: StateFolder):
+    with pytest.raises(DeploymentError, match="there is no lab; make it with 'tuchanka up'"):
         lab.read_marker()
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", "null", '"text"'])
-def test_a_marker_that_can_not_be_read_is_one_line(lab: LabFolder, text: str):
+def test_a_marker_that_can_not_be_read_is_one_line(lab: StateFolder, text: str):
     lab.found("text", "nspawn")
     lab.marker.write_text(text)
-    with pytest.raises(LabError, match="state can't be read"):
+    with pytest.raises(DeploymentError, match="state can't be read"):
         lab.read_marker()
 
 
-def test_a_lab_of_another_version_is_refused(lab: LabFolder):
+def test_a_lab_of_another_version_is_refused(lab: StateFolder):
     lab.found("text", "nspawn")
     lab.marker.write_text('{"version": 99}')
-    with pytest.raises(LabError, match="the lab is of version 99, not 2"):
+    with pytest.raises(DeploymentError, match="the lab is of version 99, not 2"):
         lab.read_marker()
 
 
-def test_the_second_command_is_told_at_once_who_holds_the_lab(lab: LabFolder):
+def test_the_second_command_is_told_at_once_who_holds_the_lab(lab: StateFolder):
     with (
         lab.locked("up"),
-        pytest.raises(LabBusy, match=rf"'tuchanka up' \(PID {os.getpid()}\) is working on this lab"),
+        pytest.raises(DeploymentBusy, match=rf"'tuchanka up' \(PID {os.getpid()}\) is working on this lab"),
         lab.locked("destroy"),
     ):
         pass
@@ -133,15 +133,15 @@ def test_the_second_command_is_told_at_once_who_holds_the_lab(lab: LabFolder):
     assert lab.free()
 
 
-def test_the_lock_is_free_after_a_command_that_failed(lab: LabFolder):
-    with pytest.raises(LabError), lab.locked("up"):
-        raise LabError("failed")
+def test_the_lock_is_free_after_a_command_that_failed(lab: StateFolder):
+    with pytest.raises(DeploymentError), lab.locked("up"):
+        raise DeploymentError("failed")
     with lab.locked("up"):
         pass
 
 
 @contextmanager
-def holder(lab: LabFolder) -> Iterator[subprocess.Popen[str]]:
+def holder(lab: StateFolder) -> Iterator[subprocess.Popen[str]]:
     command = [sys.executable, "-c", HOLDER, str(lab.path), str(module.lock_file(lab.path))]
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     assert process.stdin is not None
@@ -155,9 +155,9 @@ def holder(lab: LabFolder) -> Iterator[subprocess.Popen[str]]:
 
 
 @pytest.mark.slow
-def test_another_process_is_refused_and_a_killed_holder_frees_the_lab(lab: LabFolder):
+def test_another_process_is_refused_and_a_killed_holder_frees_the_lab(lab: StateFolder):
     with holder(lab) as process:
-        with pytest.raises(LabBusy, match=rf"\(PID {process.pid}\)"), lab.locked("up"):
+        with pytest.raises(DeploymentBusy, match=rf"\(PID {process.pid}\)"), lab.locked("up"):
             pass
         process.send_signal(signal.SIGKILL)
         process.wait(HANGS_S)
@@ -166,7 +166,7 @@ def test_another_process_is_refused_and_a_killed_holder_frees_the_lab(lab: LabFo
             assert str(process.pid) not in module.lock_file(lab.path).read_text()
 
 
-def test_what_is_removed_is_gone_with_its_lock(lab: LabFolder):
+def test_what_is_removed_is_gone_with_its_lock(lab: StateFolder):
     lab.found("text", "nspawn")
     (lab.path / "machines" / "a").mkdir(parents=True)
     (lab.path / "link").symlink_to(lab.path.parent)
@@ -177,7 +177,7 @@ def test_what_is_removed_is_gone_with_its_lock(lab: LabFolder):
     lab.remove()
 
 
-def test_a_removal_that_was_killed_can_be_done_again(lab: LabFolder, monkeypatch: pytest.MonkeyPatch):
+def test_a_removal_that_was_killed_can_be_done_again(lab: StateFolder, monkeypatch: pytest.MonkeyPatch):
     lab.found("text", "nspawn")
     for name in ("one", "two"):
         (lab.path / name).mkdir()
@@ -224,7 +224,7 @@ def test_one_line_of_the_topology_changes_and_one_instance(cluster: str, instanc
 
 
 def test_a_lab_that_goes_back_before_an_upgrade_has_the_older_version_again_and_always_its_image(tmp_path: Path):
-    folder = LabFolder(tmp_path / "lab")
+    folder = StateFolder(tmp_path / "lab")
     folder.found(OLD, "nspawn")
 
     def version() -> int:

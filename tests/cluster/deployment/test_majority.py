@@ -8,7 +8,7 @@ import pytest
 
 from tuchanka.cluster.deployment.majority import Version, deployment_of, may_continue, may_start, to_fetch, version_in
 from tuchanka.cluster.deployment.state_copy import pack, unpack
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 
 OLD, OWN, RIVAL, NEW = Version(4, "d", "a"), Version(5, "d", "b"), Version(5, "d", "c"), Version(6, "d", "e")
 
@@ -36,7 +36,7 @@ def test_a_version_is_read_as_it_was_written():
 
 def test_the_nodes_of_two_deployments_are_not_mixed():
     assert deployment_of({"pg1": OWN, "pg2": Version()}) == "d"
-    with pytest.raises(LabError, match="weren't deployed together"):
+    with pytest.raises(DeploymentError, match="weren't deployed together"):
         deployment_of({"pg1": OWN, "pg2": Version(1, "another", "b")})
 
 
@@ -60,10 +60,10 @@ def test_a_state_cannot_write_outside_of_the_copy(name: str, kind: bytes):
     entry.type = kind
     with tarfile.open(fileobj=packed, mode="w") as archive:
         archive.addfile(entry)
-    with pytest.raises(LabError, match="unexpected entry"):
+    with pytest.raises(DeploymentError, match="unexpected entry"):
         unpack(packed.getvalue(), "pg1")
 
 
 def test_a_damaged_state_is_named():
-    with pytest.raises(LabError, match="pg1: its state is damaged"):
+    with pytest.raises(DeploymentError, match="pg1: its state is damaged"):
         unpack(pack({"file": (b"x" * 2000, 0o600)}, OWN)[:1000], "pg1")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tuchanka.cluster.deployment import secrets
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import Secrets, authority, authority_files, certificate_files
 from tuchanka.errors import HostError
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
@@ -20,9 +20,9 @@ from tuchanka.topology.types import AnyMachine, Topology
 SERVICES = ("heartbeat", "backup")
 
 
-def folder(path: Path) -> LabFolder:
+def folder(path: Path) -> StateFolder:
     path.mkdir()
-    return LabFolder(path)
+    return StateFolder(path)
 
 
 def values(made: Secrets) -> list[str]:
@@ -84,8 +84,8 @@ pytestmark = pytest.mark.skipif(shutil.which("ssh-keygen") is None, reason="no s
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> LabFolder:
-    folder = LabFolder(tmp_path_factory.mktemp("lab"))
+def lab(tmp_path_factory: pytest.TempPathFactory) -> StateFolder:
+    folder = StateFolder(tmp_path_factory.mktemp("lab"))
     secrets.ensure_keys(folder, TOPOLOGY)
     return folder
 
@@ -96,7 +96,7 @@ def fingerprint(file: Path) -> str:
     ).stdout.split()[1]
 
 
-def test_the_lab_and_every_machine_have_a_key_pair_that_only_its_owner_can_read(lab: LabFolder):
+def test_the_lab_and_every_machine_have_a_key_pair_that_only_its_owner_can_read(lab: StateFolder):
     pairs = {"id_ed25519", *(f"host_{name}" for name in NAMES)}
     assert {file.name for file in lab.ssh.iterdir()} == {*pairs, *(f"{name}.pub" for name in pairs), "known_hosts"}
     assert lab.ssh.stat().st_mode & 0o777 == 0o700
@@ -104,7 +104,7 @@ def test_the_lab_and_every_machine_have_a_key_pair_that_only_its_owner_can_read(
     assert len({fingerprint(lab.ssh / name) for name in pairs}) == len(pairs)
 
 
-def test_keys_stay_the_same_and_half_a_pair_is_made_anew(lab: LabFolder):
+def test_keys_stay_the_same_and_half_a_pair_is_made_anew(lab: StateFolder):
     before = {file.name: file.read_text() for file in lab.ssh.iterdir()}
     secrets.ensure_keys(lab, TOPOLOGY)
     assert {file.name: file.read_text() for file in lab.ssh.iterdir()} == before
@@ -115,7 +115,7 @@ def test_keys_stay_the_same_and_half_a_pair_is_made_anew(lab: LabFolder):
     assert " ".join((lab.ssh / "host_witness.pub").read_text().split()[:2]) in (lab.ssh / "known_hosts").read_text()
 
 
-def test_known_hosts_finds_every_machine_by_name_domain_and_address(lab: LabFolder):
+def test_known_hosts_finds_every_machine_by_name_domain_and_address(lab: StateFolder):
     for machine in TOPOLOGY.machines:
         for name in (machine.name, f"{machine.name}.{TOPOLOGY.domain}", str(machine.address)):
             command = ["ssh-keygen", "-F", name, "-f", lab.ssh / "known_hosts"]
@@ -124,7 +124,7 @@ def test_known_hosts_finds_every_machine_by_name_domain_and_address(lab: LabFold
             assert found.split()[1:] == public[:2]
 
 
-def test_a_machine_gets_its_own_host_key_and_lets_in_the_lab_and_the_key_given(lab: LabFolder):
+def test_a_machine_gets_its_own_host_key_and_lets_in_the_lab_and_the_key_given(lab: StateFolder):
     given = "ssh-ed25519 " + "A" * 60 + " you@example"
     topology: Topology = replace(TOPOLOGY, ssh=Ssh(given))
     files = secrets.ssh_files(lab, topology, "tuchanka2a")
@@ -137,7 +137,7 @@ def test_a_machine_gets_its_own_host_key_and_lets_in_the_lab_and_the_key_given(l
     assert len(secrets.ssh_files(lab, TOPOLOGY, "witness")["/root/.ssh/authorized_keys"].content.splitlines()) == 1
 
 
-def test_ssh_understands_the_client_configuration(lab: LabFolder):
+def test_ssh_understands_the_client_configuration(lab: StateFolder):
     text = secrets.client_config(lab, TOPOLOGY, ["nsenter", "--net=/run/netns/lab", "--"])
     file = lab.ssh.parent / "config"
     file.write_text(text)
@@ -158,7 +158,7 @@ def test_ssh_understands_the_client_configuration(lab: LabFolder):
 
 
 def test_a_key_that_can_not_be_made_is_one_line(tmp_path: Path):
-    folder = LabFolder(tmp_path)
+    folder = StateFolder(tmp_path)
     folder.ssh.mkdir()
     (folder.ssh / "id_ed25519.pub").symlink_to(tmp_path / "gone" / "x")
     with pytest.raises(HostError, match="ssh-keygen failed"):
@@ -172,7 +172,7 @@ MACHINE = (EXAMPLE, DEPOT)
 
 def shake_hands(folder: Path, made: tuple[Topology, AnyMachine], ca: str, host: str) -> None:
     """Let a client that believes ``ca`` meet the machine as ``host``, in memory."""
-    files = certificate_files(LabFolder(folder), *made)
+    files = certificate_files(StateFolder(folder), *made)
     chain, key = folder / "chain.pem", folder / "own.key"
     chain.write_text(files[TLS_CERTIFICATE].content)
     key.write_text(files[TLS_KEY].content)
@@ -194,47 +194,47 @@ def shake_hands(folder: Path, made: tuple[Topology, AnyMachine], ca: str, host: 
 
 @pytest.mark.parametrize("host", [DEPOT.name, f"{DEPOT.name}.{EXAMPLE.domain}", str(DEPOT.address)])
 def test_a_strict_client_believes_a_machine_by_each_of_its_names(tmp_path: Path, host: str):
-    shake_hands(tmp_path, MACHINE, authority_files(LabFolder(tmp_path), EXAMPLE)[LAB_CA].content, host)
+    shake_hands(tmp_path, MACHINE, authority_files(StateFolder(tmp_path), EXAMPLE)[LAB_CA].content, host)
 
 
 def test_a_client_believes_nobody_else(tmp_path: Path):
-    ca = authority_files(LabFolder(tmp_path), EXAMPLE)[LAB_CA].content
+    ca = authority_files(StateFolder(tmp_path), EXAMPLE)[LAB_CA].content
     with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
         shake_hands(tmp_path, MACHINE, ca, "witness")
     (tmp_path / "other").mkdir()
-    another = authority_files(LabFolder(tmp_path / "other"), replace(EXAMPLE, name="other"))
+    another = authority_files(StateFolder(tmp_path / "other"), replace(EXAMPLE, name="other"))
     with pytest.raises(ssl.SSLCertVerificationError, match=r"unable to get|self-signed|signature"):
         shake_hands(tmp_path, MACHINE, another[LAB_CA].content, DEPOT.name)
 
 
 def test_they_are_made_once(tmp_path: Path):
-    folder = LabFolder(tmp_path)
+    folder = StateFolder(tmp_path)
     first = certificate_files(folder, *MACHINE)
     assert certificate_files(folder, *MACHINE) == first
     assert first[TLS_CERTIFICATE].content.endswith(authority(folder, EXAMPLE).read_text())
 
 
 def test_keys_can_be_read_by_root_alone(tmp_path: Path):
-    files = certificate_files(LabFolder(tmp_path), *MACHINE)
+    files = certificate_files(StateFolder(tmp_path), *MACHINE)
     assert (files[TLS_KEY].mode, files[TLS_KEY].owner) == (0o600, "root")
     assert "PRIVATE KEY" not in files[TLS_CERTIFICATE].content
-    secrets = LabFolder(tmp_path).secrets
+    secrets = StateFolder(tmp_path).secrets
     assert stat.S_IMODE(secrets.stat().st_mode) == 0o700
     assert {stat.S_IMODE(file.stat().st_mode) for file in secrets.glob("*.key")} == {0o600}
 
 
 def test_a_node_answers_for_every_vip_and_postgresql_can_read_its_key(tmp_path: Path):
     node = EXAMPLE.clusters[0].nodes[0]
-    ca = authority_files(LabFolder(tmp_path), EXAMPLE)[LAB_CA].content
+    ca = authority_files(StateFolder(tmp_path), EXAMPLE)[LAB_CA].content
     for host in (node.name, "krogan2.tuchanka", "192.168.94.105"):
         shake_hands(tmp_path, (EXAMPLE, node), ca, host)
-    key = certificate_files(LabFolder(tmp_path), EXAMPLE, node)[TLS_KEY]
+    key = certificate_files(StateFolder(tmp_path), EXAMPLE, node)[TLS_KEY]
     assert (key.mode, key.owner, key.group) == (0o640, "root", "postgres")
 
 
 def test_a_killed_call_is_repeated(tmp_path: Path):
     """The certificate comes last: a key alone counts for nothing."""
-    folder = LabFolder(tmp_path)
+    folder = StateFolder(tmp_path)
     authority(folder, EXAMPLE)
     (folder.secrets / f"{DEPOT.name}.key").write_text("half a key")
     certificate_files(folder, *MACHINE)
@@ -244,6 +244,6 @@ def test_a_killed_call_is_repeated(tmp_path: Path):
 def test_without_openssl_it_is_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(HostError, match="openssl") as caught:
-        authority(LabFolder(tmp_path), EXAMPLE)
+        authority(StateFolder(tmp_path), EXAMPLE)
     assert len(str(caught.value).splitlines()) == 1
     assert "doctor" in caught.value.hint

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.machines.virtualbox.synopses import Usage, parse
-from tuchanka.errors import HostError, LabError, MachineError
+from tuchanka.errors import DeploymentError, HostError, MachineError
 from tuchanka.machines.base import Stall, Traffic, WatchdogFailure
 from tuchanka.machines.providers.virtualbox import manage
 from tuchanka.machines.providers.virtualbox.machine import VirtualBoxMachine, colons, mac
@@ -124,7 +124,7 @@ def test_snapshots_go_back_and_forget_the_later_ones(machine: VirtualBoxMachine,
         await machine.rollback("install")
         assert machine.snapshots() == ("create", "install")
         await machine.power_on()
-        with pytest.raises(LabError, match="is on"):
+        with pytest.raises(DeploymentError, match="is on"):
             await machine.rollback("create")
         await machine.power_off()
         await machine.rollback(None)

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.golden import check_golden
-from tuchanka.errors import LabError, TopologyError
+from tuchanka.errors import DeploymentError, TopologyError
 from tuchanka.manage.adopt.document import Adoption, adoption_of, as_toml, with_choices_of
 from tuchanka.manage.lint.topology import lint
 from tuchanka.sections import read_sections
@@ -84,7 +84,7 @@ def test_a_mistake_is_named(cluster: str, old: str, new: str, words: str) -> Non
 
 
 def test_what_needs_a_right_names_it() -> None:
-    with pytest.raises(LabError, match="group haclient"):
+    with pytest.raises(DeploymentError, match="group haclient"):
         adopt(hosts_of("pair", user="admin", cib=""))
     adoption = adopt(hosts_of("pair", "@@postgres", "@@none", user="admin"))
     assert not adoption.whole

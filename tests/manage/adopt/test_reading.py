@@ -12,7 +12,7 @@ import pytest
 from tests.manage.adopt.test_adoption import RECORDED, adopt, hosts_of
 from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.health import against, problems
-from tuchanka.errors import LabError, NoRoot
+from tuchanka.errors import DeploymentError, NoRoot
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.servers import login_error
 from tuchanka.manage.adopt.failover import Entry, last_failover, read_entry
@@ -111,8 +111,8 @@ def test_initdb_leaves_a_folder_alone_that_is_not_empty(tmp_path: Path) -> None:
     here, paths = ThisMachine("pg1"), InstancePaths(17, "shop", found={"data": str(tmp_path)})
     asyncio.run(refuse_files(here, paths.data))
     (tmp_path / ".rows").write_text("mine")
-    with pytest.raises(LabError, match="is not empty"):
+    with pytest.raises(DeploymentError, match="is not empty"):
         asyncio.run(refuse_files(here, paths.data))
-    with pytest.raises(LabError):
+    with pytest.raises(DeploymentError):
         asyncio.run(initdb(here, paths, "C"))
     assert (tmp_path / ".rows").read_text() == "mine"

@@ -8,7 +8,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from tests.manage.apply.test_timeouts import plan_between
-from tuchanka.errors import LabError, TopologyError
+from tuchanka.errors import DeploymentError, TopologyError
 from tuchanka.manage.apply.model import Difference, Plan
 from tuchanka.manage.apply.reshape import what_lasts
 from tuchanka.manage.apply.steps import Step, decide
@@ -82,17 +82,17 @@ def test_a_node_that_has_begun_to_come_leaves_again():
     ],
 )
 def test_what_would_cost_the_service_is_refused(was: Topology, now: Topology, words: str):
-    with pytest.raises(LabError, match=words):
+    with pytest.raises(DeploymentError, match=words):
         steps_between(was, now)
 
 
 def test_nothing_goes_unasked():
-    with pytest.raises(LabError, match="n3 would go; --prune"):
+    with pytest.raises(DeploymentError, match="n3 would go; --prune"):
         steps_between(topology("123"), topology("12"), prune=False)
 
 
 def test_an_instance_whose_data_may_be_aside_is_not_made_anew():
-    with pytest.raises(LabError, match="the removal of y has begun"):
+    with pytest.raises(DeploymentError, match="the removal of y has begun"):
         steps_between(topology("12", "xy"), topology("12", "xy"), topology("12"))
 
 
@@ -100,7 +100,7 @@ def test_a_node_keeps_its_number():
     nodes = 'nodes.n2 = { address = "10.0.0.2", site = "a" }\nnodes.n3 = { address = "10.0.0.3", site = "a"%s }\n'
     rest = 'witness = true\n[clusters.c.instances.x]\nport = 5520\nhome = "n2"\n'
     rest += 'primary_vip = { name = "x", address = "10.0.0.120" }'
-    with pytest.raises(LabError, match="write number = 2 for it"):
+    with pytest.raises(DeploymentError, match="write number = 2 for it"):
         steps_between(topology("123"), parse(HEAD + nodes % "" + rest, "my.toml"))
     with pytest.raises(TopologyError, match="n2 has the number 1, too"):
         parse(HEAD + nodes % ", number = 1" + rest, "my.toml")
@@ -110,7 +110,7 @@ def test_an_empty_machine_takes_its_place_before_anything_else_changes():
     pair = topology("12")
     work = decide(Plan(bare=("n2",)), pair, pair)
     assert (actions(work.steps), work.clusters, work.serving) == (["make", "replace"], ("c",), ())
-    with pytest.raises(LabError, match="brings it back first"):
+    with pytest.raises(DeploymentError, match="brings it back first"):
         decide(Plan(bare=("n2",)), pair, topology("12", "xy"))
 
 
@@ -131,7 +131,7 @@ SHAPES = st.builds(
 @given(SHAPES, SHAPES)
 def test_a_copy_is_made_where_it_comes_and_set_aside_where_it_goes(was: Topology, now: Topology):
     steps = None
-    with suppress(LabError):
+    with suppress(DeploymentError):
         steps = steps_between(was, now)
     assume(steps is not None)
     copies, wanted = ({(i.name, node) for i in one.cluster("c").instances for node in i.nodes} for one in (was, now))
@@ -161,7 +161,7 @@ def test_under_patroni_etcd_changes_with_the_nodes_and_at_no_other_time():
     moved = replace(
         four.clusters[0], nodes=(*four.clusters[0].nodes[:3], replace(four.clusters[0].nodes[3], site="b"))
     )
-    with pytest.raises(LabError, match="can't change /etc/default/etcd"):
+    with pytest.raises(DeploymentError, match="can't change /etc/default/etcd"):
         steps_between(four, replace(four, clusters=(moved,)))
 
 
@@ -174,5 +174,5 @@ def test_new_passwords_come_by_themselves_and_to_every_machine():
         (Plan(silent={"n2": "is off"}), "passwords", "n2: has to get them"),
     ]
     for plan, what, words in refused:
-        with pytest.raises(LabError, match=words):
+        with pytest.raises(DeploymentError, match=words):
             decide(plan, pair, pair, renew=[what])

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply.compare import WantedSettings, setting_differences
 from tuchanka.manage.apply.model import Difference, Plan
 from tuchanka.manage.apply.reshape import what_lasts
@@ -79,14 +79,14 @@ def test_a_standby_that_a_failover_has_left_below_its_primary_is_known():
 
 def test_up_and_down_at_once_is_refused():
     plan = plan_of([*differences(A, 100, 50), *differences(B, 20, 30, "max_wal_senders")])
-    with pytest.raises(LabError, match="raise with one apply, and lower with the next"):
+    with pytest.raises(DeploymentError, match="raise with one apply, and lower with the next"):
         decide(plan, DEFAULT, DEFAULT)
 
 
 def test_what_first_aid_raised_goes_unless_the_primary_keeps_more():
     raised = differences(B, 150, 100, by="first aid")
     assert decide(plan_of(raised), DEFAULT, DEFAULT).steps[0].resets == (("postgresql.auto.conf", "max_connections"),)
-    with pytest.raises(LabError, match="no standby may have less"):
+    with pytest.raises(DeploymentError, match="no standby may have less"):
         decide(plan_of([*raised, *differences(A, 150, 100, by="hand")]), DEFAULT, DEFAULT)
 
 
@@ -94,7 +94,7 @@ def test_a_change_by_hand_stays_and_is_never_put_in_force_on_the_way():
     (hand,), other = differences(A, 9, 3, "autovacuum_max_workers", "hand"), differences(B, 100, 150)
     assert decide(plan_of([hand, *other]), DEFAULT, DEFAULT).left == (hand,)
     for in_the_way in (replace(hand, dormant=True), replace(hand, asked=True)):
-        with pytest.raises(LabError, match="--take-over"):
+        with pytest.raises(DeploymentError, match="--take-over"):
             decide(plan_of([in_the_way, *other]), DEFAULT, DEFAULT)
 
 
@@ -109,14 +109,14 @@ def test_a_change_by_hand_stays_and_is_never_put_in_force_on_the_way():
     ],
 )
 def test_other_changes_are_refused_with_what_to_do(old: str, new: str, words: str):
-    with pytest.raises(LabError, match=words):
+    with pytest.raises(DeploymentError, match=words):
         decide(Plan(), DEFAULT, variant(old, new))
 
 
 def test_nothing_is_done_without_knowing_all():
-    with pytest.raises(LabError, match="doesn't answer"):
+    with pytest.raises(DeploymentError, match="doesn't answer"):
         decide(Plan(asked={A: ("/etc/hosts",)}, silent={A: "is off"}), DEFAULT, DEFAULT)
-    with pytest.raises(LabError, match="has to know the CIB"):
+    with pytest.raises(DeploymentError, match="has to know the CIB"):
         decide(replace(plan_of(differences(B, 100, 150)), unseen=(("tuchanka4", "the CIB"),)), DEFAULT, DEFAULT)
 
 

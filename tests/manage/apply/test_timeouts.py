@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from tests.fake_machines import FakeProvider
 from tuchanka.cluster.contract.blueprint import timeouts_of
-from tuchanka.cluster.deployment.folder import LabFolder, keep_topology, recall_topology
+from tuchanka.cluster.deployment.folder import StateFolder, keep_topology, recall_topology
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply.changes import keep_profile, successor
 from tuchanka.manage.apply.model import Difference, Plan
 from tuchanka.manage.apply.steps import decide
@@ -49,7 +49,7 @@ def test_a_cut_off_primary_is_reset_before_it_is_replaced_whichever_nodes_have_c
     assert all(rule.holds for rule in (*rules(was), *rules(now)))
     try:
         parts = order("shop", was, (), now)
-    except LabError as error:
+    except DeploymentError as error:
         assume("with an apply each" not in str(error))
         raise
     for done in range(len(parts)):
@@ -69,7 +69,7 @@ def test_each_profile_leads_to_each_other_and_back_the_same_way(was: str, now: s
 
 
 def test_a_change_that_has_not_ended_leads_nowhere_else():
-    with pytest.raises(LabError, match="hasn't ended; run that apply again"):
+    with pytest.raises(DeploymentError, match="hasn't ended; run that apply again"):
         order("shop", FAST, [STEADY], PROFILES["cautious"])
 
 
@@ -81,7 +81,7 @@ def test_the_agent_is_there_while_the_cib_names_it():
 
 
 def test_where_no_order_is_safe_the_rule_is_named():
-    with pytest.raises(LabError, match=r'at best ".+": .+; change helpers, longer and shorter timeouts'):
+    with pytest.raises(DeploymentError, match=r'at best ".+": .+; change helpers, longer and shorter timeouts'):
         order("shop", replace(FAST, helpers=STOCK, stonith_watchdog_timeout_ms=4700), (), STEADY)
 
 
@@ -105,7 +105,9 @@ def test_a_watchdog_that_was_slowed_by_hand_is_not_outrun(take_over: bool):
     hand = Difference("tuchanka2a", "file", "/etc/default/sbd", "hand", "stack")
     asked = Difference("tuchanka2", "shared", "property stonith-watchdog-timeout", "topology", "nothing", asked=True)
     assert decide(Plan(differences=(hand,)), was, was, take_over=take_over).left == (hand,)
-    with pytest.raises(LabError, match=r"tuchanka2a: /etc/default/sbd isn't as any topology says.*undo that by hand"):
+    with pytest.raises(
+        DeploymentError, match=r"tuchanka2a: /etc/default/sbd isn't as any topology says.*undo that by hand"
+    ):
         decide(Plan(differences=(hand, asked)), was, now, take_over=take_over)
 
 
@@ -124,7 +126,7 @@ def test_every_file_that_changes_is_written(example: str, profiles: list[str], o
     plan = plan_between(was, now)
     try:
         steps = decide(plan, was, now).steps
-    except LabError as error:
+    except DeploymentError as error:
         assume("in every order" not in str(error))
         raise
     for machine, paths in plan.asked.items():
@@ -133,7 +135,7 @@ def test_every_file_that_changes_is_written(example: str, profiles: list[str], o
 
 
 def test_a_lab_keeps_the_timeouts_of_each_profile_that_it_has_had(tmp_path: Path):
-    folder = LabFolder(tmp_path / "lab")
+    folder = StateFolder(tmp_path / "lab")
     folder.found(default_text(), "nspawn", profile={"token_ms": 777})
     lab = Lab(folder, built_from(folder), FakeProvider([]))
     steady = successor(lab, replace(load(None), profile="steady"))

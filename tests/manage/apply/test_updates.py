@@ -10,7 +10,7 @@ from tests.conftest import ROOT
 from tuchanka.cluster.contract.configuration import Migration, Usage
 from tuchanka.cluster.deployment.record import STAMP, digest
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, parse_stamp
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.files import File
 from tuchanka.manage.apply import words
 from tuchanka.manage.apply.compare import file_differences, shared_differences
@@ -91,7 +91,7 @@ def test_a_program_that_this_version_has_no_more_is_removed():
 
 def test_a_program_that_was_edited_is_not_mixed_with_newer_ones():
     plan = plan_for(AGENT, SERVER, edited=SERVER)
-    with pytest.raises(LabError, match=r"server\.pl was changed by hand.*--take-over"):
+    with pytest.raises(DeploymentError, match=r"server\.pl was changed by hand.*--take-over"):
         decide(plan, PROD, PROD)
     assert {*decide(plan, PROD, PROD, take_over=True).steps[0].subjects} == {AGENT, SERVER}
 
@@ -103,7 +103,7 @@ def test_an_edited_file_that_this_version_does_not_change_stays():
 
 def test_a_newer_node_is_refused_and_every_version_is_shown():
     plan = plan_for(stamps={"pg1": Stamp(), "pg2": Stamp(REVISION + 1, "9.0")})
-    with pytest.raises(LabError, match=r"pg2: was changed by tuchanka 9\.0 .* newer than this"):
+    with pytest.raises(DeploymentError, match=r"pg2: was changed by tuchanka 9\.0 .* newer than this"):
         decide(plan, PROD, PROD)
     lines = [*words.plan_lines(plan, PROD)]
     assert lines[:2] == [

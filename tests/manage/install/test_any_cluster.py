@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider, Step
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.files import File
@@ -30,7 +30,7 @@ def test_a_cluster_alone_brings_its_witness_and_the_services_along(tmp_path: Pat
         return Completed(0, "", "")
 
     provider.script = answer
-    lab = Lab(LabFolder(tmp_path), topology, provider)
+    lab = Lab(StateFolder(tmp_path), topology, provider)
     cluster = topology.cluster(name)
     asyncio.run(pipeline.setup(lab, (cluster,), Silent()))
     witness = [topology.witness.name] if cluster.witness and topology.witness else []

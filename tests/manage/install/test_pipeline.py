@@ -11,10 +11,10 @@ import pytest
 
 from tests.fake_machines import FakeMachine, FakeProvider, Step
 from tuchanka.cluster.deployment import model as lab_module
-from tuchanka.cluster.deployment.folder import LabFolder, read_stages, write_stages
+from tuchanka.cluster.deployment.folder import StateFolder, read_stages, write_stages
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import InputError, LabError, UnknownName
+from tuchanka.errors import DeploymentError, InputError, UnknownName
 from tuchanka.files import File
 from tuchanka.machines.base import Completed
 from tuchanka.manage.install import pipeline
@@ -35,12 +35,12 @@ class Killed(Exception):
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> LabFolder:
+def folder(tmp_path_factory: pytest.TempPathFactory) -> StateFolder:
     """One folder for all: its keys and secrets are made once."""
-    return LabFolder(tmp_path_factory.mktemp("lab"))
+    return StateFolder(tmp_path_factory.mktemp("lab"))
 
 
-def new_lab(folder: LabFolder, topology: Any = TOPOLOGY) -> tuple[Lab, FakeProvider]:
+def new_lab(folder: StateFolder, topology: Any = TOPOLOGY) -> tuple[Lab, FakeProvider]:
     provider = FakeProvider()
 
     def remember(step: Step) -> Completed:
@@ -71,7 +71,7 @@ def disks(provider: FakeProvider) -> dict[str, list[tuple[str, dict[str, File]]]
     return {name: machine.kept for name, machine in provider.machines.items()}
 
 
-def test_each_stage_ends_in_a_snapshot_of_every_machine(folder: LabFolder):
+def test_each_stage_ends_in_a_snapshot_of_every_machine(folder: StateFolder):
     lab, provider = new_lab(folder)
     run(pipeline.create, lab)
     assert (provider.has_image, provider.has_network) == (True, True)
@@ -87,7 +87,7 @@ def test_each_stage_ends_in_a_snapshot_of_every_machine(folder: LabFolder):
     assert lab.reached("never made") is None
 
 
-def test_setup_makes_the_stages_before_it(folder: LabFolder):
+def test_setup_makes_the_stages_before_it(folder: StateFolder):
     stepwise = new_lab(folder)
     for stage in (pipeline.create, pipeline.install, pipeline.setup):
         run(stage, stepwise[0])
@@ -96,7 +96,7 @@ def test_setup_makes_the_stages_before_it(folder: LabFolder):
     assert disks(whole[1]) == disks(stepwise[1])
 
 
-def test_the_nodes_are_off_at_the_end_and_nothing_of_the_cluster_was_started(folder: LabFolder):
+def test_the_nodes_are_off_at_the_end_and_nothing_of_the_cluster_was_started(folder: StateFolder):
     lab, provider = new_lab(folder)
     run(pipeline.setup, lab)
     assert not any(provider.machine(name).on for name in NODES)
@@ -106,7 +106,7 @@ def test_the_nodes_are_off_at_the_end_and_nothing_of_the_cluster_was_started(fol
 
 @pytest.mark.parametrize("helpers", [ALL, STOCK], ids=["helpers", "stock"])
 def test_paf_is_checked_where_it_is_corrected_and_stock_nodes_have_nothing_of_ours(
-    folder: LabFolder, helpers: Helpers
+    folder: StateFolder, helpers: Helpers
 ):
     lab, provider = new_lab(folder, replace(TOPOLOGY, helpers=helpers))
     run(pipeline.install, lab)
@@ -115,7 +115,7 @@ def test_paf_is_checked_where_it_is_corrected_and_stock_nodes_have_nothing_of_ou
 
 
 @pytest.mark.parametrize("stage", [pipeline.create, pipeline.install, pipeline.setup])
-def test_a_stage_that_is_done_is_not_done_again(folder: LabFolder, stage: Stage):
+def test_a_stage_that_is_done_is_not_done_again(folder: StateFolder, stage: Stage):
     lab, provider = new_lab(folder)
     run(stage, lab)
     before = list(provider.steps)
@@ -124,7 +124,7 @@ def test_a_stage_that_is_done_is_not_done_again(folder: LabFolder, stage: Stage)
 
 
 @pytest.mark.slow
-def test_a_stage_that_was_interrupted_anywhere_is_redone_from_the_last_snapshot(folder: LabFolder):
+def test_a_stage_that_was_interrupted_anywhere_is_redone_from_the_last_snapshot(folder: StateFolder):
     lab, clean = new_lab(folder)
     run(pipeline.setup, lab)
     total = len(clean.steps)
@@ -148,7 +148,7 @@ def test_a_stage_that_was_interrupted_anywhere_is_redone_from_the_last_snapshot(
         assert disks(provider) == disks(clean), f"after a kill at step {fatal}, {clean.steps[fatal]}"
 
 
-def test_a_stage_whose_end_was_not_written_down_is_done_again(folder: LabFolder, monkeypatch: pytest.MonkeyPatch):
+def test_a_stage_whose_end_was_not_written_down_is_done_again(folder: StateFolder, monkeypatch: pytest.MonkeyPatch):
     lab, clean = new_lab(folder)
     run(pipeline.setup, lab)
     writes = 3 + 3 + 2 + 3 + 3  # the end of each stage of each machine, and the beginnings of the first two
@@ -172,7 +172,7 @@ def test_a_stage_whose_end_was_not_written_down_is_done_again(folder: LabFolder,
         assert disks(provider) == disks(clean), f"after a kill at write {fatal}"
 
 
-def test_a_rollback_that_was_killed_before_the_disk_changed_is_not_taken_for_a_stage(folder: LabFolder):
+def test_a_rollback_that_was_killed_before_the_disk_changed_is_not_taken_for_a_stage(folder: StateFolder):
     lab, provider = new_lab(folder)
     run(pipeline.setup, lab)
     expected = disks(provider)
@@ -190,7 +190,7 @@ def test_a_rollback_that_was_killed_before_the_disk_changed_is_not_taken_for_a_s
     assert disks(provider) == expected
 
 
-def test_a_lab_without_a_record_has_the_stages_of_its_snapshots(folder: LabFolder):
+def test_a_lab_without_a_record_has_the_stages_of_its_snapshots(folder: StateFolder):
     lab, provider = new_lab(folder)
     run(pipeline.setup, lab)
     folder.record_file.unlink()
@@ -204,7 +204,7 @@ def test_a_lab_without_a_record_has_the_stages_of_its_snapshots(folder: LabFolde
     assert [lab.reached(name) for name in NODES] == ["setup", "setup"]
 
 
-def test_a_rollback_to_a_snapshot_of_ones_own_keeps_the_stages_before_it(folder: LabFolder):
+def test_a_rollback_to_a_snapshot_of_ones_own_keeps_the_stages_before_it(folder: StateFolder):
     lab, _ = new_lab(folder)
     run(pipeline.setup, lab)
     asyncio.run(pipeline.take_snapshot(lab, "mine", Silent()))
@@ -212,15 +212,15 @@ def test_a_rollback_to_a_snapshot_of_ones_own_keeps_the_stages_before_it(folder:
     assert [lab.reached(name) for name in (*NODES, WITNESS)] == ["setup", "setup", "install"]
 
 
-def test_a_record_that_can_not_be_read_is_one_line(folder: LabFolder):
+def test_a_record_that_can_not_be_read_is_one_line(folder: StateFolder):
     lab, _ = new_lab(folder)
     for text in ("", "[]", '{"a": 1}'):
         folder.record_file.write_text(text)
-        with pytest.raises(LabError, match=r"stages\.json: the record of stages can't be read; remove it"):
+        with pytest.raises(DeploymentError, match=r"stages\.json: the record of stages can't be read; remove it"):
             lab.made("tuchanka2a")
 
 
-def test_a_machine_that_lacks_a_stage_is_brought_there_alone(folder: LabFolder):
+def test_a_machine_that_lacks_a_stage_is_brought_there_alone(folder: StateFolder):
     lab, provider = new_lab(folder)
     run(pipeline.install, lab)
     asyncio.run(pipeline.go_back(lab, provider.machine("tuchanka2b"), "create"))
@@ -230,7 +230,7 @@ def test_a_machine_that_lacks_a_stage_is_brought_there_alone(folder: LabFolder):
     assert provider.machine("tuchanka2b").snapshots() == ("create", "install")
 
 
-def test_a_cluster_with_one_node_set_up_is_set_up_as_a_whole(folder: LabFolder):
+def test_a_cluster_with_one_node_set_up_is_set_up_as_a_whole(folder: StateFolder):
     lab, provider = new_lab(folder)
     run(pipeline.setup, lab)
     expected = {name: list(provider.machine(name).kept) for name in NODES}
@@ -239,7 +239,7 @@ def test_a_cluster_with_one_node_set_up_is_set_up_as_a_whole(folder: LabFolder):
     assert {name: provider.machine(name).kept for name in NODES} == expected
 
 
-def test_only_the_clusters_asked_for_are_made(folder: LabFolder):
+def test_only_the_clusters_asked_for_are_made(folder: StateFolder):
     lab, provider = new_lab(folder, TWO)
     asyncio.run(pipeline.install(lab, (TWO.cluster("tuchanka2"),), Silent()))
     assert set(snapshots(provider)) == {*NODES, WITNESS}
@@ -248,7 +248,7 @@ def test_only_the_clusters_asked_for_are_made(folder: LabFolder):
     assert {step.machine for step in provider.steps} == {"tuchanka1a", "tuchanka1b"}
 
 
-def test_a_rollback_goes_back_on_every_machine_and_switches_it_off(folder: LabFolder):
+def test_a_rollback_goes_back_on_every_machine_and_switches_it_off(folder: StateFolder):
     lab, provider = new_lab(folder)
     run(pipeline.setup, lab)
     asyncio.run(provider.machine("tuchanka2a").power_on())
@@ -259,7 +259,7 @@ def test_a_rollback_goes_back_on_every_machine_and_switches_it_off(folder: LabFo
     assert provider.machine("tuchanka2a").snapshots()[-1] == "setup"
 
 
-def test_a_rollback_to_setup_takes_the_witness_to_the_last_stage_it_has(folder: LabFolder):
+def test_a_rollback_to_setup_takes_the_witness_to_the_last_stage_it_has(folder: StateFolder):
     lab, provider = new_lab(folder)
     run(pipeline.setup, lab)
     assert provider.machine(WITNESS).files != provider.machine(WITNESS).kept[-1][1]
@@ -269,14 +269,14 @@ def test_a_rollback_to_setup_takes_the_witness_to_the_last_stage_it_has(folder: 
     assert provider.machine(WITNESS).snapshots() == ("create", "install")
 
 
-def test_a_rollback_leaves_machines_alone_that_are_not_made(folder: LabFolder):
+def test_a_rollback_leaves_machines_alone_that_are_not_made(folder: StateFolder):
     lab, _ = new_lab(folder, TWO)
     asyncio.run(pipeline.setup(lab, (TWO.cluster("tuchanka2"),), Silent()))
     assert set(pipeline.rollback_targets(lab, "install")) == {*NODES, WITNESS}
 
 
 @pytest.mark.parametrize("name", ["gone", "setup", "of-one", ""])
-def test_a_snapshot_that_not_every_machine_could_go_back_to_changes_nothing(folder: LabFolder, name: str):
+def test_a_snapshot_that_not_every_machine_could_go_back_to_changes_nothing(folder: StateFolder, name: str):
     lab, provider = new_lab(folder)
     run(pipeline.install, lab)
     asyncio.run(provider.machine("tuchanka2a").snapshot("of-one"))
@@ -286,13 +286,13 @@ def test_a_snapshot_that_not_every_machine_could_go_back_to_changes_nothing(fold
     assert (list(provider.steps), disks(provider)) == before
 
 
-def test_a_rollback_in_an_empty_lab_says_that_there_is_nothing(folder: LabFolder):
+def test_a_rollback_in_an_empty_lab_says_that_there_is_nothing(folder: StateFolder):
     lab, _ = new_lab(folder)
     with pytest.raises(UnknownName, match="choose from: none"):
         roll_back(lab, "create")
 
 
-def test_a_snapshot_of_the_whole_lab_can_be_gone_back_to(folder: LabFolder):
+def test_a_snapshot_of_the_whole_lab_can_be_gone_back_to(folder: StateFolder):
     lab, provider = new_lab(folder)
     run(pipeline.setup, lab)
     asyncio.run(pipeline.take_snapshot(lab, "mine", Silent()))
@@ -304,7 +304,9 @@ def test_a_snapshot_of_the_whole_lab_can_be_gone_back_to(folder: LabFolder):
     assert "/later" not in provider.machine("tuchanka2a").files
 
 
-def test_the_clusters_are_stopped_before_their_machines_are_kept(folder: LabFolder, monkeypatch: pytest.MonkeyPatch):
+def test_the_clusters_are_stopped_before_their_machines_are_kept(
+    folder: StateFolder, monkeypatch: pytest.MonkeyPatch
+):
     """A lab makes a new object of a machine each time, so none is the same as another."""
     lab, provider = new_lab(folder)
     run(pipeline.setup, lab)
@@ -343,7 +345,7 @@ class StoppedStack:
         """It runs again."""
 
 
-def test_a_cluster_that_was_made_after_a_snapshot_stays_when_the_others_go_back(folder: LabFolder):
+def test_a_cluster_that_was_made_after_a_snapshot_stays_when_the_others_go_back(folder: StateFolder):
     lab, provider = new_lab(folder, TWO)
     asyncio.run(pipeline.setup(lab, (TWO.cluster("tuchanka2"),), Silent()))
     asyncio.run(pipeline.take_snapshot(lab, "mine", Silent()))
@@ -355,7 +357,7 @@ def test_a_cluster_that_was_made_after_a_snapshot_stays_when_the_others_go_back(
     assert "/later" in provider.machine("tuchanka1a").files
 
 
-def test_a_cluster_that_was_upgraded_since_can_not_stay(folder: LabFolder):
+def test_a_cluster_that_was_upgraded_since_can_not_stay(folder: StateFolder):
     lab, _ = new_lab(folder, TWO)
     asyncio.run(pipeline.setup(lab, (TWO.cluster("tuchanka2"),), Silent()))
     asyncio.run(pipeline.take_snapshot(lab, "mine", Silent()))
@@ -364,7 +366,9 @@ def test_a_cluster_that_was_upgraded_since_can_not_stay(folder: LabFolder):
     kept.parent.mkdir()
     kept.write_text(default_text().replace('"192.168.89.1"', '"192.168.89.99"'))
     try:
-        with pytest.raises(LabError, match="tuchanka1 was made after the snapshot 'mine', and it was upgraded since"):
+        with pytest.raises(
+            DeploymentError, match="tuchanka1 was made after the snapshot 'mine', and it was upgraded since"
+        ):
             roll_back(lab, "mine")
     finally:
         kept.unlink()
@@ -372,7 +376,7 @@ def test_a_cluster_that_was_upgraded_since_can_not_stay(folder: LabFolder):
 
 
 @pytest.mark.parametrize("name", ["mine", "setup", "create"])
-def test_a_snapshot_with_a_name_that_is_taken_is_refused_before_anything_stops(folder: LabFolder, name: str):
+def test_a_snapshot_with_a_name_that_is_taken_is_refused_before_anything_stops(folder: StateFolder, name: str):
     lab, provider = new_lab(folder)
     run(pipeline.setup, lab)
     asyncio.run(provider.machine("tuchanka2b").snapshot("mine"))
@@ -382,13 +386,13 @@ def test_a_snapshot_with_a_name_that_is_taken_is_refused_before_anything_stops(f
     assert provider.steps == before
 
 
-def test_a_snapshot_of_nothing_is_refused(folder: LabFolder):
+def test_a_snapshot_of_nothing_is_refused(folder: StateFolder):
     lab, _ = new_lab(folder)
-    with pytest.raises(LabError, match="no machine is made yet"):
+    with pytest.raises(DeploymentError, match="no machine is made yet"):
         asyncio.run(pipeline.take_snapshot(lab, "mine", Silent()))
 
 
-def test_no_secret_is_in_a_command_line_or_on_the_witness(folder: LabFolder):
+def test_no_secret_is_in_a_command_line_or_on_the_witness(folder: StateFolder):
     lab, provider = new_lab(folder)
     run(pipeline.setup, lab)
     secrets = lab.secrets()

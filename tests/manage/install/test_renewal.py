@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.conftest import ROOT
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import secrets_of
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import MachineError
@@ -60,7 +60,7 @@ def test_corosync_is_reloaded_only_when_every_running_node_has_the_key(
         return SimpleNamespace(instances=[SimpleNamespace(name="shop", primary="pg1")], nodes=states)
 
     monkeypatch.setattr(configuration, "observe", observe)
-    lab: Any = SimpleNamespace(topology=TOPOLOGY, folder=LabFolder(tmp_path), machine=nodes.get, made=bool)
+    lab: Any = SimpleNamespace(topology=TOPOLOGY, folder=StateFolder(tmp_path), machine=nodes.get, made=bool)
     lab.secrets, lab.stack_of = lambda: secrets_of(lab), lambda _: SimpleNamespace(observe=observe)
     lab.secrets()
     renewal.renew(lab, renewal.Renewable.PASSWORDS)

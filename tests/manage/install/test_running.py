@@ -7,7 +7,7 @@ import pytest
 
 from tests.fake_machines import FakeMachine, FakeProvider
 from tests.manage.install.test_pipeline import NODES, TOPOLOGY, WITNESS, new_lab
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import InputError
@@ -37,7 +37,7 @@ class KeptRunning(FakeMachine):
 @pytest.fixture
 def lab(tmp_path: Path) -> tuple[Lab, FakeProvider]:
     """A lab that is set up, with the witness and one node on."""
-    lab, provider = new_lab(LabFolder(tmp_path))
+    lab, provider = new_lab(StateFolder(tmp_path))
     for machine in TOPOLOGY.machines:
         provider.machines[machine.name] = KeptRunning(machine.name, provider)
     asyncio.run(pipeline.setup(lab, TOPOLOGY.clusters, Silent()))
@@ -76,7 +76,7 @@ def test_after_a_rollback_those_that_ran_go_on(lab: tuple[Lab, FakeProvider]):
 
 
 def test_machines_that_cannot_are_left_alone(tmp_path: Path):
-    made, provider = new_lab(LabFolder(tmp_path))
+    made, provider = new_lab(StateFolder(tmp_path))
     asyncio.run(pipeline.setup(made, TOPOLOGY.clusters, Silent()))
     before = list(provider.steps)
     with pytest.raises(InputError, match="can't keep machines while they run; leave --running out"):

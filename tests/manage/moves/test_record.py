@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.record import Move
 
@@ -24,5 +24,5 @@ def test_a_move_that_has_ended_is_forgotten(tmp_path: Path):
     record.forget(tmp_path, MOVE)
     record.write(tmp_path, MOVE)
     record.forget_all(tmp_path)
-    with pytest.raises(LabError, match="is not being moved"):
+    with pytest.raises(DeploymentError, match="is not being moved"):
         record.find(tmp_path, MOVE.name)

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tuchanka.errors import CommandFailed, LabError
+from tuchanka.errors import CommandFailed, DeploymentError
 from tuchanka.machines.base import Completed
 from tuchanka.postgres.accounts.directory import Entry, Membership, Name, ask_directory, read_ldif, read_name
 from tuchanka.postgres.accounts.sync import sync
@@ -217,7 +217,7 @@ def test_a_group_is_whole_however_many_members_are_shown_at_once(people: int, mo
 )
 def test_an_answer_that_was_cut_off_takes_a_login_from_nobody(people: int, most: int, cut: tuple[int, float]):
     machine = Directory(active_directory(people), [f"p{number}" for number in range(people)], most=most, cut=cut)
-    with contextlib.suppress(LabError):
+    with contextlib.suppress(DeploymentError):
         asyncio.run(sync(machine, SYNCED, dry_run=False, agreed=True))
     assert not re.search("nologin|revoke", "".join(machine.statements))
 
@@ -241,13 +241,13 @@ def test_a_directory_that_refuses_changes_nothing(status: int, said: str, why: s
         async def run(self, argv: list[str], **_: object) -> Completed:
             raise CommandFailed("tuchanka2a", argv[0], status, said)
 
-    with pytest.raises(LabError, match=why):
+    with pytest.raises(DeploymentError, match=why):
         asyncio.run(sync(Refusing(""), SYNCED, dry_run=False))
 
 
 def test_people_who_are_hidden_from_the_reader_keep_their_login():
     hidden = OPEN_LDAP.partition("\n\ndn: uid=alice")[0]
-    with pytest.raises(LabError, match="doesn't show who the members of its groups are"):
+    with pytest.raises(DeploymentError, match="doesn't show who the members of its groups are"):
         asyncio.run(sync(Directory(hidden, ["alice"]), SYNCED, dry_run=False))
 
 

@@ -7,13 +7,13 @@ from pathlib import Path
 from tests.random.cluster import CLUSTER, Cluster
 from tests.random.mortal import Wrong
 from tests.random.steps import Killed, Which, step
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 
 HOME = r'^home = "tuchanka2a".*\n(settings = .*\n)?'
 
 
 def topology_of(world: Cluster) -> str:
-    return LabFolder(world.lab.folder).topology_file.read_text(encoding="utf-8")
+    return StateFolder(world.lab.folder).topology_file.read_text(encoding="utf-8")
 
 
 def apply(world: Cluster, text: str, moments: int) -> None:

@@ -13,7 +13,7 @@ import pytest
 from tests.real.lab import INSTANCE, NODES, PROGRAM, wait_for
 from tests.real.services.lab import EXAMPLE, LabWithServices
 from tuchanka.cluster.deployment import secrets as certificates
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import certificate_files
 from tuchanka.files import File
 from tuchanka.machines.base import ENVIRONMENT
@@ -161,10 +161,10 @@ def test_one_that_expires_in_a_day_is_an_alarm_and_no_outage(
     pair: LabWithServices, alice: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(certificates, "DAYS", 1)
-    topology, folder, node = load(EXAMPLE), LabFolder(tmp_path), pair.primary
+    topology, folder, node = load(EXAMPLE), StateFolder(tmp_path), pair.primary
     shutil.copytree(pair.folder / "secrets", folder.secrets, ignore=shutil.ignore_patterns(f"{node}.*"))
     soon = certificate_files(folder, topology, topology.machine(node))
-    own = certificate_files(LabFolder(pair.folder), topology, topology.machine(node))
+    own = certificate_files(StateFolder(pair.folder), topology, topology.machine(node))
 
     def take(files: Mapping[str, File]) -> None:
         for path, file in files.items():

@@ -7,7 +7,7 @@ import pytest
 
 from tests.real.lab import AS_POSTGRES, wait_for
 from tests.real.services.lab import EXAMPLE, NODE, RAW, LabWithServices
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import authority_files
 from tuchanka.topology.load import load
 
@@ -39,7 +39,7 @@ def test_another_key_is_refused(pair: LabWithServices) -> None:
 
 
 def test_a_store_that_another_authority_vouches_for_is_not_believed(pair: LabWithServices, tmp_path: Path) -> None:
-    (other,) = authority_files(LabFolder(tmp_path), load(EXAMPLE)).values()
+    (other,) = authority_files(StateFolder(tmp_path), load(EXAMPLE)).values()
     assert pair.feed(NODE, "cat > /tmp/other.pem", other.content) == ""
     refused = pair.backrest("--repo1-storage-ca-file=/tmp/other.pem", *RAW, "repo-get", "first", status=None)
     assert "unable to verify certificate" in refused

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from tests.real.lab import RealLab
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.machines.base import Machine, make_ready
 from tuchanka.machines.providers import registry
@@ -32,7 +32,7 @@ class VirtualLab(RealLab):
 def on_one_machine(place: RealLab, name: str, work: Callable[[Lab, Machine], Awaitable[None]]) -> None:
     """Boot one machine of the example, without a cluster, and do the work on it."""
     topology = load(EXAMPLE)
-    folder = LabFolder(place.folder)
+    folder = StateFolder(place.folder)
     folder.found(EXAMPLE.read_text(), topology.provider)
     lab = Lab(folder, topology, registry.make(place.folder, topology, watchdog_s=WATCHDOG_S))
 

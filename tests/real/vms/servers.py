@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.secrets import client_config
 from tuchanka.files import File, write_atomically
@@ -62,7 +62,7 @@ class TcoMachine(LibvirtMachine):
 
 async def boot_servers(folder: Path, text: str) -> tuple[Lab, Path]:
     """Boot the machines of a lab's topology with no cluster on them; return them, and an ssh_config."""
-    topology, state = parse(text, "servers"), LabFolder(folder)
+    topology, state = parse(text, "servers"), StateFolder(folder)
     state.found(text, topology.provider)
     provider = await make_provider(folder, topology)
     lab = Lab(state, topology, provider)

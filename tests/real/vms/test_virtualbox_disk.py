@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tuchanka.cluster.deployment import secrets
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.machines.providers.virtualbox.machine import VirtualBoxMachine, colons, free_port, mac
 from tuchanka.machines.providers.virtualbox.provider import VirtualBoxProvider
@@ -56,7 +56,7 @@ def booted(machine: VirtualBoxMachine, disks: tuple[Path, ...], port: int) -> It
 def test_the_disks_boot_and_the_machine_is_what_the_provider_says(tmp_path: Path) -> None:
     topology = load(None)
     provider = VirtualBoxProvider(tmp_path, topology, 5)
-    folder = LabFolder(tmp_path)
+    folder = StateFolder(tmp_path)
     secrets.ensure_keys(folder, topology)
     machine = provider.machine("witness")
 

@@ -10,7 +10,7 @@ import pytest
 from tests.fake_machines import FakeProvider
 from tuchanka.cluster.archive.contents import ArchiveStatus, Gap
 from tuchanka.cluster.archive.pgbackrest import Backup
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import MachineError
 from tuchanka.measure.events import Audited
@@ -51,7 +51,7 @@ def _asked(monkeypatch: pytest.MonkeyPatch) -> Asked:
 
         monkeypatch.setattr(audit, "_look", look)
         monkeypatch.setattr(audit, "archive_status", status)
-        lab = Lab(LabFolder(Path("/nowhere")), EXAMPLE, FakeProvider())
+        lab = Lab(StateFolder(Path("/nowhere")), EXAMPLE, FakeProvider())
         cluster = EXAMPLE.cluster("tuchanka2")
         events = asyncio.run(audit.audit(lab, cluster, 1, Baseline(0.0), lambda _: False, audit_facts))
         (found,) = [event.found for event in events if isinstance(event, Audited)]

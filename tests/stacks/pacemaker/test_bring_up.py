@@ -10,7 +10,7 @@ import pytest
 from tests import clock
 from tests.fake_machines import FakeProvider
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, look, standby, view
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.state import ClusterState
@@ -38,7 +38,7 @@ class World:
 
     def __init__(self, folder: Path, state: ClusterState) -> None:
         self.provider = FakeProvider()
-        self.lab = Lab(LabFolder(folder), TOPOLOGY, self.provider)
+        self.lab = Lab(StateFolder(folder), TOPOLOGY, self.provider)
         self.state = state
         self.started = False
 

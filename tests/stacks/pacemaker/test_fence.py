@@ -9,7 +9,7 @@ from tests.fake_machines import FakeProvider
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen
 from tuchanka.cluster.contract.stack import DeviceAnswer, FencingPlan
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import DeadlineExceeded, LabError, SwitchoverRefused
+from tuchanka.errors import DeadlineExceeded, DeploymentError, SwitchoverRefused
 from tuchanka.machines.base import Completed
 from tuchanka.manage.operations.fence import device_of
 from tuchanka.measure.events.journal import Fencing as Done
@@ -40,7 +40,7 @@ def test_the_primary_is_fenced_where_a_standby_can_take_over_and_its_cost_is_nam
 
 def test_the_last_node_that_runs_the_cluster_fences_nobody():
     alone = node(STATE, B, stack_running=False, online=False)
-    with pytest.raises(LabError, match="no other node runs the cluster"):
+    with pytest.raises(DeploymentError, match="no other node runs the cluster"):
         fence.plan(alone, CLUSTER, A)
 
 
@@ -99,7 +99,7 @@ def test_an_answer_is_read_by_the_agent_s_status(answer: Completed | Exception, 
 
 
 def test_a_node_without_a_device_can_not_be_asked():
-    with pytest.raises(LabError, match="has no fencing device"):
+    with pytest.raises(DeploymentError, match="has no fencing device"):
         device_of(CLUSTER, A)
 
 

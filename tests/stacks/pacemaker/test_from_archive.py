@@ -10,7 +10,7 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tuchanka.cluster.contract.stack import Refill
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Note, Silent
 from tuchanka.stacks.pacemaker.restore import from_archive
@@ -49,7 +49,7 @@ def test_a_copy_is_filled_while_nothing_runs(
     monkeypatch.setattr(from_archive, "cold_start", SimpleNamespace(plan=does("plan")))
     monkeypatch.setattr(from_archive, "put_others_aside", does("aside"))
     provider = FakeProvider(before=lambda step: done.append("off") if step.verb == "power_off" else None)
-    lab = Lab(LabFolder(tmp_path), TOPOLOGY, provider)
+    lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
     refill = Refill("krogan2", "tuchanka2a", "the end", fill, alone=alone, discards=discards)
     asyncio.run(from_archive.start_from(lab, PAIR, [refill], Silent()))
     assert done == expected

@@ -10,7 +10,7 @@ import pytest
 
 from tests.fake_machines import FakeProvider, Step
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, look, primary, seen, standby, view
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.health import problems
 from tuchanka.errors import DeadlineExceeded, MachineError
@@ -38,7 +38,7 @@ def lab(answers: dict[str, Completed | Exception], *, on: tuple[str, ...] = (A, 
             provider.machine(name).armed = True
 
     asyncio.run(switch_on())
-    return Lab(LabFolder(Path("/nowhere")), TOPOLOGY, provider), provider
+    return Lab(StateFolder(Path("/nowhere")), TOPOLOGY, provider), provider
 
 
 def good() -> dict[str, Completed | Exception]:

@@ -8,7 +8,7 @@ import pytest
 
 from tests.fake_machines import FakeProvider, Step
 from tests.stacks.pacemaker.views import CLUSTER, A, B
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Completed
 from tuchanka.stacks.pacemaker.render.files import node_settings
 from tuchanka.stacks.pacemaker.restore import on_boot
@@ -99,5 +99,5 @@ def test_who_is_behind_or_late_does_not_begin(monkeypatch: pytest.MonkeyPatch, s
 
 
 def test_data_of_another_database_cluster_is_left_to_a_person(monkeypatch: pytest.MonkeyPatch):
-    with pytest.raises(LabError, match="either may have the only copy"):
+    with pytest.raises(DeploymentError, match="either may have the only copy"):
         begin(monkeypatch, lambda _: f"5432\n1:{0x4000000}:1")

@@ -13,7 +13,7 @@ from tests.stacks.pacemaker.views import look as looked
 from tuchanka.cluster.alarms import figures, figures_of, judged
 from tuchanka.cluster.health import against, problems, restarts, with_findings_of
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import LabError, SwitchoverRefused
+from tuchanka.errors import DeploymentError, SwitchoverRefused
 from tuchanka.postgres.readiness import read_facts
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.common.readiness import last_words
@@ -157,7 +157,7 @@ def test_a_constraint_that_was_left_is_named_once_and_keeps_a_copy_from_taking_o
     state = seen(B, None, constraints=(BAN,))
     (problem,) = problems(state, CLUSTER)
     assert problem.startswith(f"the constraint {BAN.name}, which a command has left, keeps krogan2-clone off {B}: ")
-    with pytest.raises(LabError, match=r"tuchanka2b may not take over: .*; then the cluster promotes it"):
+    with pytest.raises(DeploymentError, match=r"tuchanka2b may not take over: .*; then the cluster promotes it"):
         refuse_forbidden(state)
     with pytest.raises(SwitchoverRefused, match=r"may not take over: the constraint cli-ban-"):
         choose_standby(state, CLUSTER.instance("krogan2"))

@@ -11,7 +11,7 @@ from tests.fake_machines import FakeProvider
 from tests.stacks.pacemaker.test_restore_method import BEHIND, DIVERGED, NODE
 from tests.stacks.pacemaker.views import healthy
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import CommandFailed, LabError
+from tuchanka.errors import CommandFailed, DeploymentError
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.restore import repair as restore
 from tuchanka.stacks.pacemaker.restore.attempts import METHODS, Tried, carry_out_steps
@@ -73,7 +73,7 @@ async def test_what_fails_is_given_up_for_a_base_backup(seen: Seen, fails: set[s
 @pytest.mark.anyio
 async def test_after_a_base_backup_there_is_nothing_left_to_try():
     played = Played(DIVERGED, fails={"rewind"}, mute={"base-backup"})
-    with pytest.raises(LabError, match="although its data was copied"):
+    with pytest.raises(DeploymentError, match="although its data was copied"):
         await played.run()
 
 
@@ -81,7 +81,7 @@ async def test_after_a_base_backup_there_is_nothing_left_to_try():
 async def test_what_the_server_complains_of_is_quoted_and_costs_no_copy_that_would_not_help():
     said = 'could not access file "my_audit": No such file or directory'
     played = Played(BEHIND, fails=set(), mute={"restart"}, said=said)
-    with pytest.raises(LabError, match=r"krogan2 can't start: could not access file .*no copy of the data"):
+    with pytest.raises(DeploymentError, match=r"krogan2 can't start: could not access file .*no copy of the data"):
         await played.run()
     assert "base-backup" not in played.done
 

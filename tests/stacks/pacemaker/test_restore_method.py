@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.stacks.pacemaker.views import changed
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.postgres.controldata import ControlData, lsn
 from tuchanka.postgres.wal import Log, Segment
 from tuchanka.stacks.pacemaker.restore.copy_facts import first_left, last_shared
@@ -127,14 +127,14 @@ def test_without_room_for_both_the_old_data_goes_first():
     tight = changed(DIVERGED, half_rewound=True, room=Room(data=2 * GIB, free=GIB, primary=2 * GIB))
     assert actions(tight) == ["delete-data", "base-backup", "forget-score", "clean-up", "start-cluster"]
     assert "the old data is not kept" in words(tight)
-    with pytest.raises(LabError, match="make room first"):
+    with pytest.raises(DeploymentError, match="make room first"):
         actions(changed(tight, room=Room(data=GIB, free=GIB, primary=2 * GIB)))
 
 
 def test_the_others_keep_their_quorum():
     running = changed(BEHIND, stack_running=True)
     assert make_plan((running,), NODE, force=False, quorum_without=True)[0].action == "stop-cluster"
-    with pytest.raises(LabError, match="lose their quorum"):
+    with pytest.raises(DeploymentError, match="lose their quorum"):
         make_plan((running,), NODE, force=False, quorum_without=False)
     assert actions(BEHIND) == [s.action for s in make_plan((BEHIND,), NODE, force=False, quorum_without=False)]
 

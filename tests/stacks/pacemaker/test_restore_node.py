@@ -15,10 +15,10 @@ from hypothesis import strategies as st
 
 from tests.fake_machines import Answer, FakeProvider, Step
 from tests.stacks.pacemaker.views import A, B, healthy, seen
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import CommandFailed, LabError, TuchankaError
+from tuchanka.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.machines.base import Completed
 from tuchanka.postgres.controldata import position_text
 from tuchanka.postgres.wal import Segment, segment_name
@@ -160,7 +160,7 @@ def from_outside(copy: Copy, *, force: bool) -> tuple[RestoreStep, ...] | str:
     provider = FakeProvider(copy.answer)
     for node in (NODE, PRIMARY):
         provider.machine(node).on = True
-    lab = Lab(LabFolder(Path("/nonexistent")), TOPOLOGY, provider)
+    lab = Lab(StateFolder(Path("/nonexistent")), TOPOLOGY, provider)
 
     async def observe(*_: Any) -> ClusterState:
         return copy.cluster
@@ -321,7 +321,7 @@ def test_two_primaries_are_none():
     settings = node_settings(TOPOLOGY.cluster("tuchanka4"), "tuchanka4a")
     machine = FakeProvider([("SHOW", Completed(0, "off\n", ""))]).machine("tuchanka4a")
     machine.on = True
-    with pytest.raises(LabError, match="two primaries"):
+    with pytest.raises(DeploymentError, match="two primaries"):
         asyncio.run(find_primary(machine, settings, settings.instances[0]))
 
 

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.stacks.pacemaker.views import changed
-from tuchanka.errors import LabError, RestoreRefused
+from tuchanka.errors import DeploymentError, RestoreRefused
 from tuchanka.postgres.controldata import ControlData
 from tuchanka.postgres.written import Tail
 from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room, Seen, make_plan
@@ -120,7 +120,7 @@ def test_the_primary_is_never_touched(force: bool, other: tuple[Seen, ...]):
 
 @pytest.mark.parametrize("force", [False, True])
 def test_without_a_primary_there_is_nothing_to_copy(force: bool):
-    with pytest.raises(LabError, match="krogan2 has no primary"):
+    with pytest.raises(DeploymentError, match="krogan2 has no primary"):
         make_plan((changed(LOST, primary=None),), NODE, force=force)
 
 
@@ -154,7 +154,7 @@ ANYTHING = st.builds(
 def test_whatever_is_seen_the_primary_and_what_streams_are_left_alone(seen: tuple[Seen, ...], force: bool):
     try:
         steps = make_plan(seen, NODE, force=force)
-    except (LabError, RestoreRefused):
+    except (DeploymentError, RestoreRefused):
         return
     restored = [step.instance for step in steps if step.action in METHODS]
     held = {copy.instance for copy in seen if copy.primary == NODE}

@@ -7,7 +7,7 @@ import pytest
 from tests.stacks.pacemaker.test_restore_node import Copy, on_the_node
 from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
 from tests.stacks.pacemaker.views import changed
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.stacks.pacemaker.restore.plan import RestoreStep, Room, make_plan
 
 FULL = Copy(half_rewound=True, size=100 << 20, free=1 << 20)
@@ -31,7 +31,9 @@ def test_the_disk_of_a_tablespace_needs_room_as_well(free: int, outcome: list[st
     fast = Room(data=2 << 30, free=free, primary=4 << 30, location="/srv/fast")
     seen = changed(LOST, room=Room(data=1 << 20, free=1 << 40, primary=1 << 20, others=(fast,)))
     if outcome is None:
-        with pytest.raises(LabError, match=r"its data in /srv/fast takes 4\.0 GiB, 3\.0 GiB can be had; make room"):
+        with pytest.raises(
+            DeploymentError, match=r"its data in /srv/fast takes 4\.0 GiB, 3\.0 GiB can be had; make room"
+        ):
             make_plan((seen,), NODE, force=False)
         return
     steps = [step.action for step in make_plan((seen,), NODE, force=False)]

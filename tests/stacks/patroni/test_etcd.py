@@ -9,9 +9,9 @@ import pytest
 from tests.fake_machines import FakeProvider, Step
 from tests.stacks.patroni.clusters import example
 from tests.stacks.patroni.test_reports import PRIMARY, STANDBY, A, B, seen
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment, Lab
-from tuchanka.errors import DeadlineExceeded, LabError
+from tuchanka.errors import DeadlineExceeded, DeploymentError
 from tuchanka.machines.base import Completed
 from tuchanka.stacks.patroni import operate
 from tuchanka.stacks.patroni.etcd import in_turn, make_room
@@ -54,7 +54,7 @@ def room(tmp_path: Path, size: int, quota: str) -> FakeProvider:
     provider = FakeProvider(script)
     for name in ADDRESSES:
         provider.machine(name).on = True
-    lab = Lab(LabFolder(tmp_path), TOPOLOGY, provider)
+    lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
     asyncio.run(make_room(lab, CLUSTER, lab.machine(B), lambda _: None))
     return provider
 
@@ -68,7 +68,7 @@ def test_a_store_that_is_full_of_old_revisions_stays_as_it_may_be(tmp_path: Path
 def test_a_store_that_is_full_of_keys_may_grow_and_no_further_than_etcd_can(tmp_path: Path) -> None:
     commands = room(tmp_path, 16 << 20, str(16 << 20)).commands()
     assert sum("restart etcd" in one and one.endswith(str(2 << 30)) for one in commands) == 3
-    with pytest.raises(LabError, match=r"etcd has 7\.0 GiB of keys"):
+    with pytest.raises(DeploymentError, match=r"etcd has 7\.0 GiB of keys"):
         room(tmp_path, 7 << 30, str(8 << 30))
 
 
@@ -86,7 +86,7 @@ def test_members_without_data_are_replaced_and_the_last_one_goes_on_alone(
 
     monkeypatch.setattr(operate, "observe", observe)
     provider = FakeProvider(answer)
-    lab: Deployment = Lab(LabFolder(tmp_path), TOPOLOGY, provider)
+    lab: Deployment = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
     asyncio.run(operate.start_etcd(lab, CLUSTER))
     forced = [step.machine for step in provider.steps if "--force-new-cluster" in step.what]
     assert forced == ([A] if alone else [])
@@ -102,7 +102,7 @@ def test_members_without_data_are_replaced_and_the_last_one_goes_on_alone(
 def test_without_a_quorum_no_member_is_replaced(tmp_path: Path) -> None:
     """A busy machine may not start etcd in time: its data may be all that is left."""
     provider = FakeProvider([(f"({A}|{B}) .*enable", DeadlineExceeded("had not ended"))])
-    lab = Lab(LabFolder(tmp_path), TOPOLOGY, provider)
-    with pytest.raises(LabError, match="etcd starts on witness, which is no quorum"):
+    lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
+    with pytest.raises(DeploymentError, match="etcd starts on witness, which is no quorum"):
         asyncio.run(operate.start_etcd(lab, CLUSTER))
     assert not any("rm -rf" in one or "member add" in one for one in provider.commands())

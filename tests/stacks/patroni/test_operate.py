@@ -9,9 +9,9 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.stacks.patroni.clusters import VIP, changed
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment, Lab
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Completed
 from tuchanka.stacks.common.readiness import Inspected
 from tuchanka.stacks.patroni import operate, planned_work
@@ -42,7 +42,7 @@ def test_every_standby_stops_before_a_primary_and_etcd_at_last(
 ) -> None:
     monkeypatch.setattr(operate, "observe", crosswise)
     provider = FakeProvider()
-    lab = Lab(LabFolder(tmp_path), TOPOLOGY, provider)
+    lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
     for node in (A, B):
         provider.machine(node).on = True
     asyncio.run(operate.stop(lab, CLUSTER, lab.nodes(CLUSTER)))
@@ -60,7 +60,7 @@ def test_every_standby_stops_before_a_primary_and_etcd_at_last(
 def test_a_machine_that_is_off_is_asked_nothing(tmp_path: Path) -> None:
     provider = FakeProvider()
     provider.machine(A).on = True
-    state = asyncio.run(operate.observe(Lab(LabFolder(tmp_path), TOPOLOGY, provider), CLUSTER))
+    state = asyncio.run(operate.observe(Lab(StateFolder(tmp_path), TOPOLOGY, provider), CLUSTER))
     assert {node.name: node.power for node in state.nodes} == {A: "on", B: "off"}
     assert {step.machine for step in provider.steps} == {A}
 
@@ -69,7 +69,7 @@ def test_a_server_that_outlived_its_patroni_is_stopped_too(tmp_path: Path, monke
     """With a killed Patroni systemd has nothing to stop, and the primary would go on taking writes."""
     monkeypatch.setattr(operate, "observe", crosswise)
     provider = FakeProvider([(rf"{A} .*krogan2.* && sed -n 4p", Completed(0, "5432\n", ""))])
-    lab = Lab(LabFolder(tmp_path), TOPOLOGY, provider)
+    lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
     for node in (A, B):
         provider.machine(node).on = True
     asyncio.run(operate.stop(lab, CLUSTER, lab.nodes(CLUSTER)))
@@ -88,7 +88,7 @@ def test_a_server_that_outlived_its_patroni_is_stopped_too(tmp_path: Path, monke
 def test_patronictl_ends_with_0_where_patroni_refuses(said: str) -> None:
     machine = FakeProvider([("patronictl", Completed(0, f"+ Cluster: demo\n{said}\n", ""))]).machine(A)
     machine.on = True
-    with pytest.raises(LabError, match=r"Patroni refused the restart: (candidate|restart|reinitialize)"):
+    with pytest.raises(DeploymentError, match=r"Patroni refused the restart: (candidate|restart|reinitialize)"):
         asyncio.run(operate.patronictl(machine, CLUSTER.instances[0], "restart"))
 
 
@@ -152,7 +152,7 @@ def test_maintenance_pauses_the_instances_that_are_not(tmp_path: Path, monkeypat
     assert any("krogan3 is paused" in line for line in one.complaints())
     provider = FakeProvider()
     provider.machine(A).on = True
-    lab = Lab(LabFolder(tmp_path), TOPOLOGY, provider)
+    lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
 
     async def observe(*_: object, **__: object) -> PatroniState:
         return both

@@ -24,10 +24,10 @@ from tests.patience import until
 from tests.real.others.patroni import ports
 from tests.stacks.patroni.clusters import changed, example
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import certificate_files, role_certificate
 from tuchanka.cluster.deployment.system import system_files
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply.wanted import usage_of
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
 from tuchanka.stacks.patroni import http_relay, render
@@ -59,7 +59,7 @@ def test_the_migration_only_adds_to_patroni_yml() -> None:
     after = with_certificates(before)
     assert after.replace(render.ETCD_CLIENT, "").replace(f"{render.CTL}\n", "") == before != after
     assert with_certificates(after) == after
-    with pytest.raises(LabError, match="changed by hand"):
+    with pytest.raises(DeploymentError, match="changed by hand"):
         with_certificates(f"{before}ctl:\n  insecure: true\n")
 
 
@@ -81,7 +81,7 @@ def test_a_unit_waits_for_an_address_that_comes_late(unit: str) -> None:
 
 
 def test_only_etcd_and_patroni_can_read_the_key(tmp_path: Path) -> None:
-    node, witness = (certificate_files(LabFolder(tmp_path), TOPOLOGY, VOTERS[index]) for index in (0, -1))
+    node, witness = (certificate_files(StateFolder(tmp_path), TOPOLOGY, VOTERS[index]) for index in (0, -1))
     rights = {path: (node[path].mode, node[path].group) for path in (ETCD_KEY, PATRONI_KEY)}
     assert rights == {ETCD_KEY: (0o640, "etcd"), PATRONI_KEY: (0o640, "postgres")}
     assert PATRONI_KEY not in witness
@@ -105,7 +105,7 @@ def install_certificates(folder: Path, member: Member) -> Path:
     """Write the member's certificates into a directory of its own, and return that."""
     own = folder / member.name
     own.mkdir(exist_ok=True)
-    for path, file in certificate_files(LabFolder(folder), TOPOLOGY, member).items():
+    for path, file in certificate_files(StateFolder(folder), TOPOLOGY, member).items():
         (own / Path(path).name).write_text(file.content)
     return own
 
@@ -203,7 +203,7 @@ def test_etcd_takes_writes_in_each_phase_and_at_last_only_with_its_own_certifica
         etcd.start(member, "tls")
         etcd.write(member, trusted)
     for name, text in zip(
-        ("role.pem", "role.key"), role_certificate(LabFolder(etcd.folder), TOPOLOGY, "app"), strict=True
+        ("role.pem", "role.key"), role_certificate(StateFolder(etcd.folder), TOPOLOGY, "app"), strict=True
     ):
         (own / name).write_text(text)
     strangers = (

@@ -14,7 +14,7 @@ from tests import clock
 from tests.fake_machines import FakeProvider, Step
 from tests.measure.analysis.forged import power_loss
 from tuchanka.cluster.contract.stack import Stack
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import DeadlineExceeded, MachineError
@@ -52,7 +52,7 @@ class World:
     def __init__(self, folder: Path) -> None:
         self.provider = FakeProvider([("dpkg-query", Completed(0, "pacemaker 3.0.0\n", ""))])
         (folder / "lab").mkdir()
-        self.lab = Lab(LabFolder(folder / "lab"), TOPOLOGY, self.provider, lambda _: cast("Stack", self))
+        self.lab = Lab(StateFolder(folder / "lab"), TOPOLOGY, self.provider, lambda _: cast("Stack", self))
         self.folder = folder / "out"
         self.played: Played = recovers
         self.unmendable: set[str] = set()

@@ -14,7 +14,7 @@ from tests import clock
 from tests.fake_machines import FakeProvider
 from tests.patience import HANGS_S
 from tuchanka.cluster.contract.stack import FinishAudit, Stack, Unsettled
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import DeadlineExceeded, MachineError, RestoreRefused
@@ -62,7 +62,7 @@ class World:
 
     def __init__(self, folder: Path, away_s: float) -> None:
         self.provider = FakeProvider(clock=now)
-        self.lab = Lab(LabFolder(folder), TOPOLOGY, self.provider, lambda _: cast("Stack", self))
+        self.lab = Lab(StateFolder(folder), TOPOLOGY, self.provider, lambda _: cast("Stack", self))
         self.away_s = away_s
         self.cut: float | None = None
         self.trouble: dict[str, Exception] = {}

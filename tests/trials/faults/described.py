@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from tests.fake_machines import FakeProvider
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.topology.load import load
 from tuchanka.trials.faults.fault import Fault, HealRank, Scope, Target
@@ -25,7 +25,7 @@ def described(scope: Scope) -> Fault:
 def target_of(folder: Path, provider: FakeProvider, cluster: str, node: str, instance: str | None) -> Target:
     """A target on a fake machine that is on."""
     topology = load(None)
-    lab = Lab(LabFolder(folder), topology, provider)
+    lab = Lab(StateFolder(folder), topology, provider)
     provider.machine(node).on = True
     found = topology.cluster(cluster)
     return Target(lab, node, (lab.machine(node),), found, found.instance(instance) if instance else None, node)

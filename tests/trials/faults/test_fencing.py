@@ -6,7 +6,7 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.made import make
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import MachineError
 from tuchanka.machines.base import CLIENT, BmcBehaviour, Completed, Cut, bmc_of
@@ -49,7 +49,7 @@ def provider() -> FakeProvider:
 
 @pytest.fixture
 def lab(tmp_path: Path, provider: FakeProvider) -> Lab:
-    return Lab(LabFolder(tmp_path), TOPOLOGY, provider)
+    return Lab(StateFolder(tmp_path), TOPOLOGY, provider)
 
 
 def target_on(lab: Lab, fault: str, target: str, *, trial: str | None = "tuchanka2", primary: str = A) -> Target:

@@ -7,7 +7,7 @@ import pytest
 
 from tests.fake_machines import FakeProvider, Step
 from tests.made import make
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import MachineError
 from tuchanka.machines.base import Completed
@@ -52,7 +52,7 @@ def provider() -> FakeProvider:
 
 @pytest.fixture
 def lab(tmp_path: Path, provider: FakeProvider) -> Lab:
-    return Lab(LabFolder(tmp_path), TOPOLOGY, provider)
+    return Lab(StateFolder(tmp_path), TOPOLOGY, provider)
 
 
 def test_no_verb_is_called_twice_and_what_another_needs_comes_first():

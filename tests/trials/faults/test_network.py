@@ -8,9 +8,9 @@ import pytest
 from tests.fake_machines import FakeProvider
 from tests.golden import check_golden
 from tests.made import make
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import CLIENT, Completed, Cut
 from tuchanka.machines.providers.bridge import render_cuts
 from tuchanka.topology.load import load
@@ -41,7 +41,7 @@ def provider() -> FakeProvider:
 
 @pytest.fixture
 def lab(tmp_path: Path, provider: FakeProvider) -> Lab:
-    return Lab(LabFolder(tmp_path), TOPOLOGY, provider)
+    return Lab(StateFolder(tmp_path), TOPOLOGY, provider)
 
 
 def target_on(lab: Lab, fault: str, target: str, *, trial: str | None = None) -> Target:
@@ -125,8 +125,8 @@ async def test_healing_leaves_what_hits_others_alone(lab: Lab, provider: FakePro
 
 def test_a_site_is_those_of_its_machines_that_are_made(tmp_path: Path):
     provider = FakeProvider()
-    lab = Lab(LabFolder(tmp_path), TOPOLOGY, provider)
-    with pytest.raises(LabError, match="is not made yet"):
+    lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
+    with pytest.raises(DeploymentError, match="is not made yet"):
         target_on(lab, "power-off", "dc1")
     make(provider, "tuchanka2a")
     assert target_on(lab, "power-off", "dc1").machine_names == ("tuchanka2a",)

@@ -7,9 +7,9 @@ import pytest
 from tests.fake_machines import FakeProvider
 from tests.made import make
 from tests.stacks.pacemaker.views import CLUSTER, A, healthy
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.operate.control import Contact
@@ -38,7 +38,7 @@ def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lab:
         return Contact(provider.machine(A), state)
 
     monkeypatch.setattr(control, "find_contact", someone)
-    return Lab(LabFolder(tmp_path), TOPOLOGY, provider)
+    return Lab(StateFolder(tmp_path), TOPOLOGY, provider)
 
 
 def commands(lab: Lab) -> list[str]:
@@ -73,7 +73,7 @@ async def test_what_was_begun_is_taken_back_once(lab: Lab, operation: str, targe
 
 async def test_a_cluster_that_runs_nowhere_is_taken_care_of_later(lab: Lab, monkeypatch: pytest.MonkeyPatch):
     async def nobody(*_: object) -> Contact:
-        raise LabError("the cluster is not running on any node")
+        raise DeploymentError("the cluster is not running on any node")
 
     monkeypatch.setattr(control, "find_contact", nobody)
     mark(lab, "standby", A)

@@ -10,7 +10,7 @@ import pytest
 from tests.fake_machines import FakeProvider
 from tests.made import make
 from tuchanka.cluster.contract.stack import Restore
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.stacks.pacemaker.stack import Pacemaker
@@ -79,7 +79,7 @@ def stack(provider: FakeProvider) -> Takes:
 
 @pytest.fixture
 def lab(tmp_path: Path, provider: FakeProvider, stack: Takes) -> Lab:
-    folder = LabFolder(tmp_path)
+    folder = StateFolder(tmp_path)
     return Lab(folder, TOPOLOGY, provider, lambda _: stack)
 
 

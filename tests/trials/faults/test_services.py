@@ -14,7 +14,7 @@ import pytest
 from tests import clock
 from tests.fake_machines import FakeProvider, Step
 from tests.made import make
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import InputError, MachineError
 from tuchanka.machines.base import Completed
@@ -36,7 +36,7 @@ ROLES = {"tuchanka2a": "primary", "tuchanka2b": "standby"}
 
 
 def target_of(folder: Path, provider: FakeProvider, fault: Fault, wanted: str = "primary") -> Target:
-    lab = Lab(LabFolder(folder), EXAMPLE, provider)
+    lab = Lab(StateFolder(folder), EXAMPLE, provider)
     make(provider, "depot", "tuchanka2a", "tuchanka2b")
     name = resolve(fault, EXAMPLE, PAIR, "krogan2", wanted, ROLES, Random(1))
     return make_target(lab, PAIR, PAIR.instances[0], fault, name, "tuchanka2a")

@@ -7,7 +7,7 @@ import pytest
 
 from tests.fake_machines import FakeProvider, Step
 from tests.trials.faults.described import target_of
-from tuchanka.errors import LabError, MachineError
+from tuchanka.errors import DeploymentError, MachineError
 from tuchanka.machines.base import Completed
 from tuchanka.trials.faults import storage
 from tuchanka.trials.faults.catalogue import CATALOGUE
@@ -63,7 +63,7 @@ def test_damage_that_nobody_notices_is_an_error(tmp_path: Path):
 
 def test_without_a_primary_there_is_no_table(tmp_path: Path):
     provider = FakeProvider([("psql", Completed(2, "", "refused"))])
-    with pytest.raises(LabError, match="krogan2 has no primary"):
+    with pytest.raises(DeploymentError, match="krogan2 has no primary"):
         asyncio.run(
             CATALOGUE["table-corrupted"].apply(target_of(tmp_path, provider, "tuchanka2", "tuchanka2a", "krogan2"))
         )

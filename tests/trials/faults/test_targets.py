@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.trials.faults.described import described
-from tuchanka.errors import InputError, LabError, UnknownName
+from tuchanka.errors import DeploymentError, InputError, UnknownName
 from tuchanka.topology.load import load
 from tuchanka.trials.faults.fault import Scope
 from tuchanka.trials.faults.targets import check_target, kind_of, machines_of, resolve, unfit
@@ -60,7 +60,7 @@ def test_every_standby_has_its_turn():
 def test_what_cannot_be_hit():
     with pytest.raises(UnknownName, match="tuchanka2a"):
         hit("node", "tuchanka2a")
-    with pytest.raises(LabError, match="krogan4 has no primary"):
+    with pytest.raises(DeploymentError, match="krogan4 has no primary"):
         resolve(described("node"), TOPOLOGY, FOUR, "krogan4", "primary", {}, Random(1))
 
 

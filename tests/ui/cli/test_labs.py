@@ -12,7 +12,7 @@ import typer
 
 from tests.fake_machines import FakeProvider, Step
 from tests.ui.cli.conftest import Tuchanka, everything
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.errors import HostError
 from tuchanka.machines.base import Completed
 from tuchanka.machines.providers.recipe import Recipe
@@ -326,7 +326,7 @@ def test_another_topology_than_the_labs(made: Made, tmp_path: Path):
 
 @pytest.mark.parametrize("command", [["up"], ["snapshots"], ["destroy", "--yes"]])
 def test_two_commands_at_once(made: Made, command: list[str]):
-    with LabFolder(made.folder).locked("up"):
+    with StateFolder(made.folder).locked("up"):
         before = everything(made.folder)
         outcome = made.run(*command)
         assert outcome.status == 3
@@ -458,8 +458,8 @@ SBD_WATCHDOG_TIMEOUT=3
 
 
 def test_timing_is_about_what_an_existing_lab_was_set_up_with(made: Made):
-    marker = LabFolder(made.folder).marker
-    marker.write_text(json.dumps(LabFolder(made.folder).read_marker() | {"profile": None}))
+    marker = StateFolder(made.folder).marker
+    marker.write_text(json.dumps(StateFolder(made.folder).read_marker() | {"profile": None}))
     assert "earlier version" in made.run("timing").err
     assert made.run("power-on", "tuchanka2a").status == 0
     made.provider.script = [("corosync.conf", Completed(0, ON_A_NODE, "")), ("", Completed(0, "", ""))]

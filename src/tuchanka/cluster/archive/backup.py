@@ -7,7 +7,7 @@ from tuchanka.cluster.archive.contents import must_answer, push_histories
 from tuchanka.cluster.archive.pgbackrest import Backup, Kind
 from tuchanka.cluster.archive.restore import Start, Target, find_start
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import CommandFailed, LabError
+from tuchanka.errors import CommandFailed, DeploymentError
 from tuchanka.machines.base import Runner
 from tuchanka.postgres.psql import psql
 from tuchanka.quoting import literal
@@ -16,22 +16,22 @@ from tuchanka.topology.types import Instance
 from tuchanka.waiting import wait_until
 
 
-def must_be_archived(lab: Deployment, instance: Instance) -> None:
+def must_be_archived(deployment: Deployment, instance: Instance) -> None:
     """Refuse an instance without an archive.
 
     Raises:
-        LabError: it has none.
+        DeploymentError: it has none.
     """
-    if lab.topology.archive is None or not instance.archive:
-        raise LabError(
+    if deployment.topology.archive is None or not instance.archive:
+        raise DeploymentError(
             f"{instance.name} has no archive",
-            where=lab.topology.source,
+            where=deployment.topology.source,
             hint="see docs/how-to/archive.md for how to get one",
         )
 
 
 async def must_reach(
-    lab: Deployment, instance: Instance, node: str, target: Target, now: float, *, whole: bool = False
+    deployment: Deployment, instance: Instance, node: str, target: Target, now: float, *, whole: bool = False
 ) -> Start:
     """Return how the archive gets to the target, as a node is told; ``now`` is in seconds since 1970.
 
@@ -39,10 +39,10 @@ async def must_reach(
 
     Raises:
         InputError: it can't have the target.
-        LabError: the instance isn't archived, the store doesn't answer, or WAL is missing on the way.
+        DeploymentError: the instance isn't archived, the store doesn't answer, or WAL is missing on the way.
     """
-    must_be_archived(lab, instance)
-    return await find_start(lab.machine(node), node, instance.name, target, now, whole=whole)
+    must_be_archived(deployment, instance)
+    return await find_start(deployment.machine(node), node, instance.name, target, now, whole=whole)
 
 
 # --- Backups on request, and the check of what the store has: pgBackRest on the primary's node
@@ -70,7 +70,7 @@ async def make_backup(
     Where there is no archive yet, or one of an older version of PostgreSQL, the keeper begins it, with a full backup.
 
     Raises:
-        LabError: it failed; why.
+        DeploymentError: it failed; why.
     """
 
     async def made() -> bool:
@@ -80,12 +80,12 @@ async def make_backup(
             if LOCKED in error.output:
                 return False
             if (await psql(machine, port, IN_RECOVERY, check=False)).stdout.strip() != "f":
-                raise LabError(
+                raise DeploymentError(
                     f"the backup of {instance} ended, because the primary left the node",
                     where=node,
                     hint=f"'tuchanka archive backup {instance}' makes one where it is now",
                 ) from error
-            raise LabError(
+            raise DeploymentError(
                 f"the backup of {instance} failed: {pgbackrest.reason(error.output)}",
                 where=node,
                 hint="'tuchanka archive status' shows how the archive is",
@@ -110,7 +110,7 @@ async def push_all(machine: Runner, node: str, instance: str, port: int) -> None
     """Have everything that was written up to now archived.
 
     Raises:
-        LabError: it isn't within a minute.
+        DeploymentError: it isn't within a minute.
     """
     await push_histories(machine, instance, (await psql(machine, port, DATA)).stdout.strip())
     waiting = (await psql(machine, port, SWITCH)).stdout.split()
@@ -134,14 +134,14 @@ async def verify_files(machine: Runner, node: str, instance: str) -> tuple[str, 
     """Have every file in the store read and compared with its hash; return a line for each thing that is wrong.
 
     Raises:
-        LabError: it could not be done.
+        DeploymentError: it could not be done.
     """
     if not (await must_answer(machine, node, instance)).exists:
         return ()
     command = pgbackrest.command(instance, "--output=text", "--verbose", "verify")
     done = await machine.run(command, user="postgres", timeout=BACKUP_S, check=False)
     if not done.stdout.strip():
-        raise LabError(
+        raise DeploymentError(
             f"the archive of {instance} can't be verified: {pgbackrest.reason(done.stderr)}",
             hint="'tuchanka archive status' shows how the archive is",
         )

@@ -8,7 +8,7 @@ from typing import Any
 from tuchanka.cluster.archive import pgbackrest
 from tuchanka.cluster.archive.lineage import Lineage, read_lineage, since_set_back, way_at
 from tuchanka.cluster.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
-from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, MachineError
+from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Runner
 from tuchanka.postgres.controldata import lsn, parse_history
 from tuchanka.postgres.psql import psql
@@ -54,7 +54,7 @@ async def must_answer(machine: Runner, node: str, instance: str) -> Info:
     """Return what the archive has, as a node is told.
 
     Raises:
-        LabError: the store doesn't answer, or refuses to.
+        DeploymentError: the store doesn't answer, or refuses to.
     """
     try:
         return await info(machine, instance)
@@ -62,9 +62,9 @@ async def must_answer(machine: Runner, node: str, instance: str) -> Info:
         raise cannot_ask(node, instance, error) from error
 
 
-def cannot_ask(node: str, instance: str, error: Unavailable) -> LabError:
+def cannot_ask(node: str, instance: str, error: Unavailable) -> DeploymentError:
     """Return the error for an archive that a node can't ask."""
-    return LabError(
+    return DeploymentError(
         f"the archive of {instance} can't be asked: {error}",
         where=node,
         hint="'tuchanka status' shows how the store is",
@@ -121,7 +121,7 @@ async def push_histories(machine: Runner, instance: str, data: str) -> None:
     With a hole among them the next restore would end on an old timeline, or give a new one a number that is taken.
 
     Raises:
-        LabError: the store doesn't answer, or refuses one.
+        DeploymentError: the store doesn't answer, or refuses one.
     """
     found = await must_answer(machine, machine.name, instance)
     if not found.archive_id:
@@ -285,13 +285,13 @@ async def written_log(machine: Runner, port: int) -> WrittenLog:
 
     Raises:
         CommandFailed, DeadlineExceeded: it doesn't answer.
-        LabError: it lacks the history of its timeline.
+        DeploymentError: it lacks the history of its timeline.
     """
     found = json.loads((await psql(machine, port, WRITTEN)).stdout)
     size = int(found["segment"])
     current = parse_segment(found["current"], size)
     if current is None or (current.timeline > 1 and not found["history"]):
-        raise LabError(f"the history of {found['current']} isn't in pg_wal", where=machine.name)
+        raise DeploymentError(f"the history of {found['current']} isn't in pg_wal", where=machine.name)
     return WrittenLog(
         current=current,
         segment_bytes=size,

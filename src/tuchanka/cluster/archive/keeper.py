@@ -17,7 +17,7 @@ from tuchanka.cluster.archive import pgbackrest
 from tuchanka.cluster.archive.contents import WrittenLog, info, lacking, written_log
 from tuchanka.cluster.archive.lineage import Lineage, since_set_back
 from tuchanka.cluster.archive.pgbackrest import Backup, Info, Kind, Unavailable
-from tuchanka.errors import CommandFailed, LabError, TuchankaError
+from tuchanka.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.instance_paths import PG_SOCKETS as SOCKETS
 from tuchanka.machines.base import Runner
 from tuchanka.postgres.psql import NOT_CONNECTED, psql
@@ -134,7 +134,7 @@ async def keep(machine: Runner, kept: KeptInstance) -> None:
     try:
         wanted = due(found, time.time(), full_s=kept.full_s, differential_s=kept.differential_s, gap=gap, way=way)
     except ClockError as error:
-        raise LabError(f"the clock is {error.seconds:.0f} s behind the newest backup: set it") from error
+        raise DeploymentError(f"the clock is {error.seconds:.0f} s behind the newest backup: set it") from error
     window = since_set_back(found, way)
     _tell(kept.instance, window)
     if wanted is not None:
@@ -202,14 +202,14 @@ async def _do(machine: Runner, argv: Sequence[str], timeout: float) -> str:
     """Run a command to its end and return what it wrote.
 
     Raises:
-        LabError: it failed; pgBackRest's own reason.
+        DeploymentError: it failed; pgBackRest's own reason.
         DeadlineExceeded, MachineError: see ``Runner.run``.
     """
     try:
         return (await machine.run(argv, timeout=timeout)).stdout
     except CommandFailed as error:
         what = " ".join(word for word in argv if not word.startswith("-"))
-        raise LabError(f"'{what}' failed: {pgbackrest.reason(error.output)}") from error
+        raise DeploymentError(f"'{what}' failed: {pgbackrest.reason(error.output)}") from error
 
 
 def _begin(instance: str, last: Backup, log: WrittenLog) -> tuple[Segment, bool]:
@@ -219,7 +219,7 @@ def _begin(instance: str, last: Backup, log: WrittenLog) -> tuple[Segment, bool]
     """
     first = parse_segment(last.first, log.segment_bytes)
     if first is None:
-        raise LabError(f"the backup {last.label} begins with a file that isn't a WAL segment: {last.first!r}")
+        raise DeploymentError(f"the backup {last.label} begins with a file that isn't a WAL segment: {last.first!r}")
     try:
         label, name = _memory(instance).read_text(encoding="utf-8").split()
     except (OSError, ValueError):

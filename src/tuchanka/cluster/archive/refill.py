@@ -8,7 +8,7 @@ from tuchanka.cluster.archive.restore import LATEST, RESERVE_BYTES, Target, refi
 from tuchanka.cluster.contract.stack import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import LabError, RestoreRefused
+from tuchanka.errors import DeploymentError, RestoreRefused
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Node, Runner, make_ready
 from tuchanka.postgres import storage, trial_start
@@ -31,17 +31,17 @@ du -sB1 "$1" 2>/dev/null || echo 0
 """
 
 
-async def plan_total_loss(lab: Deployment, cluster: Cluster, *, force: bool, now: float) -> tuple[Refill, ...]:
+async def plan_total_loss(deployment: Deployment, cluster: Cluster, *, force: bool, now: float) -> tuple[Refill, ...]:
     """Switch the machines on, and return a copy to fill for each instance that has none left.
 
     Raises:
         RestoreRefused: a copy is left, which may have more than the archive; ``force`` gives it up.
-        LabError: an instance has nothing in the archive either, or the store doesn't answer.
+        DeploymentError: an instance has nothing in the archive either, or the store doesn't answer.
     """
-    await together(*map(make_ready, lab.machines_of((cluster,))))
+    await together(*map(make_ready, deployment.machines_of((cluster,))))
     found = []
     for instance in cluster.instances:
-        left = await _left(lab, instance)
+        left = await _left(deployment, instance)
         if left and not force:
             node, position = max(left.items(), key=lambda one: lsn(one[1]))
             raise RestoreRefused(
@@ -49,18 +49,18 @@ async def plan_total_loss(lab: Deployment, cluster: Cluster, *, force: bool, now
                 where=cluster.name,
                 hint=f"'tuchanka restore {cluster.name}' starts from it; --force gives it up",
             )
-        found.append(await _plan(lab, instance, LATEST, f"the data on {', '.join(left)}" if left else "", now))
+        found.append(await _plan(deployment, instance, LATEST, f"the data on {', '.join(left)}" if left else "", now))
     return tuple(found)
 
 
-async def plan_point_in_time(lab: Deployment, instance: Instance, target: Target, now: float) -> Refill:
+async def plan_point_in_time(deployment: Deployment, instance: Instance, target: Target, now: float) -> Refill:
     """Return the copy to fill; nothing is changed.
 
     Raises:
         InputError: the archive can't have the target.
-        LabError: the instance isn't archived, or the store doesn't answer.
+        DeploymentError: the instance isn't archived, or the store doesn't answer.
     """
-    return await _plan(lab, instance, target, f"everything that was written after {target}", now)
+    return await _plan(deployment, instance, target, f"everything that was written after {target}", now)
 
 
 # Temporary slots are those of initial copies.
@@ -81,39 +81,45 @@ async def stays_behind(machine: Runner, port: int) -> tuple[str, ...]:
     )
 
 
-async def _plan(lab: Deployment, instance: Instance, target: Target, discards: str, now: float) -> Refill:
+async def _plan(deployment: Deployment, instance: Instance, target: Target, discards: str, now: float) -> Refill:
     node, paths = instance.home, instance.paths
-    start = await must_reach(lab, instance, node, target, now)
-    machine = lab.machine(node)
+    start = await must_reach(deployment, instance, node, target, now)
+    machine = deployment.machine(node)
     await storage.run_as_root(machine, "mount", paths.storage)
     done = await machine.run(["sh", "-c", USABLE, "usable", paths.data], check=False)
     if done.status != 0:
         # Whose files they are isn't known.
-        raise LabError(f"{paths.data} isn't empty, and isn't a data directory", where=node, hint="move it away")
+        raise DeploymentError(
+            f"{paths.data} isn't empty, and isn't a data directory", where=node, hint="move it away"
+        )
     shown = await machine.run(["sh", "-c", ROOM, "room", paths.data], timeout=ROOM_S, check=False)
     free, used = (int(line.split()[0]) for line in shown.stdout.splitlines())
     if free + used < start.backup.size + RESERVE_BYTES:
-        raise LabError(
+        raise DeploymentError(
             f"the backup takes {size(start.backup.size)}, {size(free + used)} are free without the data there",
             where=node,
             hint="make room",
         )
     if said := await trial_start.refusal(machine, paths):
-        raise LabError(f"{instance.name} can't start: {said}", where=node, hint="correct that there first")
+        raise DeploymentError(f"{instance.name} can't start: {said}", where=node, hint="correct that there first")
 
     async def fill(note: Note) -> None:
-        await refill(lab.machine(node), paths, instance.port, target, note)
+        await refill(deployment.machine(node), paths, instance.port, target, note)
 
     return Refill(instance.name, node, str(target), fill, alone=target == LATEST, discards=discards)
 
 
-async def _left(lab: Deployment, instance: Instance) -> dict[str, str]:
+async def _left(deployment: Deployment, instance: Instance) -> dict[str, str]:
     """Return node → the position that the copy there vouches for, of those that could be started."""
     paths = instance.paths
     command = ["sh", "-c", CONTROL, "control", paths.rewinding, paths.programs, paths.data]
     # A copy on a disk that is not mounted is not lost.
-    await together(*(storage.run_as_root(lab.machine(node), "mount", paths.storage) for node in instance.nodes))
-    shown = await together(*(lab.machine(node).run(command, user="postgres", check=False) for node in instance.nodes))
+    await together(
+        *(storage.run_as_root(deployment.machine(node), "mount", paths.storage) for node in instance.nodes)
+    )
+    shown = await together(
+        *(deployment.machine(node).run(command, user="postgres", check=False) for node in instance.nodes)
+    )
     return {
         node: parse_controldata(one.stdout, where=node).position
         for node, one in zip(instance.nodes, shown, strict=True)
@@ -121,7 +127,7 @@ async def _left(lab: Deployment, instance: Instance) -> dict[str, str]:
     }
 
 
-async def put_others_aside(lab: Deployment, instance: Instance, filled: str, paths: InstancePaths) -> None:
+async def put_others_aside(deployment: Deployment, instance: Instance, filled: str, paths: InstancePaths) -> None:
     """Put what other nodes have aside: on the same timeline it could be further than what the archive had."""
 
     async def one(node: Node) -> None:
@@ -131,4 +137,4 @@ async def put_others_aside(lab: Deployment, instance: Instance, filled: str, pat
         await handle(node, paths, "put-aside")
         await storage.remove(node, paths.rewinding)
 
-    await together(*(one(lab.machine(name)) for name in instance.nodes if name != filled))
+    await together(*(one(deployment.machine(name)) for name in instance.nodes if name != filled))

@@ -24,7 +24,7 @@ from tuchanka.cluster.archive.contents import (
 from tuchanka.cluster.archive.lineage import Lineage
 from tuchanka.cluster.archive.pgbackrest import Backup, Info, Unavailable
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import CommandFailed, InputError, LabError
+from tuchanka.errors import CommandFailed, DeploymentError, InputError
 from tuchanka.files import File
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Copier, Runner
@@ -172,7 +172,7 @@ async def find_start(
 
     Raises:
         InputError: the archive can't have the target.
-        LabError: the store doesn't answer, or the log has a gap there.
+        DeploymentError: the store doesn't answer, or the log has a gap there.
     """
     found = await must_answer(machine, node, instance)
     try:
@@ -192,7 +192,7 @@ async def find_start(
         raise cannot_ask(node, instance, error) from error
     for one in wanted:
         if one not in there and segment_name(one)[:16] in folders:
-            raise LabError(
+            raise DeploymentError(
                 f"the archive of {instance} lacks {segment_name(one)}, and {target} lies behind it",
                 where=node,
                 hint=f"'--lsn {position_text(one.number * SEGMENT_BYTES)}' goes as far as it can",
@@ -318,7 +318,7 @@ async def refill(machine: Runner, paths: InstancePaths, port: int, target: Targe
     """Make the stopped instance's data that of the archive up to the target; what is there already is used.
 
     Raises:
-        LabError: the log ends before the target.
+        DeploymentError: the log ends before the target.
         CommandFailed, DeadlineExceeded: it came to nothing; it can be repeated.
     """
     start = await find_start(machine, machine.name, paths.instance, target, time.time())
@@ -360,8 +360,8 @@ async def _replay_alone(machine: Runner, paths: InstancePaths, port: int) -> boo
     return await takes_writes(machine, paths, port)
 
 
-def _not_reached(machine: Runner, paths: InstancePaths, target: Target, why: str) -> LabError:
-    return LabError(
+def _not_reached(machine: Runner, paths: InstancePaths, target: Target, why: str) -> DeploymentError:
+    return DeploymentError(
         f"{paths.instance}: the recovery did not come to {target}: {why}",
         where=machine.name,
         hint="'tuchanka archive status' shows up to where the archive has WAL",
@@ -386,7 +386,7 @@ async def must_have_all(machine: Runner, paths: InstancePaths, port: int, target
     """Find a recovery that ended early: PostgreSQL takes a file that the store didn't give for the end of the log.
 
     Raises:
-        LabError: it did.
+        DeploymentError: it did.
     """
     if target.kind != "latest":
         return
@@ -399,7 +399,7 @@ async def _replay_all(machine: Runner, paths: InstancePaths, port: int, start: S
     """Start the server as a standby, and wait until it has replayed everything that the archive has.
 
     Raises:
-        LabError: it gets no further although the archive has more.
+        DeploymentError: it gets no further although the archive has more.
     """
     least = start.newest.number * SEGMENT_BYTES
     await pg_ctl.start(machine, paths, settings=AWAY, timeout=RECOVER_S)
@@ -413,7 +413,7 @@ async def _replay_all(machine: Runner, paths: InstancePaths, port: int, start: S
             note(f"replayed up to {last}")
         quiet = time.monotonic() - since
         if quiet > STUCK_S:
-            raise LabError(
+            raise DeploymentError(
                 f"{paths.instance}: the recovery gets no further than {last}, and the archive has more",
                 where=machine.name,
                 hint=f"'journalctl -t postgres-{paths.instance}' there says why",
@@ -484,7 +484,7 @@ async def check_aside(machine: Runner, aside: Aside, size: int) -> None:
     """Refuse what can't be: there is one already, the port is taken, or there is no room for ``size`` bytes.
 
     Raises:
-        LabError: which of them.
+        DeploymentError: which of them.
     """
     data = aside.paths.data
     disk = data.rpartition("/")[0]
@@ -497,16 +497,16 @@ async def check_aside(machine: Runner, aside: Aside, size: int) -> None:
     done = await machine.run(["sh", "-c", script], check=False)
     found, port, free = (part.strip() for part in done.stdout.split("@@"))
     if found:
-        raise LabError(
+        raise DeploymentError(
             f"{aside.instance} stands aside there already",
             where=aside.node,
             hint=f"'tuchanka archive discard {aside.instance} {aside.node}' takes it away",
         )
     if port:
-        raise LabError(f"the port {aside.port} is taken", where=aside.node, hint="choose another one")
+        raise DeploymentError(f"the port {aside.port} is taken", where=aside.node, hint="choose another one")
     available = int(free.split()[-1])
     if available < size + RESERVE_BYTES:
-        raise LabError(
+        raise DeploymentError(
             f"the backup takes {size >> 20} MiB, {available >> 20} MiB are free", where=aside.node, hint="make room"
         )
 
@@ -517,7 +517,7 @@ async def make_aside(machine: AsideHost, aside: Aside, target: Target, subnet: s
     What a run has left that was killed goes first.
 
     Raises:
-        LabError: the log ends before the target.
+        DeploymentError: the log ends before the target.
         CommandFailed, DeadlineExceeded: it came to nothing.
     """
     paths, original = aside.paths, aside.original
@@ -553,7 +553,7 @@ async def _replay_apart(machine: Runner, aside: Aside, target: Target) -> list[s
     """Replay up to the target; return where tablespaces are that were made later than the backup.
 
     Raises:
-        LabError: the replay doesn't come to the target; in the server's own words.
+        DeploymentError: the replay doesn't come to the target; in the server's own words.
     """
     paths, later, shorter = aside.paths, list[str](), False
     while True:

@@ -93,13 +93,15 @@ class Members(Protocol):
     def refusal(self, was: Cluster, now: Cluster) -> tuple[str, str] | None:
         """Return why the cluster couldn't serve on the way, and what to do instead."""
 
-    async def make_instance(self, lab: Deployment, instance: Instance) -> None:
+    async def make_instance(self, deployment: Deployment, instance: Instance) -> None:
         """Make all copies in empty folders; they start with the shared configuration, or with the cluster."""
 
-    async def release(self, lab: Deployment, instance: Instance, node: str) -> None:
+    async def release(self, deployment: Deployment, instance: Instance, node: str) -> None:
         """Stop a copy that goes, unless the shared configuration has done that."""
 
-    async def regroup(self, lab: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
+    async def regroup(
+        self, deployment: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]
+    ) -> None:
         """Put the nodes' files of who votes in force, start the nodes that come, and forget those that have left."""
 
     async def dismiss(self, cluster: Cluster, node: Node) -> None:
@@ -120,20 +122,20 @@ class Configuration(Protocol):
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
         """Return what a node or the witness needs for the cluster."""
 
-    async def admit(self, lab: Deployment, cluster: Cluster, machine: str) -> None:
+    async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
         """Have a node or the witness, which was installed anew, take its place again, but for its data."""
 
     @property
     def roles(self) -> Mapping[str, str]:
         """Role of the stack's own → the name of its password."""
 
-    def secret_files(self, lab: Deployment) -> Mapping[str, File]:
+    def secret_files(self, deployment: Deployment) -> Mapping[str, File]:
         """Return path → file with the stack's own secrets, on each of its nodes."""
 
-    async def take_secrets(self, lab: Deployment, cluster: Cluster) -> None:
+    async def take_secrets(self, deployment: Deployment, cluster: Cluster) -> None:
         """Have the stack go on with those files and passwords, which all nodes and primaries have got just now."""
 
-    async def find_migrations(self, lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
+    async def find_migrations(self, deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
         """Return the migrations that the cluster has not completed, in their order; nothing is changed."""
 
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
@@ -149,31 +151,31 @@ class Configuration(Protocol):
         """Return an order of the parts that is safe after each; changes to the ``begun`` topologies haven't ended.
 
         Raises:
-            LabError: there is none.
+            DeploymentError: there is none.
         """
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> float:
         """Return for how long a switchover was measured to refuse writes, in the most similar idle lab."""
 
-    async def read_shared(self, lab: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
+    async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
         """Return what the nodes share now, as this one has it; ``None`` where it can't say."""
 
     async def render_shared(
-        self, lab: Deployment, topology: Topology, cluster: Cluster, node: str
+        self, deployment: Deployment, topology: Topology, cluster: Cluster, node: str
     ) -> Mapping[str, str]:
         """Return what they would share by this topology. The node may be asked to work it out; it stays as it is."""
 
-    async def try_shared(self, lab: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
+    async def try_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
         """Find out whether ``write_shared`` would do more than the plan says; nothing is changed.
 
         Raises:
-            LabError: it would.
+            DeploymentError: it would.
         """
 
-    async def write_shared(self, lab: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
+    async def write_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
         """Make these keys what the topology says, and leave the others."""
 
-    async def restart_in_place(self, lab: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
+    async def restart_in_place(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
         """Restart one server, which keeps its role. The node brings that to its end even if the caller is killed."""
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import LabError, SwitchoverRefused
+from tuchanka.errors import DeploymentError, SwitchoverRefused
 from tuchanka.files import File
 from tuchanka.machines.base import Node
 from tuchanka.measure.events import Event
@@ -154,12 +154,18 @@ class Fencer(Protocol):
         """Return how the node would be fenced; refuse if the cluster would not serve on."""
 
     async def ask_device(
-        self, lab: "Deployment", cluster: Cluster, device: FencingDevice
+        self, deployment: "Deployment", cluster: Cluster, device: FencingDevice
     ) -> tuple[DeviceAnswer, ...]:
         """Ask a node's device for its state from every other node that is there."""
 
     async def fence(
-        self, lab: "Deployment", cluster: Cluster, node: str, by: str, note: Note, known: tuple[Fencing, ...] = ()
+        self,
+        deployment: "Deployment",
+        cluster: Cluster,
+        node: str,
+        by: str,
+        note: Note,
+        known: tuple[Fencing, ...] = (),
     ) -> Fencing | None:
         """Fence the node, and return what the journals say of that beyond the ``known`` fencings."""
 
@@ -167,10 +173,10 @@ class Fencer(Protocol):
 class Reconfigurer(Protocol):
     """The part of a stack that takes over what was changed during a maintenance, and restarts nothing for it."""
 
-    async def adopt_version(self, lab: "Deployment", cluster: Cluster, upgraded: Instance) -> None:
+    async def adopt_version(self, deployment: "Deployment", cluster: Cluster, upgraded: Instance) -> None:
         """Keep the servers of the instance's new version from now on."""
 
-    async def adopt_vips(self, lab: "Deployment", was: Cluster, now: Cluster) -> None:
+    async def adopt_vips(self, deployment: "Deployment", was: Cluster, now: Cluster) -> None:
         """Keep the VIPs that the instances have now."""
 
     async def set_vip(self, node: Node, action: Literal["start", "stop"], address: str, prefix: int) -> None:
@@ -222,25 +228,25 @@ class Stack(Protocol):
     def reinitialise(self) -> Reinitialise | None:
         """Its own command for a new copy, if it has one."""
 
-    async def install(self, lab: "Deployment", machine: Node) -> None:
+    async def install(self, deployment: "Deployment", machine: Node) -> None:
         """Do for the clusters of this stack what is left on a machine that has its files: secrets, certificates."""
 
-    async def setup(self, lab: "Lab | Bare", cluster: Cluster) -> None:
+    async def setup(self, deployment: "Lab | Bare", cluster: Cluster) -> None:
         """Make the cluster on machines that are installed: at the end everything is there, and nothing runs."""
 
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
         """Predict the reaction to a fault that does this to the primary's node; ``None`` where none can be made."""
 
-    async def bring_up(self, lab: "Deployment", cluster: Cluster, progress: Progress) -> None:
+    async def bring_up(self, deployment: "Deployment", cluster: Cluster, progress: Progress) -> None:
         """Make the cluster healthy, whatever state it is in."""
 
-    async def start(self, lab: "Deployment", cluster: Cluster, note: Note) -> None:
+    async def start(self, deployment: "Deployment", cluster: Cluster, note: Note) -> None:
         """Switch the machines on, start what was stopped in good order, and wait until the cluster is healthy."""
 
-    async def stop(self, lab: "Deployment", cluster: Cluster, nodes: Sequence[Node]) -> None:
+    async def stop(self, deployment: "Deployment", cluster: Cluster, nodes: Sequence[Node]) -> None:
         """Stop the cluster on these nodes, which are on; it stays so until it is started."""
 
-    async def wait_healthy(self, lab: "Deployment", cluster: Cluster, note: Note) -> ClusterState:
+    async def wait_healthy(self, deployment: "Deployment", cluster: Cluster, note: Note) -> ClusterState:
         """Wait until the cluster is healthy; ``note`` is told what is still missing.
 
         Raises:
@@ -248,7 +254,7 @@ class Stack(Protocol):
         """
 
     async def plan_switchover(
-        self, lab: "Deployment", cluster: Cluster, instance: Instance, to: str | None
+        self, deployment: "Deployment", cluster: Cluster, instance: Instance, to: str | None
     ) -> Switch:
         """Choose who takes over from the primary: ``to``, or the best standby; nothing is changed.
 
@@ -256,88 +262,98 @@ class Stack(Protocol):
             UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.
         """
 
-    async def catch_up(self, lab: "Deployment", cluster: Cluster, switch: Switch, note: Note) -> None:
+    async def catch_up(self, deployment: "Deployment", cluster: Cluster, switch: Switch, note: Note) -> None:
         """Wait until the standby has what the primary had, as far as the switchover itself doesn't."""
 
-    async def switch_over(self, lab: "Deployment", cluster: Cluster, switch: Switch, note: Note) -> None:
+    async def switch_over(self, deployment: "Deployment", cluster: Cluster, switch: Switch, note: Note) -> None:
         """Move the primary; returns when it has moved."""
 
-    async def put_in_standby(self, lab: "Deployment", cluster: Cluster, node: str) -> Operation:
+    async def put_in_standby(self, deployment: "Deployment", cluster: Cluster, node: str) -> Operation:
         """Return what has a node give all that it runs to others, and waits for that.
 
         Raises:
             SwitchoverRefused: nobody could take over what it has.
-            LabError: the cluster runs nowhere.
+            DeploymentError: the cluster runs nowhere.
         """
 
-    async def take_out_of_standby(self, lab: "Deployment", cluster: Cluster, node: str) -> Operation:
+    async def take_out_of_standby(self, deployment: "Deployment", cluster: Cluster, node: str) -> Operation:
         """Return what lets the node take part again, and waits until it does and all is healthy.
 
         Raises:
-            LabError: the cluster runs nowhere.
+            DeploymentError: the cluster runs nowhere.
         """
 
-    async def set_maintenance(self, lab: "Deployment", cluster: Cluster, wanted: Literal["on", "off"]) -> Operation:
+    async def set_maintenance(
+        self, deployment: "Deployment", cluster: Cluster, wanted: Literal["on", "off"]
+    ) -> Operation:
         """Return what has the stack leave everything as it is, or take it up again, and waits for that.
 
         Raises:
-            LabError: the cluster runs nowhere.
+            DeploymentError: the cluster runs nowhere.
         """
 
-    async def observe(self, lab: "Deployment", cluster: Cluster, *, thorough: bool = False) -> ClusterState:
+    async def observe(self, deployment: "Deployment", cluster: Cluster, *, thorough: bool = False) -> ClusterState:
         """Look at all nodes at once.
 
         ``thorough``: find out as well whether each copy would take over, which costs the nodes some time.
         """
 
-    async def roles(self, lab: "Deployment", cluster: Cluster, instance: Instance) -> Mapping[str, str]:
+    async def roles(self, deployment: "Deployment", cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return node → role (``primary``, ``standby``, ``stopped``) of each copy of the instance."""
 
-    async def alarms(self, lab: "Deployment", cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
+    async def alarms(self, deployment: "Deployment", cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
         """Return the alarms that are on, and everything that is wrong with the cluster and the services around it."""
 
-    async def is_lost(self, lab: "Deployment", cluster: Cluster, node: str) -> bool:
+    async def is_lost(self, deployment: "Deployment", cluster: Cluster, node: str) -> bool:
         """Say whether the others have got over the loss of the node: it is fenced, and they have quorum."""
 
     async def plan_cold_start(
-        self, lab: "Deployment", cluster: Cluster, purpose: Purpose, progress: Progress
+        self, deployment: "Deployment", cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
         """Return how to get primaries, where that is a choice that may lose data; the machines are on then."""
 
     async def plan_restore(
-        self, lab: "Deployment", cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
+        self,
+        deployment: "Deployment",
+        cluster: Cluster,
+        node: str,
+        instance: str | None = None,
+        *,
+        force: bool = False,
     ) -> Restore:
         """Look at the failed node, and return what restores it; by ``force`` also over data that nothing else has."""
 
-    async def plan_restore_all(self, lab: "Deployment", cluster: Cluster, *, force: bool) -> tuple[PlannedStep, ...]:
+    async def plan_restore_all(
+        self, deployment: "Deployment", cluster: Cluster, *, force: bool
+    ) -> tuple[PlannedStep, ...]:
         """Return the steps that ``restore_all`` would begin with now."""
 
     async def restore_all(
-        self, lab: "Deployment", cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
+        self, deployment: "Deployment", cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
         """Restore every node that needs it, but those that are ``away``, and return the steps."""
 
-    async def restart(self, lab: "Deployment", cluster: Cluster, instance: Instance, node: str | None) -> None:
+    async def restart(self, deployment: "Deployment", cluster: Cluster, instance: Instance, node: str | None) -> None:
         """Restart the instance's server on one node, or on all; return when it runs again."""
 
-    async def plan_absence(self, lab: "Deployment", cluster: Cluster, node: str) -> Absence:
+    async def plan_absence(self, deployment: "Deployment", cluster: Cluster, node: str) -> Absence:
         """Return how the node is taken out for an update; refuses like ``put_in_standby``."""
 
-    async def take_back(self, lab: "Deployment", cluster: Cluster, work: Unfinished, node: str) -> bool:
+    async def take_back(self, deployment: "Deployment", cluster: Cluster, work: Unfinished, node: str) -> bool:
         """Take back what planned work has left, that of a standby on ``node``; false if the cluster runs nowhere."""
 
     async def start_from(
-        self, lab: "Deployment", cluster: Cluster, refills: Sequence[Refill], progress: Progress
+        self, deployment: "Deployment", cluster: Cluster, refills: Sequence[Refill], progress: Progress
     ) -> None:
         """Stop the instances, have their copies filled, and bring the cluster up with them, to healthy.
 
         A run that was killed is repeated.
 
         Raises:
-            LabError: the WAL ends before what was asked for.
+            DeploymentError: the WAL ends before what was asked for.
         """
 
-    async def begin_audit(self, lab: "Deployment", cluster: Cluster) -> FinishAudit:
+    async def begin_audit(self, deployment: "Deployment", cluster: Cluster) -> FinishAudit:
         """Look at every node of the healthy cluster before a trial."""
 
 
@@ -345,11 +361,11 @@ def require(part: Part | None, cluster: Cluster) -> Part:
     """Return a part that not every stack has.
 
     Raises:
-        LabError: that of the cluster hasn't.
+        DeploymentError: that of the cluster hasn't.
     """
     if part is None:
         what = f"can't be done with a cluster that {cluster.stack.capitalize()} keeps"
-        raise LabError(what, where=cluster.name, hint=f"docs/reference/{cluster.stack}.md says what can")
+        raise DeploymentError(what, where=cluster.name, hint=f"docs/reference/{cluster.stack}.md says what can")
     return part
 
 
@@ -363,28 +379,32 @@ def pair_of(cluster: Cluster, instance: Instance, roles: Mapping[str, str]) -> t
     """Return the first standby and the primary.
 
     Raises:
-        LabError: there is no such pair.
+        DeploymentError: there is no such pair.
     """
     standby = next((node for node, role in roles.items() if role == "standby"), None)
     primary = primary_of(roles)
     if standby is None or primary is None:
         missing = "standby" if primary else "primary"
-        raise LabError(f"{instance.name} has no {missing}", where=cluster.name, hint="see 'tuchanka status'")
+        raise DeploymentError(f"{instance.name} has no {missing}", where=cluster.name, hint="see 'tuchanka status'")
     return standby, primary
 
 
-async def primary_node(lab: "Deployment", cluster: Cluster, instance: Instance) -> str:
+async def primary_node(deployment: "Deployment", cluster: Cluster, instance: Instance) -> str:
     """Return the node with the instance's primary.
 
     Raises:
-        LabError: there is none.
+        DeploymentError: there is none.
     """
-    seen = (await stack_of(cluster).observe(lab, cluster)).instance(instance.name)
+    seen = (await stack_of(cluster).observe(deployment, cluster)).instance(instance.name)
     copy = seen.copy(seen.primary or "")
     if copy is None:
-        raise LabError(f"{instance.name} has no primary", where=cluster.name, hint="'tuchanka status' shows why")
+        raise DeploymentError(
+            f"{instance.name} has no primary", where=cluster.name, hint="'tuchanka status' shows why"
+        )
     if copy.other_server:
-        raise LabError(f"{instance.name} {copy.refused}", where=copy.node, hint="'tuchanka status' shows the rest")
+        raise DeploymentError(
+            f"{instance.name} {copy.refused}", where=copy.node, hint="'tuchanka status' shows the rest"
+        )
     return copy.node
 
 

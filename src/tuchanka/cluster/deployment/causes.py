@@ -23,7 +23,7 @@ SCRIPTS = {
 
 
 @contextmanager
-def log_causes(lab: Deployment) -> Iterator[None]:
+def log_causes(deployment: Deployment) -> Iterator[None]:
     """When something fails in here, read the journals of the machines that took part."""
     began = time.monotonic()
     try:
@@ -32,16 +32,18 @@ def log_causes(lab: Deployment) -> Iterator[None]:
         if logbook.may_explain(error):
             if isinstance(error, CommandFailed):  # a session that stays open is in no log otherwise
                 logbook.log(error.where, ["failure"], time.monotonic(), error.status, error.output.encode())
-            asyncio.run(_read_journals(lab, math.ceil(time.monotonic() - began + READ_S)))
+            asyncio.run(_read_journals(deployment, math.ceil(time.monotonic() - began + READ_S)))
         raise
 
 
-async def _read_journals(lab: Deployment, seconds: int) -> None:
+async def _read_journals(deployment: Deployment, seconds: int) -> None:
     # To run them is to log them, also where a machine is off or silent.
     await apart(
         *(
-            lab.machine(machine.name).run(["sh", "-c", script, name, str(seconds)], timeout=READ_S, check=False)
-            for machine in lab.topology.machines
+            deployment.machine(machine.name).run(
+                ["sh", "-c", script, name, str(seconds)], timeout=READ_S, check=False
+            )
+            for machine in deployment.topology.machines
             if machine.name in logbook.machines()
             for name, script in SCRIPTS.items()
         )

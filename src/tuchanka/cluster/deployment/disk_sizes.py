@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.files import write_atomically
 from tuchanka.topology.types import Instance, Topology
 from tuchanka.waiting import apart, together
@@ -21,7 +21,7 @@ def with_recorded_sizes(folder: Path, topology: Topology) -> Topology:
     """Return the topology with the sizes that the last ``apply`` has used, unless it sets ``machine.data_disk``.
 
     Raises:
-        LabError: the record is damaged.
+        DeploymentError: the record is damaged.
     """
     file = folder / RECORD
     if topology.disk_sizes is None or not file.exists():
@@ -29,7 +29,9 @@ def with_recorded_sizes(folder: Path, topology: Topology) -> Topology:
     try:
         return replace(topology, disk_sizes=dict(json.loads(file.read_text(encoding="utf-8"))))
     except (ValueError, TypeError) as error:
-        raise LabError("the record of the disks' sizes can't be read", where=str(file), hint="remove it") from error
+        raise DeploymentError(
+            "the record of the disks' sizes can't be read", where=str(file), hint="remove it"
+        ) from error
 
 
 def record_sizes(folder: Path, topology: Topology) -> None:

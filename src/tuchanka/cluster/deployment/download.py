@@ -5,7 +5,7 @@ from pathlib import Path
 from tuchanka.cluster.deployment import state_copy
 from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.cluster.deployment.shared_state import STATE, fetch_state, node_names, server_of, show_version
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.machines.servers import server
 from tuchanka.topology.edit import set_key
 from tuchanka.topology.load import KEPT, parse
@@ -27,13 +27,13 @@ async def download_topology(host: str, config: str | None) -> str:
 
     Raises:
         MachineError: the host can't be reached.
-        LabError: it is no node of a deployment.
+        DeploymentError: it is no node of a deployment.
     """
     first = server(host, host, config)
     files = state_copy.unpack(await first.get(STATE), host) if (await show_version(first)).stdout.strip() else {}
     if KEPT not in files:
         hint = "name a node, not the witness; for a cluster that tuchanka has not deployed, use 'tuchanka adopt'"
-        raise LabError("has no state of a deployment", where=host, hint=hint)
+        raise DeploymentError("has no state of a deployment", where=host, hint=hint)
     addresses = (await first.run(["hostname", "--all-ip-addresses"], check=False)).stdout.split()
 
     def adapt(text: str) -> str:

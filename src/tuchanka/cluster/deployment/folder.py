@@ -14,7 +14,7 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import IO, Any
 
-from tuchanka.errors import InputError, LabBusy, LabError
+from tuchanka.errors import DeploymentBusy, DeploymentError, InputError
 from tuchanka.files import write_atomically
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.paths import RUN, LabPaths
@@ -37,7 +37,7 @@ def read_stages(file: Path) -> Stages | None:
     """Return the record; ``None`` where there is none.
 
     Raises:
-        LabError: it can't be read.
+        DeploymentError: it can't be read.
     """
     try:
         kept = json.loads(file.read_text())
@@ -45,7 +45,7 @@ def read_stages(file: Path) -> Stages | None:
     except FileNotFoundError:
         return None
     except (ValueError, TypeError, AttributeError) as error:
-        raise LabError(
+        raise DeploymentError(
             "the record of stages can't be read", where=str(file), hint="remove it to have it made from the snapshots"
         ) from error
 
@@ -65,7 +65,7 @@ FIRST_PROVIDER = "nspawn"
 
 
 @dataclass(frozen=True, slots=True)
-class LabFolder:
+class StateFolder:
     """One lab's folder; ``path`` is absolute."""
 
     path: Path
@@ -210,19 +210,21 @@ class LabFolder:
         """Return what is kept about the lab.
 
         Raises:
-            LabError: there is no lab, or one of another version.
+            DeploymentError: there is no lab, or one of another version.
         """
         try:
             kept: dict[str, Any] = json.loads(self.marker.read_text())
             version = kept["version"]
         except FileNotFoundError as error:
-            raise LabError("there is no lab", where=str(self.path), hint="make it with 'tuchanka up'") from error
+            raise DeploymentError(
+                "there is no lab", where=str(self.path), hint="make it with 'tuchanka up'"
+            ) from error
         except (ValueError, KeyError, TypeError) as error:
-            raise LabError(
+            raise DeploymentError(
                 "the lab's state can't be read", where=str(self.marker), hint="'tuchanka destroy'"
             ) from error
         if version != VERSION:
-            raise LabError(
+            raise DeploymentError(
                 f"the lab is of version {version}, not {VERSION}", where=str(self.path), hint="'tuchanka destroy'"
             )
         return kept
@@ -232,7 +234,7 @@ class LabFolder:
         """Hold the lab for one command; a killed holder's lock is free at once.
 
         Raises:
-            LabBusy: another command holds it.
+            DeploymentBusy: another command holds it.
         """
         with _open_locked(lock_file(self.path), self.path) as file:
             file.truncate(0)
@@ -245,7 +247,7 @@ class LabFolder:
         """Hold one thing of the lab for a command that may take hours, while others work on the rest.
 
         Raises:
-            LabBusy: another command holds it.
+            DeploymentBusy: another command holds it.
         """
         with _open_locked(self.path / f"{part}.lock", self.path) as file:
             file.truncate(0)
@@ -257,7 +259,7 @@ class LabFolder:
         """Say whether no command holds the lab now."""
         try:
             _open_locked(lock_file(self.path), self.path).close()
-        except LabBusy:
+        except DeploymentBusy:
             return False
         return True
 
@@ -273,7 +275,9 @@ def _open_locked(lock: Path, lab: Path) -> IO[str]:
             file.seek(0)
             holder = file.read().strip() or "another command"
             file.close()
-            raise LabBusy(f"{holder} is working on this lab", where=str(lab), hint="wait for it to end") from error
+            raise DeploymentBusy(
+                f"{holder} is working on this lab", where=str(lab), hint="wait for it to end"
+            ) from error
         if lock.exists() and lock.stat().st_ino == os.fstat(file.fileno()).st_ino:
             return file
         file.close()
@@ -312,7 +316,7 @@ def with_vips(text: str, vips: Mapping[IPv4Address, Vip]) -> str:
     """Return the topology's text with other VIPs in place of those with these addresses. Pure.
 
     Raises:
-        LabError: the topology has no VIP with one of the addresses.
+        DeploymentError: the topology has no VIP with one of the addresses.
     """
     from tuchanka.topology.edit import find_vips, set_key  # noqa: PLC0415 - see above
 
@@ -320,12 +324,12 @@ def with_vips(text: str, vips: Mapping[IPv4Address, Vip]) -> str:
     for address, vip in vips.items():
         if (place := places.get(str(address))) is None:
             hint = "apply a topology that has this VIP"
-            raise LabError("no VIP of the applied topology has this address", where=str(address), hint=hint)
+            raise DeploymentError("no VIP of the applied topology has this address", where=str(address), hint=hint)
         text = set_key(set_key(text, (*place, "name"), vip.name), (*place, "address"), str(vip.address))
     return text
 
 
-def keep_topology(folder: LabFolder, text: str, snapshots: Iterable[str]) -> None:
+def keep_topology(folder: StateFolder, text: str, snapshots: Iterable[str]) -> None:
     """Make the text the lab's topology; ``snapshots`` are those whose machines are as the one before says."""
     before = folder.topology_file.read_text(encoding="utf-8")
     keep_image(folder)
@@ -336,7 +340,7 @@ def keep_topology(folder: LabFolder, text: str, snapshots: Iterable[str]) -> Non
     write_atomically(folder.topology_file, text)
 
 
-def keep_image(folder: LabFolder) -> None:
+def keep_image(folder: StateFolder) -> None:
     """Have the machines go on with their image, whichever versions of PostgreSQL the next topology has."""
     versions = LabPaths(folder.path).image_versions
     if not versions.exists():
@@ -345,7 +349,7 @@ def keep_image(folder: LabFolder) -> None:
         write_atomically(versions, " ".join(map(str, was.versions)))
 
 
-def recall_topology(folder: LabFolder, snapshot: str, left: Iterable[str]) -> bool:
+def recall_topology(folder: StateFolder, snapshot: str, left: Iterable[str]) -> bool:
     """Make the lab's topology the one of the snapshot that it went back to; say whether that changed it.
 
     ``left`` are the names of all snapshots that are left: what was kept for the others goes with them.
@@ -361,7 +365,7 @@ def recall_topology(folder: LabFolder, snapshot: str, left: Iterable[str]) -> bo
     return True
 
 
-def topology_at(folder: LabFolder, snapshot: str) -> Topology | None:
+def topology_at(folder: StateFolder, snapshot: str) -> Topology | None:
     """Return the topology that goes with a snapshot, where that isn't the lab's of today."""
     kept = _topology_of(folder, snapshot)
     if not kept.exists():
@@ -369,5 +373,5 @@ def topology_at(folder: LabFolder, snapshot: str) -> Topology | None:
     return parse(kept.read_text(encoding="utf-8"), str(kept), folder.topology_folder, existing=True)
 
 
-def _topology_of(folder: LabFolder, snapshot: str) -> Path:
+def _topology_of(folder: StateFolder, snapshot: str) -> Path:
     return folder.path / "topologies" / f"{snapshot}.toml"

@@ -15,7 +15,7 @@ from typing import IO, Any, NoReturn, TypeVar
 from weakref import WeakKeyDictionary
 
 from tuchanka.cluster.deployment import state_copy
-from tuchanka.cluster.deployment.folder import LabFolder, read_stages
+from tuchanka.cluster.deployment.folder import StateFolder, read_stages
 from tuchanka.cluster.deployment.majority import (
     OVERRIDE,
     OVERRIDE_STEP,
@@ -40,7 +40,14 @@ from tuchanka.cluster.deployment.shared_state import (
     show_version,
     update_copy,
 )
-from tuchanka.errors import CommandFailed, DeadlineExceeded, LabBusy, LabError, MachineError, TuchankaError
+from tuchanka.errors import (
+    CommandFailed,
+    DeadlineExceeded,
+    DeploymentBusy,
+    DeploymentError,
+    MachineError,
+    TuchankaError,
+)
 from tuchanka.files import printable
 from tuchanka.machines.base import Completed
 from tuchanka.machines.providers.machine import Executor
@@ -57,11 +64,11 @@ WATCH_S, RELOCK_S = 0.25, 10.0
 ONLY_IF = f"if no other administrator is working on the cluster, repeat the command with {OVERRIDE}"
 
 
-class NoMajority(LabError):
+class NoMajority(DeploymentError):
     """Too few machines answer to exclude another command, or to know the newest state."""
 
 
-class LockLost(LabError):
+class LockLost(DeploymentError):
     """Another command may have worked on the cluster since this command took the lock."""
 
 
@@ -72,7 +79,7 @@ class Hold:
     ``topology`` says how they are reached.
     """
 
-    def __init__(self, folder: LabFolder, topology: Topology, command: str, *, override: bool = False) -> None:
+    def __init__(self, folder: StateFolder, topology: Topology, command: str, *, override: bool = False) -> None:
         self.folder, self.topology = folder, topology
         self.overridden = ""
         """What ``override`` has permitted, if it was needed."""
@@ -93,7 +100,7 @@ class Hold:
         """Lock these nodes and the deployment's other machines, as far as they answer, and fetch the state.
 
         Raises:
-            LabBusy: another command has one of them.
+            DeploymentBusy: another command has one of them.
             MachineError: no node answers.
             NoMajority: too few machines answer, or the newest state is on a node that doesn't.
         """
@@ -155,7 +162,7 @@ class Hold:
         nodes, witnessed = self._split_versions()
         for name, version in nodes.items():
             if version.serial and version.deployment != self._deployment:
-                raise LabError("belongs to another deployment", where=name, hint="correct its Host for ssh")
+                raise DeploymentError("belongs to another deployment", where=name, hint="correct its Host for ssh")
         await update_copy(self.folder, self._servers(self._nodes), nodes, witnessed, reserved=True)
 
     def _admit(self, voters: set[str], failed: Sequence[TuchankaError]) -> set[str]:
@@ -236,7 +243,7 @@ class Hold:
 
         Raises:
             LockLost: too few of the other machines have stayed locked, or this machine has a newer state.
-            LabBusy: another command has it.
+            DeploymentBusy: another command has it.
             MachineError: the machine doesn't answer.
         """
         self.check()
@@ -262,7 +269,7 @@ class Hold:
             if not holder:
                 raise MachineError("doesn't say who holds its lock", where=machine.name, hint="try again") from error
             what = f"{printable(holder)} is working on this cluster"
-            raise LabBusy(what, where=machine.name, hint="wait for it to end") from error
+            raise DeploymentBusy(what, where=machine.name, hint="wait for it to end") from error
         shown = await show_version(machine, self._scope(machine.name))
         version = version_in(shown.stdout)
         self.check()  # the new lock must not hide that too few locks were left meanwhile

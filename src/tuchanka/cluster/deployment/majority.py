@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 
 OVERRIDE = "--without-majority"
 OVERRIDE_STEP = 1_000_000
@@ -38,12 +38,12 @@ def deployment_of(versions: Mapping[str, Version]) -> str:
     """Return the ID of the deployment to which the nodes belong; empty if no node has a state.
 
     Raises:
-        LabError: the nodes belong to several deployments.
+        DeploymentError: the nodes belong to several deployments.
     """
     having = {node: version.deployment for node, version in versions.items() if version.serial}
     if len({*having.values()}) > 1:
         hint = "name the servers of one deployment"
-        raise LabError("weren't deployed together", where=", ".join(having), hint=hint)
+        raise DeploymentError("weren't deployed together", where=", ".join(having), hint=hint)
     return next(iter(having.values()), "")
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Protocol, Self, TypeAlias
 
 from tuchanka.cluster.contract.stack import Stack, stack_of, stacks_of
-from tuchanka.cluster.deployment.folder import STAGES, LabFolder, Stages, read_stages, write_stages
+from tuchanka.cluster.deployment.folder import STAGES, Stages, StateFolder, read_stages, write_stages
 from tuchanka.cluster.deployment.secrets import Secrets, ensure_keys, ensure_secrets
 from tuchanka.machines.base import Machine, Node, Provider
 from tuchanka.services import registry
@@ -31,7 +31,7 @@ class Deployment(Protocol):
         """What was asked for."""
 
     @property
-    def folder(self) -> LabFolder:
+    def folder(self) -> StateFolder:
         """What is kept about it."""
 
     @property
@@ -87,7 +87,7 @@ class Lab:
     ``stack_of`` returns what keeps a cluster available.
     """
 
-    folder: LabFolder
+    folder: StateFolder
     topology: Topology
     provider: Provider
     stack_of: Callable[[Cluster], Stack] = stack_of
@@ -167,10 +167,10 @@ def needed_by(topology: Topology, clusters: Sequence[Cluster]) -> tuple[str, ...
     return (*witness, *(machine.name for machine in topology.services), *nodes)
 
 
-def secrets_of(lab: Deployment) -> Secrets:
+def secrets_of(deployment: Deployment) -> Secrets:
     """Return the secrets in the state folder, with all that the topology needs."""
-    of_stacks = (name for stack in stacks_of(lab.topology) for name in stack.secrets)
-    return ensure_secrets(lab.folder, (*registry.secrets(lab.topology), *of_stacks))
+    of_stacks = (name for stack in stacks_of(deployment.topology) for name in stack.secrets)
+    return ensure_secrets(deployment.folder, (*registry.secrets(deployment.topology), *of_stacks))
 
 
 _: type[Deployment] = Lab  # mypy checks here that nothing of a deployment is missing

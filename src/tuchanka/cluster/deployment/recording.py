@@ -25,15 +25,19 @@ def read_shared_record(folder: Path, cluster: str) -> dict[str, str] | None:
     return dict(json.loads(file.read_text(encoding="utf-8"))) if file.exists() else None
 
 
-async def record_shared(lab: Deployment, cluster: Cluster) -> None:
+async def record_shared(deployment: Deployment, cluster: Cluster) -> None:
     """Record what this version renders for the cluster, whose nodes run."""
-    rendered = await configuration_of(cluster).render_shared(lab, lab.topology, cluster, cluster.nodes[-1].name)
-    write_atomically(_file(lab.path, cluster.name), json.dumps(dict(rendered)))
+    rendered = await configuration_of(cluster).render_shared(
+        deployment, deployment.topology, cluster, cluster.nodes[-1].name
+    )
+    write_atomically(_file(deployment.path, cluster.name), json.dumps(dict(rendered)))
 
 
-async def record_nodes(lab: Deployment, cluster: Cluster) -> None:
+async def record_nodes(deployment: Deployment, cluster: Cluster) -> None:
     """Record the files that an upgrade or a move has put on the nodes, so that a later version may replace them.
 
     Those of a node that can't be reached need ``apply --take-over`` then.
     """
-    await apart(*(record_matching(node, machine_files(lab.topology, node.name)) for node in lab.nodes(cluster)))
+    await apart(
+        *(record_matching(node, machine_files(deployment.topology, node.name)) for node in deployment.nodes(cluster))
+    )

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import tuchanka
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.files import printable, write_atomically
 
 REVISION = 2
@@ -44,10 +44,10 @@ def parse_stamp(text: str) -> Stamp:
 
 
 def refuse_newer(stamp: Stamp, where: str) -> None:
-    """Raise ``LabError`` if the stamp is of a newer tuchanka, whose files this version would misread or undo."""
+    """Raise ``DeploymentError`` if the stamp is of a newer tuchanka, whose files this version would misread or undo."""
     if stamp.revision > REVISION:
         what = f"was changed by tuchanka {stamp.description}, which is newer than this {own_stamp().description}"
-        raise LabError(what, where=where, hint="upgrade tuchanka on this computer")
+        raise DeploymentError(what, where=where, hint="upgrade tuchanka on this computer")
 
 
 def read_stamp(folder: Path) -> Stamp:

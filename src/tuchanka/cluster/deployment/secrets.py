@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.files import File, write_atomically
 from tuchanka.logbook import hide
 from tuchanka.machines import programs
@@ -41,13 +41,13 @@ class Secrets:
     services: Mapping[str, str] = field(repr=False)
 
 
-def hide_secrets(folder: LabFolder) -> None:
+def hide_secrets(folder: StateFolder) -> None:
     """Keep the lab's secrets out of the log of this command."""
     with suppress(FileNotFoundError):
         hide(json.loads((folder.secrets / "secrets.json").read_text()).values())
 
 
-def ensure_secrets(folder: LabFolder, services: Collection[str], anew: Collection[str] = ()) -> Secrets:
+def ensure_secrets(folder: StateFolder, services: Collection[str], anew: Collection[str] = ()) -> Secrets:
     """Return the lab's secrets; what is missing, of its own and of these passwords of services, is made.
 
     So are those that are wanted ``anew``.
@@ -81,7 +81,7 @@ def _key_pair(file: Path, comment: str) -> str:
     return public.read_text().strip()
 
 
-def ensure_keys(folder: LabFolder, topology: Topology) -> None:
+def ensure_keys(folder: StateFolder, topology: Topology) -> None:
     """Make the keys that are missing, known_hosts and the client configuration; safe to repeat."""
     folder.ssh.mkdir(exist_ok=True, mode=0o700)
     _key_pair(folder.ssh / "id_ed25519", f"lab {topology.name}")
@@ -93,7 +93,7 @@ def ensure_keys(folder: LabFolder, topology: Topology) -> None:
     write_atomically(folder.ssh / "known_hosts", "".join(known), mode=0o600)
 
 
-def ssh_files(folder: LabFolder, topology: Topology, machine: str) -> dict[str, File]:
+def ssh_files(folder: StateFolder, topology: Topology, machine: str) -> dict[str, File]:
     """Return path → file of a machine's host key and of the keys that may log in as root."""
     host_key = folder.ssh / f"host_{machine}"
     allowed = (folder.ssh / "id_ed25519.pub").read_text()
@@ -106,7 +106,7 @@ def ssh_files(folder: LabFolder, topology: Topology, machine: str) -> dict[str, 
     }
 
 
-def client_config(folder: LabFolder, topology: Topology, inside: Sequence[str]) -> str:
+def client_config(folder: StateFolder, topology: Topology, inside: Sequence[str]) -> str:
     """Return an ssh_config(5) for the lab's machines; ``inside`` is put before a command that must reach them."""
     pipe = " ".join((*inside, sys.executable, "-m", "tuchanka.lab.pipe", "%h", "%p"))
     blocks = [
@@ -163,7 +163,7 @@ LONGEST_NAME = 64
 """Of a common name (RFC 5280, appendix A.1)."""
 
 
-def authority(folder: LabFolder, topology: Topology) -> Path:
+def authority(folder: StateFolder, topology: Topology) -> Path:
     """Return the file of the authority's certificate, made on the first call; the key beside it is ``ca.key``."""
     return _ensure_authority(folder.secrets / "ca.pem", f"lab {topology.name}")
 
@@ -175,7 +175,7 @@ def _ensure_authority(certificate: Path, name: str) -> Path:
     return certificate
 
 
-def role_certificate(folder: LabFolder, topology: Topology, role: str) -> tuple[str, str]:
+def role_certificate(folder: StateFolder, topology: Topology, role: str) -> tuple[str, str]:
     """Return the certificate with which a service logs in as a role, and its key; both are made on the first call."""
     certificate = folder.secrets / f"role-{role}.pem"
     if not certificate.exists():
@@ -185,7 +185,7 @@ def role_certificate(folder: LabFolder, topology: Topology, role: str) -> tuple[
     return certificate.read_text(), certificate.with_suffix(".key").read_text()
 
 
-def certificate_files(folder: LabFolder, topology: Topology, machine: AnyMachine) -> dict[str, File]:
+def certificate_files(folder: StateFolder, topology: Topology, machine: AnyMachine) -> dict[str, File]:
     """Return path → file of a machine's certificate and key; they are made once, and kept with the lab's secrets.
 
     A node's is for the VIPs as well, whichever it has; PostgreSQL's group may read its key.
@@ -208,7 +208,7 @@ def _alternative_names(topology: Topology, named: Sequence[AnyMachine | Vip]) ->
     return ",".join(f"DNS:{host.name}.{topology.domain},DNS:{host.name},IP:{host.address}" for host in named)
 
 
-def _patroni_files(folder: LabFolder, topology: Topology, machine: AnyMachine) -> dict[str, File]:
+def _patroni_files(folder: StateFolder, topology: Topology, machine: AnyMachine) -> dict[str, File]:
     """Return path → file of the certificate for etcd and Patroni, if the machine is in a Patroni cluster."""
     cluster = patroni_cluster_of(topology, machine.name)
     if cluster is None:
@@ -229,14 +229,14 @@ def _patroni_files(folder: LabFolder, topology: Topology, machine: AnyMachine) -
     return files
 
 
-def forget_certificates(folder: LabFolder, machines: Collection[str]) -> None:
+def forget_certificates(folder: StateFolder, machines: Collection[str]) -> None:
     """Have the next call make new ones for these machines; the authority stays."""
     for name in machines:
         for file in (folder.secrets / f"{name}.pem", *folder.secrets.glob(f"patroni_*_for_{name}.pem")):
             file.unlink(missing_ok=True)
 
 
-def authority_files(folder: LabFolder, topology: Topology) -> dict[str, File]:
+def authority_files(folder: StateFolder, topology: Topology) -> dict[str, File]:
     """Return path → file by which a machine believes in the lab's certificates."""
     return {LAB_CA: File(authority(folder, topology).read_text())}
 

@@ -7,18 +7,18 @@ from pathlib import Path
 from typing import Self
 
 from tuchanka.cluster.contract.stack import Stack, stack_of
-from tuchanka.cluster.deployment.folder import USERS_ROOT, LabFolder, Stages, read_stages, write_stages
+from tuchanka.cluster.deployment.folder import USERS_ROOT, Stages, StateFolder, read_stages, write_stages
 from tuchanka.cluster.deployment.hold import GuardedServer, Hold
 from tuchanka.cluster.deployment.model import Deployment, Way, needed_by, secrets_of
 from tuchanka.cluster.deployment.secrets import Secrets
 from tuchanka.cluster.deployment.shared_state import find_last_copy, server_of
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Node
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.types import Cluster, Topology
 
 
-def folder_of(topology: Topology) -> LabFolder:
+def folder_of(topology: Topology) -> StateFolder:
     """Return this user's last copy of the state that these nodes keep; it need not exist."""
     return find_last_copy(USERS_ROOT / "on.servers", topology)
 
@@ -33,10 +33,10 @@ class Servers:
     topology: Topology
     stack_of: Callable[[Cluster], Stack] = stack_of
     hold: Hold | None = None
-    copy: LabFolder | None = None
+    copy: StateFolder | None = None
 
     @property
-    def folder(self) -> LabFolder:
+    def folder(self) -> StateFolder:
         """The copy of their state."""
         return self.hold.folder if self.hold else self.copy or folder_of(self.topology)
 
@@ -86,10 +86,10 @@ class Servers:
         """Return them, made on the first call.
 
         Raises:
-            LabError: the cluster is an adopted one.
+            DeploymentError: the cluster is an adopted one.
         """
         if self.topology.adopted:
-            raise LabError("the passwords and keys of servers aren't known here", where=self.topology.source)
+            raise DeploymentError("the passwords and keys of servers aren't known here", where=self.topology.source)
         return secrets_of(self)
 
     def stages(self, name: str) -> tuple[str, ...]:

@@ -28,26 +28,26 @@ class MachineHealth:
     problems: tuple[str, ...]
 
 
-async def problems(lab: Deployment, names: Iterable[str]) -> dict[str, tuple[str, ...]]:
+async def problems(deployment: Deployment, names: Iterable[str]) -> dict[str, tuple[str, ...]]:
     """Return machine → a line for each problem of a service there."""
     asked = tuple(dict.fromkeys(names))
-    return dict(zip(asked, await together(*(_of(lab, name) for name in asked)), strict=True))
+    return dict(zip(asked, await together(*(_of(deployment, name) for name in asked)), strict=True))
 
 
-def around(lab: Deployment, cluster: Cluster) -> tuple[str, ...]:
+def around(deployment: Deployment, cluster: Cluster) -> tuple[str, ...]:
     """Return the machines whose services a cluster needs: its nodes, and all those for services."""
-    return (*(node.name for node in cluster.nodes), *(machine.name for machine in lab.topology.services))
+    return (*(node.name for node in cluster.nodes), *(machine.name for machine in deployment.topology.services))
 
 
-async def machines(lab: Deployment, found: Mapping[str, tuple[str, ...]]) -> tuple[MachineHealth, ...]:
+async def machines(deployment: Deployment, found: Mapping[str, tuple[str, ...]]) -> tuple[MachineHealth, ...]:
     """Return how each machine for services is; ``found`` is what ``problems`` said of them."""
 
     async def one(machine: ServiceMachine) -> MachineHealth:
-        power = await _power(lab.machine(machine.name))
+        power = await _power(deployment.machine(machine.name))
         address = str(machine.address)
         return MachineHealth(machine.name, machine.site, address, machine.runs, power, found.get(machine.name, ()))
 
-    return tuple(await together(*map(one, lab.topology.services)))
+    return tuple(await together(*map(one, deployment.topology.services)))
 
 
 async def _power(machine: Node) -> PowerState:
@@ -82,13 +82,13 @@ async def serve(lab: Lab, name: str, note: Note) -> None:
     )
 
 
-async def _of(lab: Deployment, name: str) -> tuple[str, ...]:
+async def _of(deployment: Deployment, name: str) -> tuple[str, ...]:
     async def one(script: str) -> list[str]:
         try:
-            done = await ask(lab.machine(name), script, timeout=CHECK_S, check=True)
+            done = await ask(deployment.machine(name), script, timeout=CHECK_S, check=True)
         except (MachineError, DeadlineExceeded) as error:
             return [f"{name} can't be asked about its services: {error.what}"]
         return [f"{name}: {line}" for line in done.stdout.splitlines() if line.strip()]
 
-    found = await together(*map(one, registry.checks(lab.topology, name)))
+    found = await together(*map(one, registry.checks(deployment.topology, name)))
     return tuple(dict.fromkeys(line for lines in found for line in lines))

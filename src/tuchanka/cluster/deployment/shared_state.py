@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tuchanka.cluster.deployment import state_copy
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.majority import Version, deployment_of, to_fetch, version_in
 from tuchanka.machines.base import Completed
 from tuchanka.machines.servers import Server, server
@@ -79,7 +79,7 @@ def reach_like(kept: Topology, wanted: Topology) -> Topology:
     return replace(kept, ssh=replace(wanted.ssh, hosts={**others, **wanted.ssh.hosts}), source=wanted.source)
 
 
-def read_kept(folder: LabFolder) -> Topology | None:
+def read_kept(folder: StateFolder) -> Topology | None:
     """Return the topology of a copy, if it has any."""
     if not folder.topology_file.exists():
         return None
@@ -91,11 +91,13 @@ async def show_version(machine: Server, witnessed: str = "") -> Completed:
     return await machine.run(["sh", "-c", SHOW, "state", witnessed], check=False)
 
 
-def choose_copy(last: LabFolder, nodes: Sequence[Server], shown: Mapping[str, Completed]) -> tuple[LabFolder, str]:
+def choose_copy(
+    last: StateFolder, nodes: Sequence[Server], shown: Mapping[str, Completed]
+) -> tuple[StateFolder, str]:
     """Return the local copy for these nodes, and the deployment's ID; ``last`` is the copy last used with them.
 
     Raises:
-        LabError: the nodes belong to several deployments.
+        DeploymentError: the nodes belong to several deployments.
     """
     deployment = deployment_of({name: version_in(answer.stdout) for name, answer in shown.items()})
     if not deployment and len(shown) == len(nodes) and all(answer.status == UNTOUCHED for answer in shown.values()):
@@ -108,7 +110,7 @@ def choose_copy(last: LabFolder, nodes: Sequence[Server], shown: Mapping[str, Co
 
 
 async def update_copy(
-    folder: LabFolder,
+    folder: StateFolder,
     nodes: Sequence[Server],
     versions: Mapping[str, Version],
     witnessed: Collection[Version] = (),
@@ -123,12 +125,12 @@ async def update_copy(
         state_copy.write_routes(folder, [node.route for node in nodes])
 
 
-async def fetch_state(last: LabFolder, nodes: Sequence[Server]) -> LabFolder:
+async def fetch_state(last: StateFolder, nodes: Sequence[Server]) -> StateFolder:
     """Return the local copy for these nodes, as new as those that answer have it; no lock is taken.
 
     Raises:
         MachineError: no node answers.
-        LabError: the nodes belong to several deployments.
+        DeploymentError: the nodes belong to several deployments.
     """
 
     async def ask(node: Server) -> tuple[str, Completed]:
@@ -142,9 +144,9 @@ async def fetch_state(last: LabFolder, nodes: Sequence[Server]) -> LabFolder:
     return folder
 
 
-def find_last_copy(root: Path, topology: Topology) -> LabFolder:
+def find_last_copy(root: Path, topology: Topology) -> StateFolder:
     """Return the copy below ``root`` that was last used with the topology's servers, without asking them."""
-    old = LabFolder(root / topology.name)
+    old = StateFolder(root / topology.name)
     if copies := state_copy.find_copies(old):
         routes = [server_of(topology, name).route for name in node_names(topology)]
         if found := next((copy for copy in copies if state_copy.has_route(copy, routes)), None):
@@ -155,4 +157,4 @@ def find_last_copy(root: Path, topology: Topology) -> LabFolder:
         kept = read_kept(old)
         if kept is None or {node.address for node in kept.machines} & {node.address for node in topology.machines}:
             return old
-    return LabFolder(root / f"{topology.name}.unknown")
+    return StateFolder(root / f"{topology.name}.unknown")

@@ -15,9 +15,9 @@ from contextlib import contextmanager
 from pathlib import Path, PurePosixPath
 from typing import IO
 
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.majority import Version, version_in
-from tuchanka.errors import LabBusy, LabError
+from tuchanka.errors import DeploymentBusy, DeploymentError
 from tuchanka.files import printable, write_atomically
 
 VERSION, ROUTES = "version", "routes"
@@ -26,29 +26,29 @@ OWN = frozenset({VERSION, ROUTES, "cibs", "logs"})
 IN_USE = "command.lock"
 
 
-def read_version(folder: LabFolder) -> Version:
+def read_version(folder: StateFolder) -> Version:
     """Return the version from which the copy descends."""
     file = folder.path / VERSION
     return version_in(file.read_text(encoding="utf-8") if file.exists() else "")
 
 
-def write_version(folder: LabFolder, version: Version) -> None:
+def write_version(folder: StateFolder, version: Version) -> None:
     """Record that nodes have the copy as this version."""
     write_atomically(folder.path / VERSION, str(version))
 
 
-def _without_id(folder: LabFolder) -> Path:
+def _without_id(folder: StateFolder) -> Path:
     """Return the directory in which earlier versions kept the copy of any deployment of this name."""
     return folder.path.with_name(folder.path.name.partition(".")[0])
 
 
-def copy_of(namesake: LabFolder, deployment: str) -> LabFolder:
+def copy_of(namesake: StateFolder, deployment: str) -> StateFolder:
     """Return the copy of the deployment that has this ID, and the same name as ``namesake``.
 
     A copy that an earlier version has made is imported, and stays in place for that version.
     """
-    old = LabFolder(_without_id(namesake))
-    folder = LabFolder(old.path.with_name(f"{old.path.name}.{deployment}"))
+    old = StateFolder(_without_id(namesake))
+    folder = StateFolder(old.path.with_name(f"{old.path.name}.{deployment}"))
     if read_version(old).deployment == deployment and not read_version(folder).serial:
         with _exclusive(old), _exclusive(folder):
             if (version := read_version(old)).deployment == deployment and not read_version(folder).serial:
@@ -58,25 +58,25 @@ def copy_of(namesake: LabFolder, deployment: str) -> LabFolder:
     return folder
 
 
-def find_copies(namesake: LabFolder) -> list[LabFolder]:
+def find_copies(namesake: StateFolder) -> list[StateFolder]:
     """Return the copies of all deployments of this name whose servers are known, the last used first."""
     base = _without_id(namesake)
     files = sorted(base.parent.glob(f"{base.name}.*/{ROUTES}"), key=lambda file: file.stat().st_mtime, reverse=True)
-    return [LabFolder(file.parent) for file in files]
+    return [StateFolder(file.parent) for file in files]
 
 
-def has_route(folder: LabFolder, routes: Collection[str]) -> bool:
+def has_route(folder: StateFolder, routes: Collection[str]) -> bool:
     """Say whether the copy was last used with any of these servers; see ``Server.route``."""
     file = folder.path / ROUTES
     return file.exists() and not {*routes}.isdisjoint(file.read_text(encoding="utf-8").splitlines())
 
 
-def write_routes(folder: LabFolder, routes: Collection[str]) -> None:
+def write_routes(folder: StateFolder, routes: Collection[str]) -> None:
     """Record the servers of the copy, by which it is found without asking them."""
     write_atomically(folder.path / ROUTES, "".join(f"{route}\n" for route in routes))
 
 
-def _files(folder: LabFolder) -> dict[str, Path]:
+def _files(folder: StateFolder) -> dict[str, Path]:
     """Return the files of the state, without locks and what is half written."""
     tops = (entry for entry in folder.path.iterdir() if entry.name not in OWN)
     every = (file for top in tops for file in (top, *top.rglob("*")) if file.is_file())
@@ -84,7 +84,7 @@ def _files(folder: LabFolder) -> dict[str, Path]:
     return {str(file.relative_to(folder.path)): file for file in sorted(kept)}
 
 
-def read_state(folder: LabFolder) -> tuple[str, dict[str, tuple[bytes, int]]]:
+def read_state(folder: StateFolder) -> tuple[str, dict[str, tuple[bytes, int]]]:
     """Return the hash of the copy's content, and name → content and mode of its files."""
     files = {name: (file.read_bytes(), file.stat().st_mode & 0o777) for name, file in _files(folder).items()}
     shared: dict[str, object] = {name: data for name, (data, _) in files.items()}
@@ -110,7 +110,7 @@ def unpack(packed: bytes, node: str) -> dict[str, tuple[bytes, int]]:
     Python before 3.11.4 has no safe ``extractall``, so only regular files below the top are accepted here.
 
     Raises:
-        LabError: the archive is damaged, or has other members.
+        DeploymentError: the archive is damaged, or has other members.
     """
     files, hint = {}, "remove /var/lib/tuchanka/state.tar there; the other nodes have a copy"
     try:
@@ -119,17 +119,17 @@ def unpack(packed: bytes, node: str) -> dict[str, tuple[bytes, int]]:
                 path, content = PurePosixPath(member.name), archive.extractfile(member) if member.isreg() else None
                 if content is None or not path.parts or path.is_absolute() or ".." in path.parts:
                     what = f"its state has the unexpected entry {printable(member.name)}"
-                    raise LabError(what, where=node, hint=hint)
+                    raise DeploymentError(what, where=node, hint=hint)
                 files[str(path)] = content.read(), member.mode & 0o755 | 0o600
     except tarfile.TarError as error:
-        raise LabError(f"its state is damaged ({error})", where=node, hint=hint) from error
+        raise DeploymentError(f"its state is damaged ({error})", where=node, hint=hint) from error
     if VERSION not in files:
-        raise LabError("its state is incomplete", where=node, hint=hint)
+        raise DeploymentError("its state is incomplete", where=node, hint=hint)
     return files
 
 
 @contextmanager
-def _exclusive(folder: LabFolder) -> Iterator[None]:
+def _exclusive(folder: StateFolder) -> Iterator[None]:
     """Keep other commands of this user from replacing the copy, which takes milliseconds."""
     folder.path.mkdir(parents=True, exist_ok=True, mode=0o700)
     with (folder.path / "copy.lock").open("a") as lock:
@@ -137,7 +137,7 @@ def _exclusive(folder: LabFolder) -> Iterator[None]:
         yield
 
 
-def _try_reserving(folder: LabFolder) -> IO[str] | None:
+def _try_reserving(folder: StateFolder) -> IO[str] | None:
     file = (folder.path / IN_USE).open("a")
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -147,24 +147,24 @@ def _try_reserving(folder: LabFolder) -> IO[str] | None:
     return file
 
 
-def reserve(folder: LabFolder, who: str) -> IO[str]:
+def reserve(folder: StateFolder, who: str) -> IO[str]:
     """Reserve the copy for one command, until the returned file is closed.
 
     Raises:
-        LabBusy: another command of this user has it; a suspended command would write into it when it wakes.
+        DeploymentBusy: another command of this user has it; a suspended command would write into it when it wakes.
     """
     with _exclusive(folder):
         if (file := _try_reserving(folder)) is None:
             holder = printable((folder.path / IN_USE).read_text(encoding="utf-8"))
             hint = "wait for it to end; if it is suspended, resume or kill it"
-            raise LabBusy(f"{holder} is working on this cluster", where=str(folder.path), hint=hint)
+            raise DeploymentBusy(f"{holder} is working on this cluster", where=str(folder.path), hint=hint)
         file.truncate(0)
         file.write(who)
         file.flush()
         return file
 
 
-def replace_copy(folder: LabFolder, files: dict[str, tuple[bytes, int]], *, reserved: bool) -> None:
+def replace_copy(folder: StateFolder, files: dict[str, tuple[bytes, int]], *, reserved: bool) -> None:
     """Make the copy this state, unless the copy is newer or another command has reserved it.
 
     A killed call leaves a copy without a version, which the next command replaces.

@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Literal
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.files import write_atomically
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.types import Topology
@@ -107,7 +107,7 @@ def read_record(folder: Path) -> Record:
     """Return the record in a state folder; an empty record if there is none.
 
     Raises:
-        LabError: it is damaged.
+        DeploymentError: it is damaged.
     """
     file = folder / RECORD
     try:
@@ -118,7 +118,7 @@ def read_record(folder: Path) -> Record:
         return Record()
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         hint = "remove this copy of the state, which the next command fetches from the nodes again"
-        raise LabError("the record of the watchdogs can't be read", where=str(file), hint=hint) from error
+        raise DeploymentError("the record of the watchdogs can't be read", where=str(file), hint=hint) from error
 
 
 def record_measurement(folder: Path, node: str, measurement: Measurement) -> None:

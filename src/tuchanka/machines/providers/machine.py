@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from tuchanka import directories
-from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, MachineError, TuchankaError, in_words
+from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, TuchankaError, in_words
 from tuchanka.files import File
 from tuchanka.logbook import log
 from tuchanka.machines.base import BmcBehaviour, Completed, PowerState, Stop
@@ -168,10 +168,10 @@ class LabMachine(ABC):
         """Refuse to change the disks of a machine that is on.
 
         Raises:
-            LabError: it is.
+            DeploymentError: it is.
         """
         if await self.power_state() == "on":
-            raise LabError("is on, so its disk can't be changed", where=self.name, hint="switch it off first")
+            raise DeploymentError("is on, so its disk can't be changed", where=self.name, hint="switch it off first")
 
     def snapshots(self) -> tuple[str, ...]:
         """The snapshots' names, oldest first."""

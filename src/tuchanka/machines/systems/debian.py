@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tuchanka.errors import HostError, LabError
+from tuchanka.errors import DeploymentError, HostError
 from tuchanka.files import write_atomically
 from tuchanka.machines import programs
 from tuchanka.machines.base import Node
@@ -197,13 +197,13 @@ async def lacking_packages(server: Node, wanted: Sequence[str]) -> tuple[str, ..
     """Return those that a server has to install; of ``a|b`` the first that its apt has.
 
     Raises:
-        LabError: it has none for one.
+        DeploymentError: it has none for one.
     """
     shown = await server.run(["sh", "-c", LACKING, "apt-cache", *wanted], timeout=FETCH_S)
     found = dict(line.split(" ", 1) for line in shown.stdout.splitlines())
     if absent := [choices.replace("|", " or ") for choices, name in found.items() if not name]:
         hint = "see 'apt-get update' there; other versions of PostgreSQL and its tools are at apt.postgresql.org"
-        raise LabError(f"its apt has no {absent[0]}", where=server.name, hint=hint)
+        raise DeploymentError(f"its apt has no {absent[0]}", where=server.name, hint=hint)
     return tuple(found.values())
 
 

@@ -78,7 +78,7 @@ def read_entry(node: str, line: str) -> Entry:
 
 
 async def read_failovers(
-    lab: Deployment, cluster: Cluster, since: float
+    deployment: Deployment, cluster: Cluster, since: float
 ) -> tuple[dict[str, dict[str, Entry]], list[TuchankaError]]:
     """Return instance → its last failover after a time in seconds since 1970, and why journals are missing."""
     if (reader := readers().get(cluster.stack)) is None:
@@ -88,7 +88,9 @@ async def read_failovers(
         for instance in cluster.instances
     }
     every = [rule for own in rules.values() for rule in own]
-    journals, failed = await apart(*(_read_journal(node, f"@{since:.0f}", every) for node in lab.nodes(cluster)))
+    journals, failed = await apart(
+        *(_read_journal(node, f"@{since:.0f}", every) for node in deployment.nodes(cluster))
+    )
     if not journals:
         raise failed[0]
     entries = [entry for journal in journals for entry in journal]

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from tuchanka.errors import Finding, InputError, LabError, NoRoot, TuchankaError
+from tuchanka.errors import DeploymentError, Finding, InputError, NoRoot, TuchankaError
 from tuchanka.machines.base import Node
 from tuchanka.machines.servers import server
 from tuchanka.manage.adopt.document import Adoption, adoption_of, with_choices_of
@@ -18,7 +18,7 @@ async def _ask(node: Node, host: Host, sections: Mapping[str, str]) -> Host:
     """Return the host with these sections, too."""
     done = await node.run(["sh"], stdin=side_by_side(sections).encode(), timeout=2 * ASK_S)
     if not (shown := read_sections(done.stdout)):
-        raise LabError(f"shows nothing: {done.stderr}", where=node.name, hint="is there room in /tmp?")
+        raise DeploymentError(f"shows nothing: {done.stderr}", where=node.name, hint="is there room in /tmp?")
     return replace(host, shown={**dict.fromkeys(sections, ""), **host.shown, **shown})
 
 
@@ -46,7 +46,7 @@ async def survey(names: Sequence[str], config: str | None) -> Adoption:
     clusters = {(name, reader) for host in answers for reader in stacks if (name := reader.cluster_name(host))}
     if not clusters:
         hint = f"a node has {', or '.join(reader.NEEDS for reader in stacks)}"
-        raise next(iter(troubles), LabError("no cluster is found", where=", ".join(nodes), hint=hint))
+        raise next(iter(troubles), DeploymentError("no cluster is found", where=", ".join(nodes), hint=hint))
     if len(clusters) > 1:
         what = f"these are nodes of several clusters: {', '.join(sorted(name for name, _ in clusters))}"
         raise InputError(what, hint="adopt each one by itself")

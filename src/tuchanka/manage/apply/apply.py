@@ -13,13 +13,13 @@ from tuchanka.cluster.deployment.recording import record_shared
 from tuchanka.cluster.deployment.revision import stamp_folder
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.health import against
-from tuchanka.errors import LabError, TuchankaError
+from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.manage.apply import changes, machines, pending, reshaping, updating
 from tuchanka.manage.apply.course import Course, course_of
 from tuchanka.manage.apply.model import Difference, Plan
 from tuchanka.manage.apply.node import activate, reset_and_reload, write_files
 from tuchanka.manage.apply.observe import observe
-from tuchanka.manage.apply.plan import machine_differences, plan_lab
+from tuchanka.manage.apply.plan import machine_differences, plan_deployment
 from tuchanka.manage.apply.rehearsal import is_tried_late, try_step
 from tuchanka.manage.apply.reshape import reshape_of
 from tuchanka.manage.apply.steps import Step, Work, is_below_primary, new_sql
@@ -49,23 +49,27 @@ class Outcome:
     gaps: dict[str, Gap]
 
 
-async def settle(lab: Lab | Servers, progress: Progress, *, only_wait: bool = False) -> None:
+async def settle(deployment: Lab | Servers, progress: Progress, *, only_wait: bool = False) -> None:
     """Start what an earlier ``apply`` has made or taken out, and wait for the end of what a killed one has begun."""
-    course = course_of(lab, lab.topology)
-    lasting, node = course.lasting, changes.node_away(lab.path)
-    made = [one for one in lab.topology.clusters if changes.note(lab.path, "cluster", one.name) == changes.MADE]
+    course = course_of(deployment, deployment.topology)
+    lasting, node = course.lasting, changes.node_away(deployment.path)
+    made = [
+        one
+        for one in deployment.topology.clusters
+        if changes.note(deployment.path, "cluster", one.name) == changes.MADE
+    ]
     if only_wait and (node or made):
         return
-    for cluster in () if only_wait else lab.topology.clusters:
-        await renewal.catch_up(lab, cluster, progress)
+    for cluster in () if only_wait else deployment.topology.clusters:
+        await renewal.catch_up(deployment, cluster, progress)
     for cluster in made:
-        await machines.start(lab, cluster, progress)
+        await machines.start(deployment, cluster, progress)
     if node:
         cluster = lasting.topology.cluster_of(node)
         await standby.take_back(lasting, cluster, "standby", node)
         await up.bring_up(lasting, cluster, progress)
-        changes.keep_away(lab.path, "")
-    if not any(change.outcome == changes.UNFINISHED for change in changes.unfinished(lab.path)[:1]):
+        changes.keep_away(deployment.path, "")
+    if not any(change.outcome == changes.UNFINISHED for change in changes.unfinished(deployment.path)[:1]):
         return
     for cluster in lasting.topology.clusters:
         if all(node.stack_running for node in (await stack_of(cluster).observe(lasting, cluster)).nodes):
@@ -88,27 +92,27 @@ async def _wait_healthy(course: Course, cluster: str, progress: Progress) -> Non
         )
 
 
-async def apply_to_lab(
-    lab: Lab | Servers, topology: Topology, text: str, plan: Plan, work: Work, progress: Progress
+async def apply_topology(
+    deployment: Lab | Servers, topology: Topology, text: str, plan: Plan, work: Work, progress: Progress
 ) -> Outcome:
     """Do the work while the heartbeat runs, and make the topology, which has this text, the deployment's own.
 
     Raises:
         TuchankaError: a step failed; the deployment's topology is the old one still.
     """
-    if differences(changes.topology_in(lab, text), topology):
-        hint = f"write them from /, or keep the file in {lab.folder.topology_folder}"
-        raise LabError("its relative paths would lead elsewhere for the lab", where=topology.source, hint=hint)
-    if isinstance(lab, Lab):
-        keep_image(lab.folder)
-    course, gaps = course_of(lab, topology), dict[str, Gap]()
+    if differences(changes.topology_in(deployment, text), topology):
+        hint = f"write them from /, or keep the file in {deployment.folder.topology_folder}"
+        raise DeploymentError("its relative paths would lead elsewhere for the lab", where=topology.source, hint=hint)
+    if isinstance(deployment, Lab):
+        keep_image(deployment.folder)
+    course, gaps = course_of(deployment, topology), dict[str, Gap]()
     lasting = course.lasting
 
     async def measure(cluster: Cluster, instance: Instance, act: Callable[[], Awaitable[None]]) -> None:
         if gap := (await watch_outage(lasting, cluster, instance, act, progress)).gap:
             gaps[instance.name] = gap
 
-    change = _begin_change(lab, topology, text, plan, work)
+    change = _begin_change(deployment, topology, text, plan, work)
     # Machines take long to make, and that disturbs no client.
     first = [step for step in work.steps if step.action == "make"]
     rest = [step for step in work.steps if step.action != "make"]
@@ -122,77 +126,79 @@ async def apply_to_lab(
             await _make(course, step.subjects, work, progress)
         await act()
     except TuchankaError as error:
-        changes.keep(lab.path, change, f"failed: {error.where and f'{error.where}: '}{error.what}")
+        changes.keep(deployment.path, change, f"failed: {error.where and f'{error.where}: '}{error.what}")
         error.hint = error.hint or AGAIN
         raise
-    if plan.keys or lab.topology.on_servers:
-        keep_topology(lab.folder, text, lab.snapshots())
-    await _end_change(course.lab, work, change)
-    return Outcome(await updating.stamp_current(course.lab, await plan_lab(course.lab, topology)), gaps)
+    if plan.keys or deployment.topology.on_servers:
+        keep_topology(deployment.folder, text, deployment.snapshots())
+    await _end_change(course.deployment, work, change)
+    return Outcome(
+        await updating.stamp_current(course.deployment, await plan_deployment(course.deployment, topology)), gaps
+    )
 
 
-def _begin_change(lab: Deployment, topology: Topology, text: str, plan: Plan, work: Work) -> changes.Change:
+def _begin_change(deployment: Deployment, topology: Topology, text: str, plan: Plan, work: Work) -> changes.Change:
     """Record what is about to change, before any machine is touched."""
     others = (f"{difference.where}: {difference.subject}" for difference in work.taken if not difference.asked)
     made = (f"{name}: installed" for name in plan.bare)
     renewed = (f"new {step.subjects[0]}" for step in work.steps if step.action == "renew")
     migrated = (f"{step.where}: {step.subjects[0]}" for step in work.steps if step.action == "migrate")
-    changes.keep_profile(lab, topology)
-    change = changes.begin(lab.path, (*plan.keys, *made, *renewed, *migrated, *others), text)
-    stamp_folder(lab.path)
+    changes.keep_profile(deployment, topology)
+    change = changes.begin(deployment.path, (*plan.keys, *made, *renewed, *migrated, *others), text)
+    stamp_folder(deployment.path)
     if work.taken:
-        pending.record_pending(lab.path, outdated_paths(plan, work.taken))
+        pending.record_pending(deployment.path, outdated_paths(plan, work.taken))
     return change
 
 
-async def _end_change(lab: Deployment, work: Work, change: changes.Change) -> None:
+async def _end_change(deployment: Deployment, work: Work, change: changes.Change) -> None:
     for name in {step.where for step in work.steps if step.action in {"found", "share"}}:
-        await record_shared(lab, lab.topology.cluster(name))
-    changes.keep(lab.path, change, changes.DONE)
-    changes.drop_notes(lab.path)
+        await record_shared(deployment, deployment.topology.cluster(name))
+    changes.keep(deployment.path, change, changes.DONE)
+    changes.drop_notes(deployment.path)
     if not any(step.action in {"renew", "replace"} for step in work.steps):
-        pending.record_pending(lab.path, {})
+        pending.record_pending(deployment.path, {})
 
 
 async def _make(course: Course, names: Sequence[str], work: Work, progress: Progress) -> None:
-    lab = course.lab
-    await machines.make(lab, names, progress)
+    deployment = course.deployment
+    await machines.make(deployment, names, progress)
     founded, replaced = ({step.where for step in work.steps if step.action == one} for one in ("found", "replace"))
     for name in names:
-        if lab.topology.is_node(name) and lab.topology.cluster_of(name).name not in founded:
-            lab.keep_stages(name, STAGES)  # or ``up`` would make its cluster anew
+        if deployment.topology.is_node(name) and deployment.topology.cluster_of(name).name not in founded:
+            deployment.keep_stages(name, STAGES)  # or ``up`` would make its cluster anew
         if name not in replaced:
-            changes.keep_note(lab.path, "machine", name, changes.MADE)
+            changes.keep_note(deployment.path, "machine", name, changes.MADE)
 
 
 async def take_steps(
     course: Course, plan: Plan, work: Work, steps: Sequence[Step], change: int, progress: Progress
 ) -> None:
     """Take each step of the change of this number, and see that the clusters are healthy."""
-    lab, lasting = course.lab, course.lasting
+    deployment, lasting = course.deployment, course.lasting
     for step in steps:
         if step.action in reshaping.STEPS:
             await reshaping.STEPS[step.action](course, step, change, progress)
         elif step.action in updating.STEPS:
             await updating.STEPS[step.action](course, step, progress)
         elif step.action == "renew":
-            renewal.renew(lab, renewal.Renewable(step.subjects[0]))
-            for cluster in map(lab.topology.cluster, work.serving):
-                await renewal.complete(lab, cluster, progress)
+            renewal.renew(deployment, renewal.Renewable(step.subjects[0]))
+            for cluster in map(deployment.topology.cluster, work.serving):
+                await renewal.complete(deployment, cluster, progress)
         elif step.action == "restart stack":
-            await _restart_stack(lab, lasting, step, progress)
+            await _restart_stack(deployment, lasting, step, progress)
         else:
             with progress.step(step.action.removeprefix("run ").split()[0], step.where) as note:
                 await _in_place(course, step, plan, work, note)
-    for cluster in map(lab.topology.cluster, work.serving):
+    for cluster in map(deployment.topology.cluster, work.serving):
         if reshape_of(cluster, course.topologies):  # a copy that was made long ago may need a restore
-            await up.bring_up(lab, cluster, progress)
+            await up.bring_up(deployment, cluster, progress)
         else:
-            await up.wait_healthy(lab, cluster, progress)
-    if work.serving and _vips(lab.topology) - _vips(course.topologies[0]):  # clients may verify a VIP's name
-        renewal.renew(lab, renewal.Renewable.CERTIFICATES)
-        for cluster in map(lab.topology.cluster, work.serving):
-            await renewal.complete(lab, cluster, progress)
+            await up.wait_healthy(deployment, cluster, progress)
+    if work.serving and _vips(deployment.topology) - _vips(course.topologies[0]):  # clients may verify a VIP's name
+        renewal.renew(deployment, renewal.Renewable.CERTIFICATES)
+        for cluster in map(deployment.topology.cluster, work.serving):
+            await renewal.complete(deployment, cluster, progress)
 
 
 def _vips(topology: Topology) -> set[Vip]:
@@ -200,81 +206,81 @@ def _vips(topology: Topology) -> set[Vip]:
 
 
 async def _in_place(course: Course, step: Step, plan: Plan, work: Work, note: Note) -> None:
-    lab, lasting = course.lab, course.lasting
+    deployment, lasting = course.deployment, course.lasting
     if is_tried_late(work):
         await try_step(course, step)
     if step.action == "write":
-        await write_files(lab.machine(step.where), lab.topology, step.subjects)
-        await activate(lab.machine(step.where), lab.topology, step.subjects)
+        await write_files(deployment.machine(step.where), deployment.topology, step.subjects)
+        await activate(deployment.machine(step.where), deployment.topology, step.subjects)
     elif step.action == "equip":
-        await machines.equip(lab, [*course.earlier.values()], step.where, step.subjects)
-        await activate(lab.machine(step.where), lab.topology, step.subjects)
+        await machines.equip(deployment, [*course.earlier.values()], step.where, step.subjects)
+        await activate(deployment.machine(step.where), deployment.topology, step.subjects)
     elif step.action == "reload stack":
-        await _reload_stack(lab, lasting, step, note)
+        await _reload_stack(deployment, lasting, step, note)
     elif step.action == "share":
-        cluster = lab.topology.cluster(step.where)
+        cluster = deployment.topology.cluster(step.where)
         if reshape_of(cluster, course.topologies).devices > 0:
-            await machines.ask_devices(lab, cluster, Silent())
-        await configuration_of(cluster).write_shared(lab, cluster, step.subjects)
+            await machines.ask_devices(deployment, cluster, Silent())
+        await configuration_of(cluster).write_shared(deployment, cluster, step.subjects)
     elif step.action == "run sql":
         cluster = lasting.topology.cluster(step.where)
         instance = cluster.instance(step.instance)
-        primary = lab.machine(await primary_node(lasting, cluster, instance))
-        for sql in new_sql(lab.topology, course.topologies[0], instance.name, lab.secrets().services):
+        primary = deployment.machine(await primary_node(lasting, cluster, instance))
+        for sql in new_sql(deployment.topology, course.topologies[0], instance.name, deployment.secrets().services):
             await psql(
                 primary, instance.port, sql.statements, database=sql.database, programs=instance.paths.programs
             )
     else:
-        await _on_server(lab, lasting, step, plan, work.taken, note)
+        await _on_server(deployment, lasting, step, plan, work.taken, note)
 
 
-async def _reload_stack(lab: Deployment, lasting: Deployment, step: Step, note: Note) -> None:
+async def _reload_stack(deployment: Deployment, lasting: Deployment, step: Step, note: Note) -> None:
     cluster = lasting.topology.cluster(step.where)
-    stack, nodes = stack_of(cluster), lab.nodes(cluster)
+    stack, nodes = stack_of(cluster), deployment.nodes(cluster)
     await stack.wait_healthy(lasting, cluster, note)
-    await together(*(write_files(node, lab.topology, step.subjects) for node in nodes))
+    await together(*(write_files(node, deployment.topology, step.subjects) for node in nodes))
     # A node that is lost now comes back with the new files, so the others must not go on with the old ones.
-    _, failures = await apart(*(activate(node, lab.topology, step.subjects, together=True) for node in nodes))
+    _, failures = await apart(*(activate(node, deployment.topology, step.subjects, together=True) for node in nodes))
     if failures:
         raise failures[0]
     for node in nodes:
-        await activate(node, lab.topology, step.subjects)
-        pending.mark_done(lab.path, node.name, step.subjects)
+        await activate(node, deployment.topology, step.subjects)
+        pending.mark_done(deployment.path, node.name, step.subjects)
         await stack.wait_healthy(lasting, cluster, note)
 
 
-async def _restart_stack(lab: Deployment, lasting: Deployment, step: Step, progress: Progress) -> None:
+async def _restart_stack(deployment: Deployment, lasting: Deployment, step: Step, progress: Progress) -> None:
     cluster = lasting.topology.cluster(step.where)
     for node in update.order(await up.wait_healthy(lasting, cluster, progress)):
         if node not in step.nodes:
             continue
         absence = await stack_of(cluster).plan_absence(lasting, cluster, node)
-        changes.keep_away(lab.path, node)
+        changes.keep_away(deployment.path, node)
         await absence.leave(progress)
         with progress.step("rejoin", node) as note:
-            await write_files(lab.machine(node), lab.topology, step.subjects)
-            await lab.machine(node).run(RELOAD_UNITS.split())
-            pending.mark_done(lab.path, node, step.subjects)
+            await write_files(deployment.machine(node), deployment.topology, step.subjects)
+            await deployment.machine(node).run(RELOAD_UNITS.split())
+            pending.mark_done(deployment.path, node, step.subjects)
             await absence.rejoin(note)
-        changes.keep_away(lab.path, "")
+        changes.keep_away(deployment.path, "")
 
 
 async def _on_server(
-    lab: Deployment, lasting: Deployment, step: Step, plan: Plan, taken: Sequence[Difference], note: Note
+    deployment: Deployment, lasting: Deployment, step: Step, plan: Plan, taken: Sequence[Difference], note: Note
 ) -> None:
     cluster, primary = lasting.topology.cluster_of(step.where), plan.primaries.get(step.instance, "")
-    instance, stack, machine = cluster.instance(step.instance), stack_of(cluster), lab.machine(step.where)
+    instance, stack, machine = cluster.instance(step.instance), stack_of(cluster), deployment.machine(step.where)
     own = [
         difference for difference in taken if (difference.where, difference.instance) == (step.where, step.instance)
     ]
     if step.action == "configure":
-        await secure_replication(lab, lab.topology.cluster_of(step.where).instance(instance.name))
+        await secure_replication(deployment, deployment.topology.cluster_of(step.where).instance(instance.name))
         restarts = any(difference.consequence == "restart" for difference in own)
         if restarts and not is_below_primary(plan, instance.name):
-            await _checkpoint(lab, instance, primary, step.where)
-        await write_files(machine, lab.topology, step.subjects)
+            await _checkpoint(deployment, instance, primary, step.where)
+        await write_files(machine, deployment.topology, step.subjects)
         await reset_and_reload(machine, instance, step.resets)
-        await _wait_in_force(lab, instance, step.where, own, restarted=False)
+        await _wait_in_force(deployment, instance, step.where, own, restarted=False)
         return
     await _wait_ready(lasting, cluster, instance, primary, step.where, note)
     if step.action == "switchover":
@@ -283,11 +289,11 @@ async def _on_server(
             await switch()
     else:
         await configuration_of(cluster).restart_in_place(lasting, cluster, instance, step.where)
-    await _wait_in_force(lab, instance, step.where, own, restarted=True)
+    await _wait_in_force(deployment, instance, step.where, own, restarted=True)
     await stack.wait_healthy(lasting, cluster, note)
 
 
-async def _checkpoint(lab: Deployment, instance: Instance, primary: str, node: str) -> None:
+async def _checkpoint(deployment: Deployment, instance: Instance, primary: str, node: str) -> None:
     """Have a node's next start begin from now: it is short then, and meets no WAL of a primary with higher settings.
 
     Raises:
@@ -295,10 +301,10 @@ async def _checkpoint(lab: Deployment, instance: Instance, primary: str, node: s
     """
 
     async def ask(name: str, statements: str) -> str:
-        machine, programs = lab.machine(name), instance.paths.programs
+        machine, programs = deployment.machine(name), instance.paths.programs
         return (await psql(machine, instance.port, statements, programs=programs)).stdout.strip()
 
-    await checkpoint(lab.machine(primary), instance.paths, instance.port)
+    await checkpoint(deployment.machine(primary), instance.paths, instance.port)
     position, replayed = lsn(await ask(primary, "select pg_current_wal_flush_lsn();\n")), 0
 
     async def has_replayed() -> bool:
@@ -311,25 +317,27 @@ async def _checkpoint(lab: Deployment, instance: Instance, primary: str, node: s
         await wait_until(
             has_replayed, deadline_s=READY_S, what=what, remaining=lambda: {node: position - replayed}, hint=AGAIN
         )
-        await checkpoint(lab.machine(node), instance.paths, instance.port)
+        await checkpoint(deployment.machine(node), instance.paths, instance.port)
 
 
 async def _wait_ready(
-    lab: Deployment, cluster: Cluster, instance: Instance, primary: str, node: str, note: Note
+    deployment: Deployment, cluster: Cluster, instance: Instance, primary: str, node: str, note: Note
 ) -> None:
     """Wait until the node's server would start again, and no other standby has anything against taking over.
 
     Raises:
-        LabError: the primary has moved, so the order of the steps holds no longer.
+        DeploymentError: the primary has moved, so the order of the steps holds no longer.
     """
     why = ""
 
     async def is_ready() -> bool:
         nonlocal why
-        state = await stack_of(cluster).observe(lab, cluster, thorough=True)
+        state = await stack_of(cluster).observe(deployment, cluster, thorough=True)
         seen = state.instance(instance.name)
         if seen.primary not in {primary, None}:
-            raise LabError(f"the primary has moved to {seen.primary} meanwhile", where=instance.name, hint=AGAIN)
+            raise DeploymentError(
+                f"the primary has moved to {seen.primary} meanwhile", where=instance.name, hint=AGAIN
+            )
         reasons = [] if seen.primary else ["there is no primary"]
         for copy in seen.copies:
             if copy.node == node:
@@ -346,18 +354,18 @@ async def _wait_ready(
 
 
 async def _wait_in_force(
-    lab: Deployment, instance: Instance, node: str, taken: Sequence[Difference], *, restarted: bool
+    deployment: Deployment, instance: Instance, node: str, taken: Sequence[Difference], *, restarted: bool
 ) -> None:
     """Wait until the differences are gone; before a restart, until all that they wait for is that."""
-    wanted, why = wanted_on(node, lab.topology, (), {}), ""
+    wanted, why = wanted_on(node, deployment.topology, (), {}), ""
     subjects = {(difference.instance, difference.subject) for difference in taken}
 
     async def is_in_force() -> bool:
         nonlocal why
-        observed = await observe(lab.machine(node), wanted, [instance])
+        observed = await observe(deployment.machine(node), wanted, [instance])
         left = [
             f"{difference.subject} {difference.lines[-1]}"
-            for difference in machine_differences(lab.topology, wanted, observed)
+            for difference in machine_differences(deployment.topology, wanted, observed)
             if (difference.instance, difference.subject) in subjects
             and (restarted or (difference.origin, difference.consequence) != ("pending", "restart"))
         ]

@@ -12,7 +12,7 @@ from tuchanka.cluster.contract.configuration import Needs, Port, configuration_o
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment, needed_by
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.instance_paths import PGPASS
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply.model import Obstacle
@@ -175,17 +175,17 @@ async def look_for(server: Node, paths: Collection[str]) -> list[Obstacle]:
 
 
 async def look_at_member(
-    lab: Deployment, machine: str, earlier: Sequence[Topology]
+    deployment: Deployment, machine: str, earlier: Sequence[Topology]
 ) -> tuple[list[Obstacle], list[Obstacle]]:
     """Return what is in the way of ports and VIPs that are new to a deployed server, and warnings of the others."""
-    topology = lab.topology
+    topology = deployment.topology
     ports = [port.number for port in needs_of(topology, machine).ports]
     had = {port.number for one in earlier if one.has_machine(machine) for port in needs_of(one, machine).ports}
     addresses = {vip.address for one in earlier for c in one.clusters for i in c.instances for vip in i.vips}
     homed = (instance for instance in instances_on(topology, machine) if instance.home == machine)
     vips = [vip for instance in homed for vip in instance.vips if vip.address not in addresses]
     asked = {"listening": LISTENING, "claims": claims_command(ports)} | _vip_sections(vips)
-    shown = read_sections((await ask(lab.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
+    shown = read_sections((await ask(deployment.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
     claims, new = read_claims(shown.get("claims", "")), [port for port in ports if port not in had]
     obstacles = [
         *_vips_in_use(machine, shown),
@@ -195,18 +195,20 @@ async def look_at_member(
     return obstacles, [*_claimed(machine, (claim for claim in claims if claim.port not in new))]
 
 
-async def look(lab: Deployment, machine: str, vips: Collection[Vip], *, ours: bool, known: bool) -> list[Obstacle]:
+async def look(
+    deployment: Deployment, machine: str, vips: Collection[Vip], *, ours: bool, known: bool
+) -> list[Obstacle]:
     """Return what is in the way on a server; a ``known`` one may have our password file, on a disk that was kept."""
-    asked = sections(lab.topology, machine, vips)
+    asked = sections(deployment.topology, machine, vips)
     try:
-        shown = read_sections((await ask(lab.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
+        shown = read_sections((await ask(deployment.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
     except (MachineError, DeadlineExceeded) as error:
         return [Obstacle(machine, error.what, error.hint)]
     if shown.keys() != asked.keys():
         return [Obstacle(machine, "can't be looked at", "is there room in its /tmp?")]
     if known:
         shown["files"] = shown["files"].replace(PGPASS, "").strip()
-    return list(judge(lab.topology, machine, shown, ours=ours))
+    return list(judge(deployment.topology, machine, shown, ours=ours))
 
 
 def ports_to_try(topology: Topology, machines: Collection[str], bare: Collection[str]) -> dict[str, list[Port]]:
@@ -221,19 +223,19 @@ def ports_to_try(topology: Topology, machines: Collection[str], bare: Collection
     }
 
 
-async def try_ports(lab: Deployment, machines: Collection[str], bare: Collection[str]) -> None:
+async def try_ports(deployment: Deployment, machines: Collection[str], bare: Collection[str]) -> None:
     """Listen on every port that these machines need of each other, and call it.
 
     Raises:
-        LabError: a firewall is in between.
+        DeploymentError: a firewall is in between.
     """
-    ports = ports_to_try(lab.topology, machines, bare)
-    address = {name: str(lab.topology.machine(name).address) for name in machines}
+    ports = ports_to_try(deployment.topology, machines, bare)
+    address = {name: str(deployment.topology.machine(name).address) for name in machines}
     ways = {f"{port.protocol}:{address[to]}:{port.number}": (to, port) for to in ports for port in ports[to]}
 
     async def listen(name: str) -> None:
         wanted = dict.fromkeys(f"{port.protocol}:{port.number}" for port in ports[name])
-        await lab.machine(name).run(["perl", "-e", LISTEN, address[name], *wanted], timeout=LOOK_S + KNOCK_S)
+        await deployment.machine(name).run(["perl", "-e", LISTEN, address[name], *wanted], timeout=LOOK_S + KNOCK_S)
 
     async def knock(name: str) -> list[str]:
         own = [
@@ -242,7 +244,9 @@ async def try_ports(lab: Deployment, machines: Collection[str], bare: Collection
             for port in ports[to]
             if name in port.callers
         ]
-        done = await lab.machine(name).run(["perl", "-e", KNOCK, f"{paced(KNOCK_S):.0f}", *own], timeout=LOOK_S)
+        done = await deployment.machine(name).run(
+            ["perl", "-e", KNOCK, f"{paced(KNOCK_S):.0f}", *own], timeout=LOOK_S
+        )
         return sorted(done.stdout.split())
 
     listeners = [asyncio.create_task(listen(name)) for name in machines]
@@ -257,6 +261,6 @@ async def try_ports(lab: Deployment, machines: Collection[str], bare: Collection
             what = ", ".join(
                 f"{port.protocol.upper()} port {port.number} of {to}" for to, port in map(ways.__getitem__, own)
             )
-            raise LabError(
+            raise DeploymentError(
                 f"can't reach {what}", where=name, hint="open the firewall: docs/how-to/deploy.md has all ports"
             )

@@ -18,7 +18,7 @@ from tuchanka.cluster.deployment import watchdogs
 from tuchanka.cluster.deployment.disk_sizes import with_recorded_sizes
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.files import write_atomically
 from tuchanka.manage.apply.scope import obstacles
 from tuchanka.topology.load import parse
@@ -46,14 +46,16 @@ def read_changes(folder: Path) -> list[Change]:
     """Return those of a state folder, the oldest first.
 
     Raises:
-        LabError: one can't be read.
+        DeploymentError: one can't be read.
     """
     found = []
     for file in sorted((folder / "changes").glob("[0-9]*.json")):
         try:
             found.append(Change(**json.loads(file.read_text(encoding="utf-8"))))
         except (OSError, ValueError, TypeError) as error:
-            raise LabError("the record of a change can't be read", where=str(file), hint="remove it") from error
+            raise DeploymentError(
+                "the record of a change can't be read", where=str(file), hint="remove it"
+            ) from error
     return found
 
 
@@ -82,41 +84,45 @@ def unfinished(folder: Path) -> list[Change]:
     return list(takewhile(lambda change: change.outcome != DONE, reversed(read_changes(folder))))
 
 
-def unfinished_texts(lab: Deployment) -> dict[str, Topology]:
+def unfinished_texts(deployment: Deployment) -> dict[str, Topology]:
     """Return text → topology of these, but for those that an upgrade or a rollback has overtaken."""
-    if isinstance(lab, Servers) and not lab.is_deployed:  # then all is made anew
+    if isinstance(deployment, Servers) and not deployment.is_deployed:  # then all is made anew
         return {}
-    found = {change.topology: topology_in(lab, change.topology) for change in unfinished(lab.path)}
-    return {text: topology for text, topology in found.items() if not obstacles(lab.topology, topology)}
+    found = {change.topology: topology_in(deployment, change.topology) for change in unfinished(deployment.path)}
+    return {text: topology for text, topology in found.items() if not obstacles(deployment.topology, topology)}
 
 
-def unfinished_topologies(lab: Deployment) -> list[Topology]:
+def unfinished_topologies(deployment: Deployment) -> list[Topology]:
     """Return their topologies alone."""
-    return [*unfinished_texts(lab).values()]
+    return [*unfinished_texts(deployment).values()]
 
 
-def topology_in(lab: Deployment, text: str) -> Topology:
+def topology_in(deployment: Deployment, text: str) -> Topology:
     """Return a topology that was applied, or begun."""
-    topology = successor(lab, parse(text, lab.topology.source, lab.folder.topology_folder, existing=True))
-    return watchdogs.with_factors(topology, watchdogs.read_record(lab.path).factors_for(text))
+    topology = successor(
+        deployment, parse(text, deployment.topology.source, deployment.folder.topology_folder, existing=True)
+    )
+    return watchdogs.with_factors(topology, watchdogs.read_record(deployment.path).factors_for(text))
 
 
-def successor(lab: Deployment, topology: Topology) -> Topology:
+def successor(deployment: Deployment, topology: Topology) -> Topology:
     """Return a topology for an existing deployment, with its reset factors and the timeouts of its profile.
 
     The way to servers is each administrator's own, and no matter for a change.
     """
-    kept = lab.folder.profiles(lab.topology.profile).get(topology.profile, {})
-    topology, ssh = with_recorded_sizes(lab.path, topology), lab.topology.ssh
+    kept = deployment.folder.profiles(deployment.topology.profile).get(topology.profile, {})
+    topology, ssh = with_recorded_sizes(deployment.path, topology), deployment.topology.ssh
     ssh = replace(ssh, hosts={**topology.ssh.hosts, **ssh.hosts}) if topology.on_servers else topology.ssh
-    return watchdogs.with_factors(replace(topology, profile_was=kept, ssh=ssh), watchdogs.factors_of(lab.topology))
+    return watchdogs.with_factors(
+        replace(topology, profile_was=kept, ssh=ssh), watchdogs.factors_of(deployment.topology)
+    )
 
 
-def keep_profile(lab: Deployment, topology: Topology) -> None:
+def keep_profile(deployment: Deployment, topology: Topology) -> None:
     """Have the lab keep the timeouts of a profile that is new to it: its nodes will, too."""
-    kept = lab.folder.profiles(lab.topology.profile)
+    kept = deployment.folder.profiles(deployment.topology.profile)
     if topology.profile not in kept:
-        lab.folder.keep_profiles(kept | {topology.profile: profile_timeouts(topology)})
+        deployment.folder.keep_profiles(kept | {topology.profile: profile_timeouts(topology)})
 
 
 def node_away(folder: Path) -> str:
@@ -143,10 +149,10 @@ def keep_note(folder: Path, kind: Noted, name: str, how_far: str) -> None:
     write_atomically(folder / NOTES / f"{kind}.{name}", how_far)
 
 
-def is_set_up(lab: Deployment, cluster: Cluster) -> bool:
+def is_set_up(deployment: Deployment, cluster: Cluster) -> bool:
     """Say whether a cluster has data that counts, also where its change hasn't ended."""
-    made = note(lab.path, "cluster", cluster.name) == MADE
-    return made or all("setup" in lab.stages(node.name) for node in cluster.nodes)
+    made = note(deployment.path, "cluster", cluster.name) == MADE
+    return made or all("setup" in deployment.stages(node.name) for node in cluster.nodes)
 
 
 def drop_notes(folder: Path) -> None:
@@ -155,11 +161,11 @@ def drop_notes(folder: Path) -> None:
         file.unlink()
 
 
-def retired(lab: Deployment) -> dict[str, Topology]:
+def retired(deployment: Deployment) -> dict[str, Topology]:
     """Return each machine that has gone, and may have something still → the last topology that had it."""
-    files = sorted((lab.path / RETIRED).glob("*.toml"))
-    gone = (file for file in files if not lab.topology.has_machine(file.stem))
-    return {file.stem: topology_in(lab, file.read_text(encoding="utf-8")) for file in gone}
+    files = sorted((deployment.path / RETIRED).glob("*.toml"))
+    gone = (file for file in files if not deployment.topology.has_machine(file.stem))
+    return {file.stem: topology_in(deployment, file.read_text(encoding="utf-8")) for file in gone}
 
 
 def keep_retired(folder: Path, name: str, text: str) -> None:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply import changes, kept
@@ -23,58 +23,62 @@ async def system_of(machine: Node, paths: InstancePaths) -> str:
     return (await machine.run(["sh", "-c", SYSTEM, "system", paths.data])).stdout.strip()
 
 
-async def refuse_foreign(lab: Deployment, instance: Instance, node: str, others: tuple[str, ...]) -> None:
+async def refuse_foreign(deployment: Deployment, instance: Instance, node: str, others: tuple[str, ...]) -> None:
     """Go on only where a node that is to get a copy has no data, or that of the instance on the ``others``.
 
     Raises:
-        LabError: it has something else.
+        DeploymentError: it has something else.
     """
-    machine, paths = lab.machine(node), instance.paths
+    machine, paths = deployment.machine(node), instance.paths
     await storage.check_layout(machine, paths)
     there = await system_of(machine, paths)
     if paths.wal and not there and (await machine.run(["test", "-e", paths.copying], check=False)).status:
         await refuse_files(machine, paths.wal)
-    if there and there not in await together(*(system_of(lab.machine(name), instance.paths) for name in others)):
+    if there and there not in await together(
+        *(system_of(deployment.machine(name), instance.paths) for name in others)
+    ):
         what = f"{instance.paths.data} has other data than {instance.name}'s"
-        raise LabError(what, where=node, hint="move it away yourself, if nobody needs it")
+        raise DeploymentError(what, where=node, hint="move it away yourself, if nobody needs it")
 
 
-async def refuse_occupied(lab: Deployment, instance: Instance, nodes: Iterable[str]) -> None:
+async def refuse_occupied(deployment: Deployment, instance: Instance, nodes: Iterable[str]) -> None:
     """Go on only where a new instance's folders are empty, or have what an earlier ``apply`` has begun there.
 
     Raises:
-        LabError: one has something else.
+        DeploymentError: one has something else.
     """
-    if not changes.note(lab.path, "instance", instance.name):
-        await together(*(refuse_data(lab.machine(node), instance.paths) for node in nodes))
+    if not changes.note(deployment.path, "instance", instance.name):
+        await together(*(refuse_data(deployment.machine(node), instance.paths) for node in nodes))
 
 
-async def make_room(lab: Deployment, instance: Instance, change: int) -> None:
+async def make_room(deployment: Deployment, instance: Instance, change: int) -> None:
     """Have a new instance's folders empty, and note that what is in them from now on is half made."""
-    await refuse_occupied(lab, instance, instance.nodes)
-    for machine in map(lab.machine, instance.nodes):
+    await refuse_occupied(deployment, instance, instance.nodes)
+    for machine in map(deployment.machine, instance.nodes):
         await pg_ctl.stop(machine, instance.paths, check=False)
         await set_aside(machine, instance.paths, change)
-    changes.keep_note(lab.path, "instance", instance.name, changes.BEGUN)
+    changes.keep_note(deployment.path, "instance", instance.name, changes.BEGUN)
 
 
-async def copy_to(lab: Deployment, instance: Instance, node: str, primary: str) -> None:
+async def copy_to(deployment: Deployment, instance: Instance, node: str, primary: str) -> None:
     """Give the node a copy, unless it has one."""
-    machine = lab.machine(node)
-    await refuse_foreign(lab, instance, node, (primary,))
-    await secure_replication(lab, instance)
+    machine = deployment.machine(node)
+    await refuse_foreign(deployment, instance, node, (primary,))
+    await secure_replication(deployment, instance)
     if not await system_of(machine, instance.paths):
-        await base_backup(machine, instance.paths, str(lab.topology.machine(primary).address), instance.port)
+        await base_backup(machine, instance.paths, str(deployment.topology.machine(primary).address), instance.port)
 
 
 async def set_aside(machine: Node, paths: InstancePaths, change: int) -> None:
     """Rename the data, if there is any.
 
     Raises:
-        LabError: a server has it.
+        DeploymentError: a server has it.
     """
     if await pg_ctl.port(machine, paths) is not None:
-        raise LabError(f"a server still runs on {paths.data}", where=machine.name, hint="stop it, and apply again")
+        raise DeploymentError(
+            f"a server still runs on {paths.data}", where=machine.name, hint="stop it, and apply again"
+        )
     if await system_of(machine, paths):
         await kept.record_directories(machine, paths)
         await data_files.set_aside(machine, paths, change)

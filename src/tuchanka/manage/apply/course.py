@@ -18,7 +18,7 @@ from tuchanka.topology.types import Topology
 class Course:
     """A deployment on its way: as it is to be (``lab``), and by the text of each ``earlier`` topology."""
 
-    lab: Lab | Servers
+    deployment: Lab | Servers
     earlier: Mapping[str, Lab | Servers]
 
     @property
@@ -29,7 +29,7 @@ class Course:
     @property
     def lasting(self) -> Lab | Servers:
         """What has to be healthy all the way."""
-        return with_topology(self.lab, what_lasts(self.lab.topology, self.topologies))
+        return with_topology(self.deployment, what_lasts(self.deployment.topology, self.topologies))
 
     def last_with(self, machine: str, instance: str = "") -> tuple[str, Lab | Servers]:
         """Return the text and the deployment that had a machine that goes, or this instance on it."""
@@ -43,23 +43,33 @@ class Course:
     def lasting_with(self, machine: str, instance: str = "") -> Lab | Servers:
         """Return what lasts, and that."""
         had = self.last_with(machine, instance)[1].topology
-        return with_topology(self.lab, what_lasts(had, (*self.topologies, self.lab.topology), but=[machine]))
+        return with_topology(
+            self.deployment, what_lasts(had, (*self.topologies, self.deployment.topology), but=[machine])
+        )
 
     async def problems(self, cluster: str) -> tuple[str, ...]:
         """Return what is wrong with a cluster; nothing where it is healthy as it was, as it is to be, or between."""
         found = []
-        for lab in {repr(one.topology): one for one in (self.lasting, *self.earlier.values(), self.lab)}.values():
-            for own in versions_of(cluster, [lab.topology]):
-                found.append(problems(await stack_of(own).observe(lab, own), own))
+        for deployment in {
+            repr(one.topology): one for one in (self.lasting, *self.earlier.values(), self.deployment)
+        }.values():
+            for own in versions_of(cluster, [deployment.topology]):
+                found.append(problems(await stack_of(own).observe(deployment, own), own))
                 if not found[-1]:
                     return ()
         return found[0]
 
 
-def course_of(lab: Lab | Servers, topology: Topology) -> Course:
+def course_of(deployment: Lab | Servers, topology: Topology) -> Course:
     """Return the way of a deployment from what was applied, and begun, to a topology."""
-    text = lab.folder.topology_file.read_text(encoding="utf-8") if lab.folder.topology_file.exists() else ""
-    earlier = {text: lab.topology} | {
-        begun: one for begun, one in changes.unfinished_texts(lab).items() if begun != text
+    text = (
+        deployment.folder.topology_file.read_text(encoding="utf-8")
+        if deployment.folder.topology_file.exists()
+        else ""
+    )
+    earlier = {text: deployment.topology} | {
+        begun: one for begun, one in changes.unfinished_texts(deployment).items() if begun != text
     }
-    return Course(with_topology(lab, topology), {text: with_topology(lab, one) for text, one in earlier.items()})
+    return Course(
+        with_topology(deployment, topology), {text: with_topology(deployment, one) for text, one in earlier.items()}
+    )

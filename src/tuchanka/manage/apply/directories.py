@@ -31,28 +31,31 @@ def shared_directories(files: Mapping[str, File]) -> list[str]:
     return sorted(str(directory) for directory in above if len(directory.parts) > 2 and directory.parent != SYSTEM)
 
 
-async def _find_closed(lab: Deployment, name: str) -> list[str]:
-    directories = shared_directories(machine_files(lab.topology, name))
-    return (await lab.machine(name).run(["sh", "-c", CLOSED, "closed", *directories])).stdout.splitlines()
+async def _find_closed(deployment: Deployment, name: str) -> list[str]:
+    directories = shared_directories(machine_files(deployment.topology, name))
+    return (await deployment.machine(name).run(["sh", "-c", CLOSED, "closed", *directories])).stdout.splitlines()
 
 
-async def find_migrations(lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
+async def find_migrations(deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
     """Return the migrations of the cluster's stack, after the repair of its nodes' directories if that is needed."""
-    return (*await find_repairs(lab, cluster), *await configuration_of(cluster).find_migrations(lab, cluster))
+    return (
+        *await find_repairs(deployment, cluster),
+        *await configuration_of(cluster).find_migrations(deployment, cluster),
+    )
 
 
-async def find_repairs(lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
+async def find_repairs(deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
     """Return the migration that opens the closed directories of the cluster's nodes, if there are any."""
-    names = [node.name for node in cluster.nodes if lab.topology.on_servers]
-    closed = dict(zip(names, await together(*(_find_closed(lab, name) for name in names)), strict=True))
+    names = [node.name for node in cluster.nodes if deployment.topology.on_servers]
+    closed = dict(zip(names, await together(*(_find_closed(deployment, name) for name in names)), strict=True))
     if not any(closed.values()):
         return ()
 
-    async def open_all(lab: Deployment, _: WriteFiles, progress: Progress) -> None:
+    async def open_all(deployment: Deployment, _: WriteFiles, progress: Progress) -> None:
         for name, directories in closed.items():
             if directories:
                 with progress.step("directories", name):
-                    await lab.machine(name).run(["chmod", "go+rx", "--", *directories])
+                    await deployment.machine(name).run(["chmod", "go+rx", "--", *directories])
 
     listed = ", ".join(sorted({directory for directories in closed.values() for directory in directories}))
     return (Migration(TITLE, f"mode 755 for {listed}; the files keep their modes", frozenset(), open_all),)

@@ -8,7 +8,7 @@ from tuchanka.cluster.contract.blueprint import with_topology
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.errors import LabError, TuchankaError
+from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.paths import DATA
@@ -49,12 +49,16 @@ class Found:
     silent: tuple[TuchankaError, ...]
 
 
-def _nodes(lab: Lab | Servers) -> dict[str, Node]:
+def _nodes(deployment: Lab | Servers) -> dict[str, Node]:
     """Return the nodes that are made, and those servers that were nodes."""
-    own = {one.name: lab.machine(one.name) for one in lab.topology.machines if lab.topology.is_node(one.name)}
-    gone = changes.retired(lab) if isinstance(lab, Servers) else {}
+    own = {
+        one.name: deployment.machine(one.name)
+        for one in deployment.topology.machines
+        if deployment.topology.is_node(one.name)
+    }
+    gone = changes.retired(deployment) if isinstance(deployment, Servers) else {}
     was = {name: Servers(topology).machine(name) for name, topology in gone.items() if topology.is_node(name)}
-    return {name: machine for name, machine in own.items() if lab.made(name)} | was
+    return {name: machine for name, machine in own.items() if deployment.made(name)} | was
 
 
 async def record_directories(machine: Node, paths: InstancePaths) -> None:
@@ -80,29 +84,29 @@ async def find_on(machine: Node) -> list[Kept]:
     return copies
 
 
-async def find(lab: Lab | Servers) -> Found:
+async def find(deployment: Lab | Servers) -> Found:
     """Look everywhere."""
-    answers, failed = await apart(*map(find_on, _nodes(lab).values()))
-    machines = tuple(changes.retired(lab)) if isinstance(lab, Lab) else ()
+    answers, failed = await apart(*map(find_on, _nodes(deployment).values()))
+    machines = tuple(changes.retired(deployment)) if isinstance(deployment, Lab) else ()
     return Found(tuple(kept for answer in answers for kept in answer), machines, tuple(failed))
 
 
-async def delete(lab: Lab | Servers, found: Found, progress: Progress) -> None:
+async def delete(deployment: Lab | Servers, found: Found, progress: Progress) -> None:
     """Delete it, copies with their tablespaces.
 
     Raises:
-        LabError: somebody has started a server on one.
+        DeploymentError: somebody has started a server on one.
     """
-    nodes = _nodes(lab)
+    nodes = _nodes(deployment)
     for kept in found.copies:
         with progress.step("forget", kept.machine):
             if not (await nodes[kept.machine].run(["sh", "-c", pg_ctl.runs(kept.folder)], check=False)).status:
-                raise LabError(f"a server runs on {kept.folder}", where=kept.machine, hint="stop it first")
+                raise DeploymentError(f"a server runs on {kept.folder}", where=kept.machine, hint="stop it first")
             await data_files.set_aside(nodes[kept.machine], kept.paths, kept.change, "drop-old")
-    for name, topology in changes.retired(lab).items():
-        if isinstance(lab, Lab):
+    for name, topology in changes.retired(deployment).items():
+        if isinstance(deployment, Lab):
             with progress.step("forget", name):
-                then = with_topology(lab, topology)
+                then = with_topology(deployment, topology)
                 await go_back(then, then.machine(name), None)
         if name not in {error.where for error in found.silent}:
-            changes.keep_retired(lab.path, name, "")
+            changes.keep_retired(deployment.path, name, "")

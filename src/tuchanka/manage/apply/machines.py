@@ -13,7 +13,7 @@ from tuchanka.cluster.deployment.secrets import certificate_files, forget_certif
 from tuchanka.cluster.deployment.servers import Bare, Servers
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.directories import line_for
-from tuchanka.errors import LabError, TuchankaError
+from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.machines.systems.debian import add_packages, lacking_packages
 from tuchanka.manage.apply import bare, changes, copies
@@ -40,20 +40,22 @@ for file; do [ ! -e "$file" ] || [ -e "{REPLACED}$file" ] || cp -p --parents "$f
 """
 
 
-async def make(lab: Deployment, names: Sequence[str], progress: Progress) -> None:
+async def make(deployment: Deployment, names: Sequence[str], progress: Progress) -> None:
     """Give machines that have nothing all packages, files and secrets of their parts."""
     for name in names:
-        changes.keep_note(lab.path, "machine", name, changes.BEGUN)
-    if isinstance(lab, Lab):
-        emptied = [name for name in names if "install" in lab.stages(name)]
-        await pipeline.make_machines(lab, names, progress)
-        await together(*(make_ready(lab.machine(name)) for name in names))
+        changes.keep_note(deployment.path, "machine", name, changes.BEGUN)
+    if isinstance(deployment, Lab):
+        emptied = [name for name in names if "install" in deployment.stages(name)]
+        await pipeline.make_machines(deployment, names, progress)
+        await together(*(make_ready(deployment.machine(name)) for name in names))
         for name in emptied:
             with progress.step("install", name):
-                await machines.put_in_place(lab, lab.machine(name))
-        await together(*(up.serve(lab, one.name, progress) for one in lab.topology.services if one.name in names))
+                await machines.put_in_place(deployment, deployment.machine(name))
+        await together(
+            *(up.serve(deployment, one.name, progress) for one in deployment.topology.services if one.name in names)
+        )
     else:
-        await together(*(_install(lab, name, progress) for name in names))
+        await together(*(_install(deployment, name, progress) for name in names))
 
 
 async def _install(servers: Deployment, name: str, progress: Progress) -> None:
@@ -79,60 +81,60 @@ async def sync(machine: Node) -> None:
     await machine.run(["sync"], timeout=SYNC_S)
 
 
-async def found(lab: Deployment, cluster: Cluster, change: int, progress: Progress) -> None:
+async def found(deployment: Deployment, cluster: Cluster, change: int, progress: Progress) -> None:
     """Make a cluster on machines that are installed, and start it.
 
     Raises:
-        LabError: a data directory isn't empty, or a fencing device doesn't say that its node is on.
+        DeploymentError: a data directory isn't empty, or a fencing device doesn't say that its node is on.
     """
-    if isinstance(lab, Lab):
-        await up.up(lab, (cluster,), progress)
+    if isinstance(deployment, Lab):
+        await up.up(deployment, (cluster,), progress)
         return
-    assert isinstance(lab, Servers)  # noqa: S101 - there is no third kind
-    if not changes.is_set_up(lab, cluster):
-        await ask_devices(lab, cluster, progress)
+    assert isinstance(deployment, Servers)  # noqa: S101 - there is no third kind
+    if not changes.is_set_up(deployment, cluster):
+        await ask_devices(deployment, cluster, progress)
         with progress.step("setup", cluster.name):
             for instance in cluster.instances:
-                await copies.make_room(lab, instance, change)
-            await stack_of(cluster).setup(Bare(lab.topology, lab.stack_of, lab.hold), cluster)
-            await together(*map(sync, lab.nodes(cluster)))
-    changes.keep_note(lab.path, "cluster", cluster.name, changes.MADE)
-    await start(lab, cluster, progress)
+                await copies.make_room(deployment, instance, change)
+            await stack_of(cluster).setup(Bare(deployment.topology, deployment.stack_of, deployment.hold), cluster)
+            await together(*map(sync, deployment.nodes(cluster)))
+    changes.keep_note(deployment.path, "cluster", cluster.name, changes.MADE)
+    await start(deployment, cluster, progress)
 
 
-async def ask_devices(lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+async def ask_devices(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
     """Go on only where each fencing device tells every other node that its own is on.
 
     Raises:
-        LabError: one doesn't.
+        DeploymentError: one doesn't.
     """
     for device in cluster.fencing.devices:
         with progress.step("device", device.node):
-            for answer in await require(stack_of(cluster).fencer, cluster).ask_device(lab, cluster, device):
+            for answer in await require(stack_of(cluster).fencer, cluster).ask_device(deployment, cluster, device):
                 if answer.says != "on":
                     what = f"its fencing device tells {answer.by}: {answer.says or answer.problem}"
-                    raise LabError(
+                    raise DeploymentError(
                         what, where=device.node, hint="correct its parameters or its password, and apply again"
                     )
 
 
-async def start(lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+async def start(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
     """Start what was made of a cluster; its data is never made anew from here on. Only a kill leaves that to do."""
     for node in cluster.nodes:
-        lab.keep_stages(node.name, STAGES)
+        deployment.keep_stages(node.name, STAGES)
     for instance in cluster.instances:
-        changes.keep_note(lab.path, "instance", instance.name, "")
+        changes.keep_note(deployment.path, "instance", instance.name, "")
     try:
-        await up.bring_up(lab, cluster, progress)
+        await up.bring_up(deployment, cluster, progress)
     except TuchankaError:
-        changes.keep_note(lab.path, "cluster", cluster.name, "")
+        changes.keep_note(deployment.path, "cluster", cluster.name, "")
         raise
-    changes.keep_note(lab.path, "cluster", cluster.name, "")
+    changes.keep_note(deployment.path, "cluster", cluster.name, "")
 
 
-async def equip(lab: Deployment, earlier: Sequence[Deployment], name: str, paths: Collection[str]) -> None:
+async def equip(deployment: Deployment, earlier: Sequence[Deployment], name: str, paths: Collection[str]) -> None:
     """Give a machine that runs the packages, secrets and units of its new part, and these files."""
-    topology, machine = lab.topology, lab.machine(name)
+    topology, machine = deployment.topology, deployment.machine(name)
     if topology.on_servers:
         await add_packages(machine, await lacking_packages(machine, bare.needs_of(topology, name).packages))
     before = [other for other in earlier if other.topology.has_machine(name)]
@@ -140,14 +142,14 @@ async def equip(lab: Deployment, earlier: Sequence[Deployment], name: str, paths
         one.topology.accounts != topology.accounts for one in before
     )
     if certifies:  # one that was made for backups may lack VIPs that have come since
-        forget_certificates(lab.folder, [name])
-    units, secrets = registry.units(topology, name), machines.all_secrets(lab, name)
+        forget_certificates(deployment.folder, [name])
+    units, secrets = registry.units(topology, name), machines.all_secrets(deployment, name)
     if old := sorted({unit for other in before for unit in registry.units(other.topology, name)} - {*units}):
         await machine.run(["systemctl", "disable", "--quiet", "--now", *old], check=False)
     consumed = {path for service in registry.used(topology) for path in service.consumes} & secrets.keys()
     other = {path for one in before for path, _ in machines.all_secrets(one, name).items() ^ secrets.items()}
     if certifies:
-        other |= certificate_files(lab.folder, topology, topology.machine(name)).keys()
+        other |= certificate_files(deployment.folder, topology, topology.machine(name)).keys()
     await write_files(machine, topology, {*paths, *consumed, *other}, secrets)
     await machines.prepare(topology, machine)
     await machine.run(["systemctl", "daemon-reload"])
@@ -157,29 +159,29 @@ async def equip(lab: Deployment, earlier: Sequence[Deployment], name: str, paths
         await machine.run(["systemctl", "try-restart", SERVER])
 
 
-async def retire(lab: Deployment, name: str, change: int) -> None:
+async def retire(deployment: Deployment, name: str, change: int) -> None:
     """Take all of its part from a node that has left, and set its data aside; ``lab`` has it still."""
-    topology, machine = lab.topology, lab.machine(name)
+    topology, machine = deployment.topology, deployment.machine(name)
     cluster = topology.cluster_of(name)
-    changes.keep_note(lab.path, "machine", name, changes.BEGUN)
+    changes.keep_note(deployment.path, "machine", name, changes.BEGUN)
     if units := registry.units(topology, name):
         await machine.run(["systemctl", "disable", "--quiet", "--now", *units], check=False)
     await configuration_of(cluster).members.dismiss(cluster, machine)
     for instance in instances_on(topology, name):
         await copies.set_aside(machine, instance.paths, change)
     own = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()
-    own |= {*machines.all_secrets(lab, name), RECORD}
+    own |= {*machines.all_secrets(deployment, name), RECORD}
     removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(own))
     await machine.run(["sh", "-e"], stdin=f"{removals}systemctl daemon-reload\n".encode())
 
 
-async def let_go(lab: Deployment, name: str, text: str, *, answers: bool) -> None:
+async def let_go(deployment: Deployment, name: str, text: str, *, answers: bool) -> None:
     """Remember a machine that is in the topology of this text, and in no later one; a lab's is switched off."""
-    machine = lab.machine(name)
-    changes.keep_retired(lab.path, name, text)
+    machine = deployment.machine(name)
+    changes.keep_retired(deployment.path, name, text)
     if isinstance(machine, Power):
         await machine.shut_down()
         return
-    lab.keep_stages(name, ())
-    if answers and lab.topology.is_node(name):
+    deployment.keep_stages(name, ())
+    if answers and deployment.topology.is_node(name):
         await machine.run(["rm", "-f", STATE])

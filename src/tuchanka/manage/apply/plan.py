@@ -30,37 +30,43 @@ from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import together
 
 
-async def plan_lab(lab: Lab | Servers, topology: Topology) -> Plan:
+async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan:
     """Compare the machines of a lab, or servers, with a topology, which need not be their own."""
-    earlier = (lab.topology, *changes.unfinished_topologies(lab))
-    new, idle = _unmade(lab, topology)
+    earlier = (deployment.topology, *changes.unfinished_topologies(deployment))
+    new, idle = _unmade(deployment, topology)
     needed = needed_by(topology, [cluster for cluster in topology.clusters if cluster.name not in idle])
-    bare = [name for name in needed if len(idle) < len(topology.clusters) and _is_bare(lab, topology, name, new)]
-    names = [one.name for one in topology.machines if one.name not in bare and "install" in lab.stages(one.name)]
-    wanted = [_wanted(lab, name, topology, earlier) for name in names]
-    seen, silent = await observe_all(with_topology(lab, topology), topology, wanted)
+    bare = [
+        name for name in needed if len(idle) < len(topology.clusters) and _is_bare(deployment, topology, name, new)
+    ]
+    names = [
+        one.name for one in topology.machines if one.name not in bare and "install" in deployment.stages(one.name)
+    ]
+    wanted = [_wanted(deployment, name, topology, earlier) for name in names]
+    seen, silent = await observe_all(with_topology(deployment, topology), topology, wanted)
     emptied = [one.machine for one in wanted if one.machine in seen and is_emptied(topology, one, seen[one.machine])]
     seen = {name: shown for name, shown in seen.items() if name not in emptied}
-    found = await _compare(with_topology(lab, topology), earlier, wanted, seen)
+    found = await _compare(with_topology(deployment, topology), earlier, wanted, seen)
     bare = [machine.name for machine in topology.machines if machine.name in {*bare, *emptied}]
-    in_the_way = await _obstacles(lab, topology, bare, new)
+    in_the_way = await _obstacles(deployment, topology, bare, new)
     for machine in (one for one in wanted if one.machine in seen and topology.on_servers):
         coming = machine.files.keys() - set[str]().union(*machine.earlier)
         there = sorted(coming & seen[machine.machine].files.keys() - {*seen[machine.machine].record})
-        in_the_way += (*await bare_servers.look_for(with_topology(lab, topology).machine(machine.machine), there),)
+        in_the_way += (
+            *await bare_servers.look_for(with_topology(deployment, topology).machine(machine.machine), there),
+        )
     members = [name for name in seen if topology.on_servers]
-    looks = (bare_servers.look_at_member(with_topology(lab, topology), name, earlier) for name in members)
+    looks = (bare_servers.look_at_member(with_topology(deployment, topology), name, earlier) for name in members)
     warnings = list[Obstacle]()
     for blocking, risky in await together(*looks):
         in_the_way += (*blocking,)
         warnings += risky
     if topology.on_servers:
-        history = changes.read_changes(lab.path)
-        warnings += find_reverts(history, partial(changes.topology_in, lab), lab.topology, topology)
-    migrations, unknown = await _find_migrations(lab, seen, skipped={*new, *idle})
+        history = changes.read_changes(deployment.path)
+        warnings += find_reverts(history, partial(changes.topology_in, deployment), deployment.topology, topology)
+    migrations, unknown = await _find_migrations(deployment, seen, skipped={*new, *idle})
     return replace(
         found,
-        keys=differences(lab.topology, topology),
+        keys=differences(deployment.topology, topology),
         silent=silent,
         unseen=(*found.unseen, *unknown),
         bare=tuple(bare),
@@ -70,41 +76,41 @@ async def plan_lab(lab: Lab | Servers, topology: Topology) -> Plan:
         stamps={name: shown.stamp for name, shown in seen.items()},
         migrations=migrations,
         warnings=tuple(warnings),
-        unfinished={name: paths for name, paths in read_pending(lab.path).items() if name in seen},
+        unfinished={name: paths for name, paths in read_pending(deployment.path).items() if name in seen},
     )
 
 
 async def _find_migrations(
-    lab: Deployment, seen: Mapping[str, Observed], skipped: Collection[str]
+    deployment: Deployment, seen: Mapping[str, Observed], skipped: Collection[str]
 ) -> tuple[tuple[tuple[str, Migration], ...], list[tuple[str, str]]]:
     """Return each cluster's open migrations, and for a cluster that can't be asked the reason."""
     found, unknown = list[tuple[str, Migration]](), []
-    for cluster in lab.topology.clusters:
+    for cluster in deployment.topology.clusters:
         if cluster.name not in skipped and all(node.name in seen for node in cluster.nodes):
             try:
-                found += ((cluster.name, one) for one in await find_migrations(lab, cluster))
+                found += ((cluster.name, one) for one in await find_migrations(deployment, cluster))
             except (MachineError, DeadlineExceeded) as error:
                 unknown.append((cluster.name, f"the migrations of {cluster.name}: {error}"))
     return tuple(found), unknown
 
 
-def _unmade(lab: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _unmade(deployment: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the clusters that ``apply`` makes, and those of a lab that it leaves to ``up``."""
-    was = {cluster.name: cluster for cluster in lab.topology.clusters}
-    set_up = {name for name in was if any("setup" in lab.stages(node.name) for node in was[name].nodes)}
-    set_up |= {name for name in was if changes.is_set_up(lab, was[name])}
+    was = {cluster.name: cluster for cluster in deployment.topology.clusters}
+    set_up = {name for name in was if any("setup" in deployment.stages(node.name) for node in was[name].nodes)}
+    set_up |= {name for name in was if changes.is_set_up(deployment, was[name])}
     unmade = [cluster.name for cluster in topology.clusters if cluster.name not in set_up]
     idle = tuple(name for name in unmade if name in was and not topology.on_servers)
     return tuple(name for name in unmade if name not in idle), idle
 
 
-def _is_bare(lab: Deployment, topology: Topology, name: str, new: Collection[str]) -> bool:
+def _is_bare(deployment: Deployment, topology: Topology, name: str, new: Collection[str]) -> bool:
     """Those of new clusters alone get all again: the topology may have changed since an attempt that failed."""
-    if changes.note(lab.path, "machine", name) == changes.BEGUN or name in changes.retired(lab):
+    if changes.note(deployment.path, "machine", name) == changes.BEGUN or name in changes.retired(deployment):
         return True
     clusters = (cluster for cluster in topology.clusters if name in needed_by(topology, [cluster]))
-    return "install" not in lab.stages(name) or all(
-        cluster.name in new and not changes.is_set_up(lab, cluster) for cluster in clusters
+    return "install" not in deployment.stages(name) or all(
+        cluster.name in new and not changes.is_set_up(deployment, cluster) for cluster in clusters
     )
 
 
@@ -119,9 +125,9 @@ def is_emptied(topology: Topology, wanted: Wanted, observed: Observed) -> bool:
     return bool(own) and not (observed.record or observed.servers or ours & there)
 
 
-def _wanted(lab: Lab | Servers, name: str, topology: Topology, earlier: Sequence[Topology]) -> Wanted:
+def _wanted(deployment: Lab | Servers, name: str, topology: Topology, earlier: Sequence[Topology]) -> Wanted:
     """Return what is wanted on a machine, with the secrets that it was given first."""
-    given = with_topology(lab, next(one for one in (*earlier, topology) if one.has_machine(name)))
+    given = with_topology(deployment, next(one for one in (*earlier, topology) if one.has_machine(name)))
     secrets, is_node = all_secrets(given, name), given.topology.is_node(name)
     if is_node:
         secrets |= configuration_of(given.topology.cluster_of(name)).secret_files(given)
@@ -133,10 +139,10 @@ def _wanted(lab: Lab | Servers, name: str, topology: Topology, earlier: Sequence
 
 
 async def _compare(
-    lab: Deployment, earlier: Sequence[Topology], wanted: Sequence[Wanted], seen: Mapping[str, Observed]
+    deployment: Deployment, earlier: Sequence[Topology], wanted: Sequence[Wanted], seen: Mapping[str, Observed]
 ) -> Plan:
     """Compare what was seen with the lab's topology. ``earlier`` were applied last, or begun since."""
-    topology = lab.topology
+    topology = deployment.topology
     lasting = what_lasts(topology, earlier)
     found, unseen = list[Difference](), list(unseen_servers(lasting, seen))
     for machine in wanted:
@@ -148,7 +154,7 @@ async def _compare(
         for cluster in lasting.clusters
         if stacks.get(cluster.name) == cluster.stack and any(node.name in seen for node in cluster.nodes)
     ]
-    for shared, why_not in await together(*(_shared(lab, earlier, cluster, seen) for cluster in clusters)):
+    for shared, why_not in await together(*(_shared(deployment, earlier, cluster, seen) for cluster in clusters)):
         found += shared
         unseen += why_not
     asked = {machine.machine: tuple(filter(machine.is_asked, machine.usages)) for machine in wanted}
@@ -156,32 +162,34 @@ async def _compare(
 
 
 async def _obstacles(
-    lab: Lab | Servers, topology: Topology, names: Sequence[str], new: Collection[str]
+    deployment: Lab | Servers, topology: Topology, names: Sequence[str], new: Collection[str]
 ) -> tuple[Obstacle, ...]:
     """Return what is in the way on the bare machines."""
-    if isinstance(lab, Lab):
-        what, retired = "has left the lab, and its disks are kept", changes.retired(lab)
+    if isinstance(deployment, Lab):
+        what, retired = "has left the lab, and its disks are kept", changes.retired(deployment)
         hint = "'tuchanka forget' deletes them; or take another name"
         return tuple(Obstacle(name, what, hint) for name in names if name in retired)
 
     async def look(name: str) -> list[Obstacle]:
         first = (cluster for cluster in topology.clusters if cluster.name in new and cluster.nodes[0].name == name)
         vips = [vip for cluster in first for instance in cluster.instances for vip in instance.vips]
-        ours = bool(changes.note(lab.path, "machine", name))
-        return await bare_servers.look(with_topology(lab, topology), name, vips, ours=ours, known=lab.made(name))
+        ours = bool(changes.note(deployment.path, "machine", name))
+        return await bare_servers.look(
+            with_topology(deployment, topology), name, vips, ours=ours, known=deployment.made(name)
+        )
 
     return tuple(obstacle for found in await together(*map(look, names)) for obstacle in found)
 
 
 async def observe_all(
-    lab: Deployment, topology: Topology, wanted: Sequence[Wanted]
+    deployment: Deployment, topology: Topology, wanted: Sequence[Wanted]
 ) -> tuple[dict[str, Observed], dict[str, str]]:
     """Return machine → what it shows, and machine → why it shows nothing."""
 
     async def look(machine: Wanted) -> tuple[str, Observed | str]:
         name = machine.machine
         try:
-            return name, await observe(lab.machine(name), machine, instances_on(topology, name))
+            return name, await observe(deployment.machine(name), machine, instances_on(topology, name))
         except (MachineError, DeadlineExceeded) as error:
             return name, str(error).removeprefix(f"{name}: ")
 
@@ -241,7 +249,7 @@ def wanted_settings(topology: Topology, wanted: Wanted, observed: Observed, inst
 
 
 async def _shared(
-    lab: Deployment, earlier: Sequence[Topology], cluster: Cluster, seen: Mapping[str, Observed]
+    deployment: Deployment, earlier: Sequence[Topology], cluster: Cluster, seen: Mapping[str, Observed]
 ) -> tuple[list[Difference], list[tuple[str, str]]]:
     """Return what differs in the configuration that the lasting nodes share, or else why that isn't known."""
     configuration = configuration_of(cluster)
@@ -250,17 +258,17 @@ async def _shared(
     member = max(nodes, key=lambda node: bool(seen[node].servers))
     what = f"the {configuration.shared_name} of {cluster.name}"
     try:
-        live = await configuration.read_shared(lab, cluster, member)
+        live = await configuration.read_shared(deployment, cluster, member)
         if live is None:
             return [], [(cluster.name, f"{what}: it can't be read on {member}")]
         wanted, *before = [
-            await configuration.render_shared(lab, other, other.cluster(cluster.name), nodes[0])
-            for other in (lab.topology, *earlier)
+            await configuration.render_shared(deployment, other, other.cluster(cluster.name), nodes[0])
+            for other in (deployment.topology, *earlier)
             if versions_of(cluster.name, [other])
         ]
     except (MachineError, DeadlineExceeded) as error:
         return [], [(cluster.name, f"{what}: {error}")]
     otherwise: Origin = "hand" if seen[member].record else "unknown"
     usage_of = partial(configuration.usage_of_key, cluster)
-    record = read_shared_record(lab.path, cluster.name)
+    record = read_shared_record(deployment.path, cluster.name)
     return list(shared_differences(cluster.name, wanted, before, live, usage_of, otherwise, record)), []

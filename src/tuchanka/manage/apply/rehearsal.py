@@ -4,7 +4,7 @@ from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.machines.systems.debian import lacking_packages
 from tuchanka.manage.apply import bare, copies
 from tuchanka.manage.apply.changes import is_set_up
@@ -24,19 +24,19 @@ async def rehearse(course: Course, plan: Plan, work: Work, progress: Progress) -
     """Go on only where nothing is known against the work.
 
     Raises:
-        LabError: a cluster isn't healthy, would do more than the plan says, or a server is unfit.
+        DeploymentError: a cluster isn't healthy, would do more than the plan says, or a server is unfit.
         InputError: PostgreSQL wouldn't start with the new files.
     """
     if plan.bare or any(step.action in {"equip", "renew"} for step in work.steps):
-        must_have_own_files(course.lab.topology)
+        must_have_own_files(course.deployment.topology)
     for name in work.serving:
         if wrong := await course.problems(name):
             hint = f"apply changes only a healthy cluster: see 'tuchanka status {name}'"
-            raise LabError(wrong[0], where=name, hint=hint)
+            raise DeploymentError(wrong[0], where=name, hint=hint)
     for step in work.steps:
         await _refuse_data(course, plan, step)
     await _refuse_other_passphrase(course, plan, work)
-    if course.lab.topology.on_servers:
+    if course.deployment.topology.on_servers:
         await _try_servers(course, plan, work, progress)
 
     async def try_early(step: Step) -> None:
@@ -59,13 +59,15 @@ def is_tried_late(work: Work) -> bool:
 
 async def try_step(course: Course, step: Step) -> None:
     """Ask PostgreSQL, or the stack, what it would make of a step; nothing is changed."""
-    lab = course.lab
+    deployment = course.deployment
     if step.action == "configure":
-        instance = lab.topology.cluster_of(step.where).instance(step.instance)
-        await try_configuration(lab.machine(step.where), instance, wanted_on(step.where, lab.topology, (), {}).files)
+        instance = deployment.topology.cluster_of(step.where).instance(step.instance)
+        await try_configuration(
+            deployment.machine(step.where), instance, wanted_on(step.where, deployment.topology, (), {}).files
+        )
     elif step.action == "share":
-        cluster = lab.topology.cluster(step.where)
-        await configuration_of(cluster).try_shared(lab, cluster, step.subjects)
+        cluster = deployment.topology.cluster(step.where)
+        await configuration_of(cluster).try_shared(deployment, cluster, step.subjects)
     elif step.action == "restart stack":
         lasting = course.lasting
         cluster = lasting.topology.cluster(step.where)
@@ -75,52 +77,54 @@ async def try_step(course: Course, step: Step) -> None:
 
 async def _refuse_data(course: Course, plan: Plan, step: Step) -> None:
     """Look into the folders that a step is going to fill; a lab's machine that is yet to be made has none."""
-    lab, topology = course.lab, course.lab.topology
+    deployment, topology = course.deployment, course.deployment.topology
 
     def is_there(name: str) -> bool:
         return topology.on_servers or name not in plan.bare
 
-    if step.action == "create" or (step.action == "found" and not is_set_up(lab, topology.cluster(step.where))):
+    if step.action == "create" or (
+        step.action == "found" and not is_set_up(deployment, topology.cluster(step.where))
+    ):
         for instance in topology.cluster(step.where).instances:
             if step.instance in {"", instance.name}:
-                await copies.refuse_occupied(lab, instance, filter(is_there, instance.nodes))
+                await copies.refuse_occupied(deployment, instance, filter(is_there, instance.nodes))
     elif step.action in {"copy", "replace"} and is_there(step.where):
         for instance in instances_on(topology, step.where):
             others = tuple(node for node in instance.nodes if node != step.where and node not in plan.bare)
             if step.instance in {"", instance.name}:
-                await copies.refuse_foreign(lab, instance, step.where, others)
+                await copies.refuse_foreign(deployment, instance, step.where, others)
 
 
 async def _refuse_other_passphrase(course: Course, plan: Plan, work: Work) -> None:
     """What is in a bucket can be read with the first one only."""
-    lab = course.lab
-    now, was = lab.topology.archive, course.topologies[0].archive
+    deployment = course.deployment
+    now, was = deployment.topology.archive, course.topologies[0].archive
     if not (now and was and (now.endpoint, now.port, now.bucket) == (was.endpoint, was.port, was.bucket)):
         return
     if not any(step.action in {"equip", "make"} or SECRETS in step.subjects for step in work.steps):
         return
-    wanted = archive_secrets(lab, now)[SECRETS].content.encode()
-    nodes = [lab.machine(name) for name in plan.asked if name not in {*plan.silent, *plan.bare}]
+    wanted = archive_secrets(deployment, now)[SECRETS].content.encode()
+    nodes = [deployment.machine(name) for name in plan.asked if name not in {*plan.silent, *plan.bare}]
     answers = await together(*(node.run(["sh", "-c", PASSPHRASE_IS], stdin=wanted) for node in nodes))
     if {word for done in answers for word in done.stdout.split()} == {"other"}:
         hint = "write the old one there again, or begin a new archive in another bucket"
         what = "isn't the passphrase that the archive is encrypted with"
-        raise LabError(what, where=now.passphrase_file or str(lab.folder.secrets), hint=hint)
+        raise DeploymentError(what, where=now.passphrase_file or str(deployment.folder.secrets), hint=hint)
 
 
 async def _try_servers(course: Course, plan: Plan, work: Work, progress: Progress) -> None:
     """See that the machines reach each other where they didn't have to before, and that apt has all packages."""
-    lab, topology = course.lab, course.lab.topology
+    deployment, topology = course.deployment, course.deployment.topology
     growing = {step.where for step in work.steps if step.action in {"create", "copy", "regroup", "equip"}}
     growing.update(plan.bare)
     for cluster in topology.clusters:
         machines = [name for name in needed_by(topology, [cluster]) if name not in plan.silent]
         if growing & {cluster.name, *machines}:
             with progress.step("ports", cluster.name):
-                await bare.try_ports(lab, machines, plan.bare)
+                await bare.try_ports(deployment, machines, plan.bare)
 
     async def ask_apt(name: str) -> None:
         with progress.step("apt", name):
-            await lacking_packages(lab.machine(name), bare.needs_of(topology, name).packages)
+            await lacking_packages(deployment.machine(name), bare.needs_of(topology, name).packages)
 
     await together(*map(ask_apt, {*plan.bare, *(step.where for step in work.steps if step.action == "equip")}))

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from tuchanka.cluster.contract.configuration import Part, configuration_of
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.topology.types import Cluster, Fencing, Instance, Topology
 
 Copy = tuple[Instance, str]
@@ -94,10 +94,10 @@ def refuse_unsafe(now: Topology, cluster: Cluster, earlier: Sequence[Topology], 
     """Go on only where the cluster serves all the way, and nothing goes unasked.
 
     Raises:
-        LabError: it wouldn't; the message says what to do instead.
+        DeploymentError: it wouldn't; the message says what to do instead.
     """
     for what, hint in _refusals(now, cluster, earlier, prune=prune):
-        raise LabError(what, where=cluster.name, hint=hint)
+        raise DeploymentError(what, where=cluster.name, hint=hint)
 
 
 def _refusals(

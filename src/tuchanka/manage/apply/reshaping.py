@@ -22,67 +22,67 @@ GIVEN_UP_S = 120
 
 
 async def _found(course: Course, step: Step, change: int, progress: Progress) -> None:
-    await machines.found(course.lab, course.lab.topology.cluster(step.where), change, progress)
+    await machines.found(course.deployment, course.deployment.topology.cluster(step.where), change, progress)
 
 
 async def _replace(course: Course, step: Step, _change: int, progress: Progress) -> None:
-    lab = course.lab
-    cluster = lab.topology.cluster(step.subjects[0])
+    deployment = course.deployment
+    cluster = deployment.topology.cluster(step.subjects[0])
     with progress.step("admit", step.where):
-        await configuration_of(cluster).admit(lab, cluster, step.where)
-    changes.keep_note(lab.path, "cluster", cluster.name, changes.MADE)
-    changes.keep_note(lab.path, "machine", step.where, changes.MADE)
-    await machines.start(lab, cluster, progress)
+        await configuration_of(cluster).admit(deployment, cluster, step.where)
+    changes.keep_note(deployment.path, "cluster", cluster.name, changes.MADE)
+    changes.keep_note(deployment.path, "machine", step.where, changes.MADE)
+    await machines.start(deployment, cluster, progress)
 
 
 async def _create(course: Course, step: Step, change: int, progress: Progress) -> None:
-    lab = course.lab
-    cluster = lab.topology.cluster(step.where)
+    deployment = course.deployment
+    cluster = deployment.topology.cluster(step.where)
     instance = cluster.instance(step.instance)
-    if changes.note(lab.path, "instance", instance.name) == changes.MADE:
+    if changes.note(deployment.path, "instance", instance.name) == changes.MADE:
         return
     with progress.step("create", instance.name):
-        await copies.make_room(lab, instance, change)
-        await configuration_of(cluster).members.make_instance(lab, instance)
-        await together(*(machines.sync(lab.machine(node)) for node in instance.nodes))
-    changes.keep_note(lab.path, "instance", instance.name, changes.MADE)
+        await copies.make_room(deployment, instance, change)
+        await configuration_of(cluster).members.make_instance(deployment, instance)
+        await together(*(machines.sync(deployment.machine(node)) for node in instance.nodes))
+    changes.keep_note(deployment.path, "instance", instance.name, changes.MADE)
 
 
 async def _copy(course: Course, step: Step, _change: int, progress: Progress) -> None:
-    lab = course.lab
-    cluster = lab.topology.cluster_of(step.where)
+    deployment = course.deployment
+    cluster = deployment.topology.cluster_of(step.where)
     instance = cluster.instance(step.instance)
     with progress.step("copy", step.where):
-        await copies.copy_to(lab, instance, step.where, await primary_node(lab, cluster, instance))
+        await copies.copy_to(deployment, instance, step.where, await primary_node(deployment, cluster, instance))
 
 
 async def _regroup(course: Course, step: Step, _change: int, progress: Progress) -> None:
-    lab = course.lab
-    cluster = lab.topology.cluster(step.where)
+    deployment = course.deployment
+    cluster = deployment.topology.cluster(step.where)
     reshape = reshape_of(cluster, course.topologies)
     with progress.step("regroup", cluster.name):
-        await together(*(write_files(node, lab.topology, step.subjects) for node in lab.nodes(cluster)))
-        await configuration_of(cluster).members.regroup(lab, cluster, reshape.coming, reshape.going)
+        await together(*(write_files(node, deployment.topology, step.subjects) for node in deployment.nodes(cluster)))
+        await configuration_of(cluster).members.regroup(deployment, cluster, reshape.coming, reshape.going)
 
 
-async def _answers(lab: Deployment, name: str) -> bool:
+async def _answers(deployment: Deployment, name: str) -> bool:
     try:
-        await lab.machine(name).run(["true"])
+        await deployment.machine(name).run(["true"])
     except (MachineError, DeadlineExceeded):
         return False
     return True
 
 
 async def _leave(course: Course, step: Step, _change: int, progress: Progress) -> None:
-    lab = course.lasting_with(step.where)
-    cluster = lab.topology.cluster_of(step.where)
+    deployment = course.lasting_with(step.where)
+    cluster = deployment.topology.cluster_of(step.where)
     stack = stack_of(cluster)
-    if (await stack.observe(lab, cluster)).node(step.where).stack_running:
-        await (await stack.plan_absence(lab, cluster, step.where)).leave(progress)
+    if (await stack.observe(deployment, cluster)).node(step.where).stack_running:
+        await (await stack.plan_absence(deployment, cluster, step.where)).leave(progress)
         return
     with progress.step("given up", step.where):
         await wait_until(
-            lambda: stack.is_lost(lab, cluster, step.where),
+            lambda: stack.is_lost(deployment, cluster, step.where),
             deadline_s=GIVEN_UP_S,
             interval_s=1,
             what=f"the cluster to give up {step.where}, which can't be asked to leave",
@@ -91,38 +91,40 @@ async def _leave(course: Course, step: Step, _change: int, progress: Progress) -
 
 
 async def _hand_over(course: Course, step: Step, _change: int, progress: Progress) -> None:
-    lab = course.lasting_with(step.where, step.instance)
-    cluster = lab.topology.cluster_of(step.where)
+    deployment = course.lasting_with(step.where, step.instance)
+    cluster = deployment.topology.cluster_of(step.where)
     instance = cluster.instance(step.instance)
-    if await primary_node(lab, cluster, instance) == step.where:
-        await switch_over(lab, cluster, instance, progress, measure=False)
-        await up.wait_healthy(lab, cluster, progress)
+    if await primary_node(deployment, cluster, instance) == step.where:
+        await switch_over(deployment, cluster, instance, progress, measure=False)
+        await up.wait_healthy(deployment, cluster, progress)
 
 
 async def _set_aside(course: Course, step: Step, change: int, progress: Progress) -> None:
-    _, lab = course.last_with(step.where, step.instance)
-    instance = lab.topology.cluster_of(step.where).instance(step.instance)
-    is_half_made = changes.note(lab.path, "instance", instance.name) == changes.BEGUN
+    _, deployment = course.last_with(step.where, step.instance)
+    instance = deployment.topology.cluster_of(step.where).instance(step.instance)
+    is_half_made = changes.note(deployment.path, "instance", instance.name) == changes.BEGUN
     # Whatever is left of it is of no use to a change that would go on making it.
-    changes.keep_note(lab.path, "instance", instance.name, changes.BEGUN if is_half_made else "")
+    changes.keep_note(deployment.path, "instance", instance.name, changes.BEGUN if is_half_made else "")
     with progress.step("set aside", step.where):
-        await configuration_of(lab.topology.cluster_of(step.where)).members.release(lab, instance, step.where)
+        await configuration_of(deployment.topology.cluster_of(step.where)).members.release(
+            deployment, instance, step.where
+        )
         if is_half_made:
-            await pg_ctl.stop(lab.machine(step.where), instance.paths, check=False)
-        await copies.set_aside(lab.machine(step.where), instance.paths, change)
+            await pg_ctl.stop(deployment.machine(step.where), instance.paths, check=False)
+        await copies.set_aside(deployment.machine(step.where), instance.paths, change)
 
 
 async def _retire(course: Course, step: Step, change: int, progress: Progress) -> None:
-    text, lab = course.last_with(step.where)
-    if not lab.made(step.where):
+    text, deployment = course.last_with(step.where)
+    if not deployment.made(step.where):
         return
     with progress.step("retire", step.where) as note:
-        answers = await _answers(lab, step.where)
+        answers = await _answers(deployment, step.where)
         if not answers:
             note("it doesn't answer, and stays as it is")
-        elif lab.topology.is_node(step.where):
-            await machines.retire(lab, step.where, change)
-        await machines.let_go(lab, step.where, text, answers=answers)
+        elif deployment.topology.is_node(step.where):
+            await machines.retire(deployment, step.where, change)
+        await machines.let_go(deployment, step.where, text, answers=answers)
 
 
 STEPS: Mapping[str, Callable[[Course, Step, int, Progress], Awaitable[None]]] = {

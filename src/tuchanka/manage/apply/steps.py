@@ -15,7 +15,7 @@ from typing import Literal
 from tuchanka.cluster.contract.configuration import PARTS, Part, Usage, configuration_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.cluster.deployment.revision import refuse_newer
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply import updates
 from tuchanka.manage.apply.model import Difference, Plan
 from tuchanka.manage.apply.reshape import Reshape, refuse_unsafe, reshape_of, versions_of, what_lasts
@@ -107,7 +107,7 @@ def decide(
     """Return what ``apply`` does about a plan; changes to the ``begun`` topologies haven't ended.
 
     Raises:
-        LabError: it does nothing; the message says what to do instead.
+        DeploymentError: it does nothing; the message says what to do instead.
     """
     for machine, stamp in plan.stamps.items():
         refuse_newer(stamp, machine)
@@ -117,7 +117,7 @@ def decide(
     for cluster in running:
         refuse_unsafe(now, cluster, earlier, prune=prune)
     for obstacle in plan.obstacles:
-        raise LabError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
     if renew:
         return _renewal(plan, now, [cluster.name for cluster in running], renew)
     made = [Step("make", now.name, subjects=plan.bare)] if plan.bare else []
@@ -187,9 +187,9 @@ def _update_steps(
 def _renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[Renewable]) -> Work:
     """Return the work for new passwords or certificates: it is done by itself, and on all machines."""
     if plan.keys or plan.bare or plan.migrations or not clusters:
-        raise LabError("--renew comes with no other change", where=now.source, hint="apply without it first")
+        raise DeploymentError("--renew comes with no other change", where=now.source, hint="apply without it first")
     for machine, why in plan.silent.items():
-        raise LabError(f"has to get them, too: {why}", where=machine, hint="'tuchanka up' brings it back")
+        raise DeploymentError(f"has to get them, too: {why}", where=machine, hint="'tuchanka up' brings it back")
     steps = tuple(Step("renew", now.name, subjects=(str(one),)) for one in dict.fromkeys(what))
     return Work(steps, (), plan.differences, tuple(clusters), tuple(clusters))
 
@@ -210,7 +210,9 @@ def _work(
     serving = tuple(name for name in clusters(disturbing) if name not in plan.idle)
     for name, what in plan.unseen:
         if name in serving:
-            raise LabError(f"apply has to know {what}", where=name, hint="'tuchanka status' shows what is missing")
+            raise DeploymentError(
+                f"apply has to know {what}", where=name, hint="'tuchanka status' shows what is missing"
+            )
     return Work(tuple(steps), tuple(taken), tuple(left), clusters(steps), serving)
 
 
@@ -221,7 +223,7 @@ def _replaced(plan: Plan, now: Topology, running: Sequence[Cluster], earlier: Se
         for name in sorted({*plan.bare}.intersection(*had)):
             if any(keys_of(other, now) for other in earlier):
                 hint = "'tuchanka apply' with the topology as it was applied last brings it back first"
-                raise LabError("has nothing of its part any more", where=name, hint=hint)
+                raise DeploymentError("has nothing of its part any more", where=name, hint=hint)
             yield Step("replace", name, subjects=(cluster.name,))
 
 
@@ -229,7 +231,7 @@ def _reshaped(cluster: Cluster, reshape: Reshape, parts: Mapping[Part, list[Step
     """Yield the steps of a cluster in which something comes or goes."""
     if any(step.action.startswith(("restart", "switchover")) for step in parts["nodes"]):
         what = "a setting needs a restart, and its members change, too"
-        raise LabError(what, where=cluster.name, hint="change the setting with an apply of its own")
+        raise DeploymentError(what, where=cluster.name, hint="change the setting with an apply of its own")
     staying = [(instance, node) for instance, node in reshape.old_copies if node not in reshape.going]
     yield from (Step("leave", node) for node in reshape.going)
     yield from (Step("hand over", node, one.name) for one, node in staying if one not in reshape.old_instances)
@@ -282,11 +284,11 @@ def is_taken(difference: Difference, *, take_over: bool) -> bool:
 def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> None:
     if found := obstacles(was, now, plan.new):
         (key, instead), more = found[0], f" (nor {len(found) - 1} more)" if found[1:] else ""
-        raise LabError(f"apply can't change this key{more}", where=f"{now.source}: {key}", hint=instead)
+        raise DeploymentError(f"apply can't change this key{more}", where=f"{now.source}: {key}", hint=instead)
     gone = sorted(vip.name for _, vip in standby_vips(was) - standby_vips(now))
     if gone and not prune:
         hint = "--prune removes what is no longer wanted"
-        raise LabError(f"clients may still use {' and '.join(gone)}", where=now.source, hint=hint)
+        raise DeploymentError(f"clients may still use {' and '.join(gone)}", where=now.source, hint=hint)
 
 
 def _refuse_conflicts(taken: Sequence[Difference], left: Sequence[Difference]) -> None:
@@ -300,7 +302,7 @@ def _refuse_conflicts(taken: Sequence[Difference], left: Sequence[Difference]) -
         if why := next((text for holds, text in conflicts if holds), ""):
             who = "by hand" if difference.origin == "hand" else "by hand or by an earlier version"
             what = f"{difference.subject} was changed {who}, and {why}"
-            raise LabError(what, where=difference.where, hint=TAKE_OVER)
+            raise DeploymentError(what, where=difference.where, hint=TAKE_OVER)
 
 
 def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -> None:
@@ -318,7 +320,7 @@ def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -
         if difference.origin not in {"topology", "version"}:
             what = f"{difference.subject} isn't as any topology says, so no order of the timeouts is known to be safe"
             hint = "the plan shows it: undo that by hand first" if difference.origin == "hand" else UPDATE_FIRST
-            raise LabError(what, where=difference.where, hint=hint)
+            raise DeploymentError(what, where=difference.where, hint=hint)
 
 
 def _asked_files(
@@ -332,7 +334,7 @@ def _asked_files(
     for machine, paths in plan.asked.items():
         if paths and machine in plan.silent:
             what = "has files that the topology changes, and doesn't answer"
-            raise LabError(what, where=machine, hint="'tuchanka up' brings it back")
+            raise DeploymentError(what, where=machine, hint="'tuchanka up' brings it back")
         serves = {instance.name for instance in instances_on(lasting, machine)}
         usages = {path: usage_of(topology, machine, path) for path in paths}
         found[machine] = {
@@ -343,7 +345,7 @@ def _asked_files(
         for path, usage in found[machine].items():
             comes_along = regroups if usage.of_voters else equips and usage.consequence == "service"
             if usage.activation is None and not comes_along:
-                raise LabError(f"apply can't change {path}", where=machine, hint=ANEW)
+                raise DeploymentError(f"apply can't change {path}", where=machine, hint=ANEW)
         found[machine] |= {
             one.subject: Usage("service")
             for one in taken
@@ -405,7 +407,7 @@ def _instance_steps(
         return
     if primary is None:
         hint = f"'tuchanka up {cluster.name}' starts it as it was, then apply changes it"
-        raise LabError("has no primary", where=instance.name, hint=hint)
+        raise DeploymentError("has no primary", where=instance.name, hint=hint)
     standbys = [node for node in instance.nodes if node != primary]
     lowers = _lowers(instance, differences, primary)
     yield from _share(cluster, differences)
@@ -428,12 +430,12 @@ def _lowers(instance: Instance, differences: Sequence[Difference], primary: str)
     """Say whether the primary has to go first.
 
     Raises:
-        LabError: the standbys have to, too.
+        DeploymentError: the standbys have to, too.
     """
     bound = [difference for difference in differences if difference.subject in AT_LEAST]
     down = [difference.subject for difference in bound if difference.where == primary and difference.direction < 0]
     up = [difference.subject for difference in bound if difference.where != primary and difference.direction > 0]
     if down and up:
         what = f"{up[0]} has to go up on the standbys first, and {down[0]} down on the primary first"
-        raise LabError(what, where=instance.name, hint="raise with one apply, and lower with the next")
+        raise DeploymentError(what, where=instance.name, hint="raise with one apply, and lower with the next")
     return bool(down)

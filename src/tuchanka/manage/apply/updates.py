@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from tuchanka.cluster.contract.configuration import Usage
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply.model import Difference, Plan
 from tuchanka.manage.apply.wanted import PROGRAMS, usage_of
 from tuchanka.topology.types import Topology
@@ -75,9 +75,9 @@ def new_secrets(taken: Iterable[Difference], machine: str) -> tuple[str, ...]:
 
 
 def refuse_mixed_programs(taken: Sequence[Difference], left: Iterable[Difference]) -> None:
-    """Raise ``LabError`` if a machine would keep a program that was edited by hand beside newer ones."""
+    """Raise ``DeploymentError`` if a machine would keep a program that was edited by hand beside newer ones."""
     updated = {difference.where for difference in taken if difference.outdated and difference.kind == "programs"}
     for difference in left:
         if difference.where in updated and difference.subject.startswith(PROGRAMS) and difference.outdated:
             what = f"{difference.subject} was changed by hand, and does not fit the programs of this version"
-            raise LabError(what, where=difference.where, hint="use --take-over; the replaced file is kept")
+            raise DeploymentError(what, where=difference.where, hint="use --take-over; the replaced file is kept")

@@ -29,32 +29,34 @@ def _as_applied(course: Course, machine: str) -> Deployment:
 
 
 async def _give_secrets(course: Course, step: Step, progress: Progress) -> None:
-    lab = _as_applied(course, step.where)
-    secrets = machines.all_secrets(lab, step.where)
-    if lab.topology.is_node(step.where):
-        secrets |= configuration_of(lab.topology.cluster_of(step.where)).secret_files(lab)
+    deployment = _as_applied(course, step.where)
+    secrets = machines.all_secrets(deployment, step.where)
+    if deployment.topology.is_node(step.where):
+        secrets |= configuration_of(deployment.topology.cluster_of(step.where)).secret_files(deployment)
     with progress.step("secrets", step.where):
-        if lab.topology.on_servers:  # the migrations that follow may need new packages
-            needed = bare.needs_of(lab.topology, step.where).packages
-            await add_packages(lab.machine(step.where), await lacking_packages(lab.machine(step.where), needed))
-        await write_files(lab.machine(step.where), lab.topology, step.subjects, secrets)
+        if deployment.topology.on_servers:  # the migrations that follow may need new packages
+            needed = bare.needs_of(deployment.topology, step.where).packages
+            await add_packages(
+                deployment.machine(step.where), await lacking_packages(deployment.machine(step.where), needed)
+            )
+        await write_files(deployment.machine(step.where), deployment.topology, step.subjects, secrets)
 
 
 async def _migrate(course: Course, step: Step, progress: Progress) -> None:
-    lab = next(iter(course.earlier.values()))
-    cluster = lab.topology.cluster(step.where)
+    deployment = next(iter(course.earlier.values()))
+    cluster = deployment.topology.cluster(step.where)
 
     async def write(machine: str, paths: Collection[str]) -> None:
-        await write_files(lab.machine(machine), lab.topology, paths)
+        await write_files(deployment.machine(machine), deployment.topology, paths)
 
-    for migration in await find_migrations(lab, cluster):
+    for migration in await find_migrations(deployment, cluster):
         if migration.title in step.subjects:
-            await migration.run(lab, write, progress)
+            await migration.run(deployment, write, progress)
 
 
 async def _update(course: Course, step: Step, progress: Progress) -> None:
-    lab, name = _as_applied(course, step.where), step.where
-    topology, machine = lab.topology, lab.machine(name)
+    deployment, name = _as_applied(course, step.where), step.where
+    topology, machine = deployment.topology, deployment.machine(name)
     with progress.step("update", name) as note:
         if topology.on_servers:
             await add_packages(machine, await lacking_packages(machine, bare.needs_of(topology, name).packages))
@@ -62,19 +64,19 @@ async def _update(course: Course, step: Step, progress: Progress) -> None:
         await activate(machine, topology, step.subjects)
         if any(usage_of(topology, name, path).activation is None for path in step.subjects):
             configures = any(not path.startswith(PROGRAMS) for path in step.subjects)
-            await _refresh_services(lab, name, restart=configures)
-        pending.mark_done(lab.path, name, step.subjects)
+            await _refresh_services(deployment, name, restart=configures)
+        pending.mark_done(deployment.path, name, step.subjects)
         if course.lasting.topology.is_node(name):
             cluster = course.lasting.topology.cluster_of(name)
             await stack_of(cluster).wait_healthy(course.lasting, cluster, note)
 
 
-async def _refresh_services(lab: Deployment, name: str, *, restart: bool) -> None:
+async def _refresh_services(deployment: Deployment, name: str, *, restart: bool) -> None:
     """Repeat what follows the files at an installation, and have the optional services read their files."""
-    machine = lab.machine(name)
+    machine = deployment.machine(name)
     await machine.run(["systemctl", "daemon-reload"])
-    await machines.prepare(lab.topology, machine)
-    if units := registry.units(lab.topology, name):
+    await machines.prepare(deployment.topology, machine)
+    if units := registry.units(deployment.topology, name):
         await machine.run(["systemctl", "restart" if restart else "start", "--no-block", *units])
 
 
@@ -85,10 +87,10 @@ STEPS: Mapping[str, Callable[[Course, Step, Progress], Awaitable[None]]] = {
 }
 
 
-async def stamp_current(lab: Deployment, plan: Plan) -> Plan:
+async def stamp_current(deployment: Deployment, plan: Plan) -> Plan:
     """Give each older machine on which nothing differs a record of this version, and return the plan after that."""
     differing = {difference.where for difference in plan.differences}
     current = [name for name, stamp in plan.stamps.items() if stamp.revision < REVISION and name not in differing]
     for name in current:
-        await lab.machine(name).put({RECORD: with_record(machine_files(lab.topology, name))[RECORD]})
+        await deployment.machine(name).put({RECORD: with_record(machine_files(deployment.topology, name))[RECORD]})
     return replace(plan, stamps={**plan.stamps, **dict.fromkeys(current, own_stamp())})

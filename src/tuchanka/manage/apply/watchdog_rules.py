@@ -13,7 +13,7 @@ from tuchanka.cluster.deployment.watchdogs import (
     rate_device,
     with_factors,
 )
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply.model import Obstacle, Plan
 from tuchanka.manage.apply.reshape import reshape_of
 from tuchanka.manage.apply.steps import decide
@@ -123,7 +123,7 @@ def find_refusal(plan: Plan, earlier: Sequence[Topology], now: Topology, *, take
         return None
     try:
         decide(plan, earlier[0], now, earlier[1:], take_over=take_over, prune=True)
-    except LabError as error:
+    except DeploymentError as error:
         return Obstacle(error.where, error.what, error.hint)
     return None
 

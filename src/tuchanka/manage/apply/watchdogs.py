@@ -16,11 +16,11 @@ from tuchanka.cluster.deployment.watchdogs import (
     with_factors,
 )
 from tuchanka.cluster.health import problems
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply import watchdog_rules as rules
 from tuchanka.manage.apply.model import Obstacle, Plan
-from tuchanka.manage.apply.plan import plan_lab
+from tuchanka.manage.apply.plan import plan_deployment
 from tuchanka.manage.apply.watchdog_rules import NodeWatchdog
 from tuchanka.manage.operations import watchdog
 from tuchanka.topology.types import Topology
@@ -57,28 +57,35 @@ async def rate_watchdogs(servers: Deployment) -> tuple[NodeWatchdog, ...]:
 
 
 async def survey(
-    lab: Lab | Servers, topology: Topology, *, postpone: bool = False, take_over: bool = False, measure: bool = False
+    deployment: Lab | Servers,
+    topology: Topology,
+    *,
+    postpone: bool = False,
+    take_over: bool = False,
+    measure: bool = False,
 ) -> Survey:
     """Make the plan, on servers with the timeouts that their watchdogs need.
 
     The timeouts stay as they are with ``postpone``, and where changing them would block the rest of the plan.
     ``measure``: new servers are about to be measured, so an earlier failure is no obstacle.
     """
-    if isinstance(lab, Lab):
-        return Survey(topology, await plan_lab(lab, topology))
-    topology = await with_measured_sizes(lab.at(topology))
-    watchdogs = await rate_watchdogs(lab.at(topology))
-    needed = rules.needed_factors(topology, watchdogs, read_record(lab.path).applied)
-    running = {one.name: one.reset_factor for one in lab.topology.clusters if changes.is_set_up(lab, one)}
-    earlier = (lab.topology, *changes.unfinished_topologies(lab))
+    if isinstance(deployment, Lab):
+        return Survey(topology, await plan_deployment(deployment, topology))
+    topology = await with_measured_sizes(deployment.at(topology))
+    watchdogs = await rate_watchdogs(deployment.at(topology))
+    needed = rules.needed_factors(topology, watchdogs, read_record(deployment.path).applied)
+    running = {
+        one.name: one.reset_factor for one in deployment.topology.clusters if changes.is_set_up(deployment, one)
+    }
+    earlier = (deployment.topology, *changes.unfinished_topologies(deployment))
     wanted = with_factors(topology, rules.next_factors(topology, needed, earlier, running, postpone=postpone))
     held = with_factors(topology, rules.next_factors(topology, needed, earlier, running, postpone=True))
-    plan, refusal = await plan_lab(lab, wanted), None
+    plan, refusal = await plan_deployment(deployment, wanted), None
     if wanted != held:
         refusal = rules.find_refusal(plan, earlier, wanted, take_over=take_over)
-        replaces_a_server = any(lab.topology.has_machine(name) for name in plan.bare)
+        replaces_a_server = any(deployment.topology.has_machine(name) for name in plan.bare)
         if refusal or replaces_a_server:
-            wanted, plan = held, await plan_lab(lab, held)
+            wanted, plan = held, await plan_deployment(deployment, held)
     obstacles, warnings = list[Obstacle](), list[Obstacle]()
     for rated in watchdogs:
         is_bare = rated.node in plan.bare
@@ -106,23 +113,23 @@ async def plan_measurement(servers: Deployment, node: str) -> Absence:
     """Return how a standby's node leaves its cluster for a measurement; nothing is changed.
 
     Raises:
-        LabError: the cluster can't spare the node, or its watchdog can't be measured.
+        DeploymentError: the cluster can't spare the node, or its watchdog can't be measured.
     """
     cluster = servers.topology.cluster_of(node)
     if not rules.uses_watchdogs(cluster):
-        raise LabError(f"{cluster.name} uses no watchdog", where=node, hint="there is nothing to measure")
+        raise DeploymentError(f"{cluster.name} uses no watchdog", where=node, hint="there is nothing to measure")
     state = await servers.stack_of(cluster).observe(servers, cluster)
     for instance in state.instances:
         if instance.primary == node:
             hint = f"run 'tuchanka switchover {instance.name}' first"
-            raise LabError(f"has the primary of {instance.name}", where=node, hint=hint)
+            raise DeploymentError(f"has the primary of {instance.name}", where=node, hint=hint)
     if wrong := problems(state, cluster):
-        raise LabError(wrong[0], where=cluster.name, hint="a node is reset only in a healthy cluster")
+        raise DeploymentError(wrong[0], where=cluster.name, hint="a node is reset only in a healthy cluster")
     device = await watchdog.identify(servers.machine(node))
     if device is None:
-        raise LabError("has no /dev/watchdog", where=node, hint="load its driver, also on boot")
+        raise DeploymentError("has no /dev/watchdog", where=node, hint="load its driver, also on boot")
     for conflict in rules.find_holders(node, device):
-        raise LabError(conflict.what, where=node, hint=conflict.hint)
+        raise DeploymentError(conflict.what, where=node, hint=conflict.hint)
     return await servers.stack_of(cluster).plan_absence(servers, cluster, node)
 
 
@@ -141,7 +148,7 @@ async def measure_standby(servers: Deployment, node: str, absence: Absence, prog
     await absence.leave(progress)
     try:
         measurement = await measure_server(servers, node, progress)
-    except LabError:  # the server runs
+    except DeploymentError:  # the server runs
         await rejoin()
         raise
     await rejoin()

@@ -62,13 +62,13 @@ def sources_of(topology: Topology) -> Iterator[Source]:
     yield from (Source(local, remote, options) for local, remote, options in others if local)
 
 
-async def borrow_missing(lab: Deployment) -> None:
+async def borrow_missing(deployment: Deployment) -> None:
     """Make each missing file of the deployment's topology readable by ``own_files``, if a node that answers has it.
 
     Where the nodes differ, the newest content counts: a colleague may have begun to replace it.
     """
-    missing = own_files.missing_files(lab.topology)
-    if not (sources := {source for source in sources_of(lab.topology) if source.local in missing}):
+    missing = own_files.missing_files(deployment.topology)
+    if not (sources := {source for source in sources_of(deployment.topology) if source.local in missing}):
         return
 
     async def read(node: Node) -> list[str]:
@@ -77,7 +77,9 @@ async def borrow_missing(lab: Deployment) -> None:
         argv = ["sh", "-c", READ, "read-secrets", *sorted({source.remote for source in sources})]
         return (await node.execute(argv, b"", None, GET_S))[1].decode().splitlines()
 
-    answers, _ = await apart(*(read(node) for cluster in lab.topology.clusters for node in lab.nodes(cluster)))
+    answers, _ = await apart(
+        *(read(node) for cluster in deployment.topology.clusters for node in deployment.nodes(cluster))
+    )
     found = [line.split(" ") for lines in answers for line in lines]
     for remote, _, content in sorted(found, key=lambda words: int(words[1])):
         for source in sources:

@@ -47,13 +47,13 @@ def account_files(accounts: Accounts) -> dict[str, File]:
 # --- What a node needs of the archive beside rendered files
 
 
-def archive_secrets(lab: Deployment, archive: Archive) -> dict[str, File]:
+def archive_secrets(deployment: Deployment, archive: Archive) -> dict[str, File]:
     """Return path → file of what the topology doesn't say: keys, the passphrase, the user's certificates.
 
     Raises:
         InputError: a file that the topology names can't be used.
     """
-    secrets = lab.secrets().services
+    secrets = deployment.secrets().services
     passphrase = password_in(Path(archive.passphrase_file)) if archive.passphrase_file else secrets[PASSPHRASE]
     if archive.store is not None:
         return secrets_conf(key=store.ACCESS_KEY, key_secret=secrets[store.SECRET], passphrase=passphrase)
@@ -91,15 +91,17 @@ async def install(lab: Lab, machine: Machine) -> None:
     await come_to_rest(machine)
 
 
-async def put_in_place(lab: Deployment, machine: Node) -> None:
+async def put_in_place(deployment: Deployment, machine: Node) -> None:
     """Give a machine that has its packages, and runs no cluster, every file and secret of its part."""
-    await machine.put(with_record(machine_files(lab.topology, machine.name)) | all_secrets(lab, machine.name))
-    await prepare_node(lab, machine)
-    await prepare(lab.topology, machine)
-    if lab.topology.on_servers:  # which aren't booted for it
+    await machine.put(
+        with_record(machine_files(deployment.topology, machine.name)) | all_secrets(deployment, machine.name)
+    )
+    await prepare_node(deployment, machine)
+    await prepare(deployment.topology, machine)
+    if deployment.topology.on_servers:  # which aren't booted for it
         await machine.run(["systemctl", "daemon-reload"])
-    for stack in stacks_of(lab.topology):
-        await stack.install(lab, machine)
+    for stack in stacks_of(deployment.topology):
+        await stack.install(deployment, machine)
 
 
 async def prepare(topology: Topology, machine: Node) -> None:
@@ -109,9 +111,11 @@ async def prepare(topology: Topology, machine: Node) -> None:
     await machine.run(["sh", "-e"], stdin=finish(topology, machine.name).encode())
 
 
-def all_secrets(lab: Deployment, name: str) -> dict[str, File]:
+def all_secrets(deployment: Deployment, name: str) -> dict[str, File]:
     """Return path → file of a machine's secrets and certificates, but for those of its stack."""
-    return service_files(lab, name) | (secret_files(lab, name) if lab.topology.is_node(name) else {})
+    return service_files(deployment, name) | (
+        secret_files(deployment, name) if deployment.topology.is_node(name) else {}
+    )
 
 
 def finish(topology: Topology, name: str) -> str:
@@ -129,41 +133,41 @@ def finish(topology: Topology, name: str) -> str:
     return "\n".join([*lines, ""])
 
 
-def service_files(lab: Deployment, name: str) -> dict[str, File]:
+def service_files(deployment: Deployment, name: str) -> dict[str, File]:
     """Return path → file of a machine's secrets and certificates for services."""
-    topology = lab.topology
-    files = registry.secret_files(topology, name, lab.secrets().services)
+    topology = deployment.topology
+    files = registry.secret_files(topology, name, deployment.secrets().services)
     certified = registry.certified(topology)
     if certified and (topology.is_node(name) or not topology.on_servers):
-        files |= authority_files(lab.folder, topology)
+        files |= authority_files(deployment.folder, topology)
     if name in certified:
-        files |= certificate_files(lab.folder, topology, topology.machine(name))
+        files |= certificate_files(deployment.folder, topology, topology.machine(name))
     return files
 
 
-def secret_files(lab: Deployment, node: str) -> dict[str, File]:
+def secret_files(deployment: Deployment, node: str) -> dict[str, File]:
     """Return path → file of a node's secrets."""
-    return replicator_files(lab.secrets().replication) | given_secrets(lab, node)
+    return replicator_files(deployment.secrets().replication) | given_secrets(deployment, node)
 
 
-def given_secrets(lab: Deployment, node: str) -> dict[str, File]:
+def given_secrets(deployment: Deployment, node: str) -> dict[str, File]:
     """Return those that may come from files which the topology names."""
-    cluster, archive = lab.topology.cluster_of(node), lab.topology.archive
+    cluster, archive = deployment.topology.cluster_of(node), deployment.topology.archive
     return (
-        blueprint_of(cluster.stack).fencing_files(cluster, node, device_passwords(lab, cluster))
-        | account_files(lab.topology.accounts)
-        | (archive_secrets(lab, archive) if archive and archived_here(cluster, node) else {})
+        blueprint_of(cluster.stack).fencing_files(cluster, node, device_passwords(deployment, cluster))
+        | account_files(deployment.topology.accounts)
+        | (archive_secrets(deployment, archive) if archive and archived_here(cluster, node) else {})
     )
 
 
-def device_passwords(lab: Deployment, cluster: Cluster) -> dict[str, str]:
+def device_passwords(deployment: Deployment, cluster: Cluster) -> dict[str, str]:
     """Return node → the password of its fencing device, of those that have one.
 
     Raises:
         InputError: a password's file can't be read, or isn't one line.
     """
     devices = cluster.fencing.devices
-    virtual = {device.node: lab.machine(device.node) for device in devices if device.bmc}
+    virtual = {device.node: deployment.machine(device.node) for device in devices if device.bmc}
     of_bmcs = {node: machine.bmc_password() for node, machine in virtual.items() if isinstance(machine, Bmc)}
     return of_bmcs | {one.node: password_in(Path(one.password_file)) for one in devices if one.password_file}
 

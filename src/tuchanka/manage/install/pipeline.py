@@ -10,7 +10,7 @@ from tuchanka.cluster.deployment.folder import STAGES, topology_at
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.revision import stamp_folder
-from tuchanka.errors import InputError, LabError, UnknownName
+from tuchanka.errors import DeploymentError, InputError, UnknownName
 from tuchanka.machines.base import Machine, OwnClock, RunningSnapshots, come_to_rest, make_ready
 from tuchanka.machines.providers.images import all_there
 from tuchanka.manage.install import machines, renewal
@@ -152,7 +152,7 @@ def rollback_targets(lab: Lab, name: str) -> dict[str, str]:
 
     Raises:
         UnknownName: no machine, or not every machine of then, has it.
-        LabError: a cluster that was made later couldn't do without what goes back.
+        DeploymentError: a cluster that was made later couldn't do without what goes back.
     """
     later = made_later(lab, name)
     if later:
@@ -180,7 +180,7 @@ def _must_do_without(lab: Lab, name: str, later: Iterable[Cluster]) -> None:
     changed = before is not None and any(before.cluster(one.name) != one for one in later)
     if shared or changed:
         why = f"{', '.join(shared)} would forget what it keeps for it" if shared else "it was upgraded since"
-        raise LabError(
+        raise DeploymentError(
             f"{names} was made after the snapshot {name!r}, and {why}",
             where=str(lab.path),
             hint="build a lab of its own for one of them ('--lab'), or go back to a later snapshot",
@@ -201,12 +201,12 @@ def refuse_taken(lab: Lab, name: str) -> list[Machine]:
     """Return the machines that are made, if none of them has a snapshot of that name.
 
     Raises:
-        LabError: there is none yet.
+        DeploymentError: there is none yet.
         InputError: one has.
     """
     made = [lab.machine(name) for name in _names(lab) if lab.made(name)]
     if not made:
-        raise LabError("no machine is made yet", where=str(lab.path), hint="make them with 'tuchanka up'")
+        raise DeploymentError("no machine is made yet", where=str(lab.path), hint="make them with 'tuchanka up'")
     taken = [machine.name for machine in made if name in machine.snapshots()]
     if taken or name in STAGES:
         raise InputError(f"there is a snapshot {name!r} already", where=", ".join(taken), hint="choose another name")

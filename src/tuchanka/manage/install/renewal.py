@@ -13,7 +13,7 @@ from tuchanka.cluster.contract.stack import stacks_of
 from tuchanka.cluster.deployment.model import Deployment, needed_by
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.secrets import OF_ALL, certificate_files, ensure_secrets, forget_certificates
-from tuchanka.errors import LabError, TuchankaError
+from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.files import File, write_atomically
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.services import heartbeat, registry
@@ -32,111 +32,115 @@ class Renewable(StrEnum):
     CERTIFICATES = "certificates"
 
 
-def _owed(lab: Deployment, what: Renewable) -> Path:
+def _owed(deployment: Deployment, what: Renewable) -> Path:
     """Return the folder with a file for each machine that owes it; it is there once that was renewed."""
-    return lab.folder.secrets / f"owed-{what}"
+    return deployment.folder.secrets / f"owed-{what}"
 
 
-def _owing(lab: Deployment, what: Renewable, names: Collection[str]) -> list[str]:
-    return [name for name in names if (_owed(lab, what) / name).exists()]
+def _owing(deployment: Deployment, what: Renewable, names: Collection[str]) -> list[str]:
+    return [name for name in names if (_owed(deployment, what) / name).exists()]
 
 
-def _mark(lab: Deployment, what: Renewable, names: Collection[str]) -> None:
-    _owed(lab, what).mkdir(exist_ok=True)
+def _mark(deployment: Deployment, what: Renewable, names: Collection[str]) -> None:
+    _owed(deployment, what).mkdir(exist_ok=True)
     for name in names:
-        write_atomically(_owed(lab, what) / name, "")
+        write_atomically(_owed(deployment, what) / name, "")
 
 
-def went_back(lab: Deployment, machine: str) -> None:
+def went_back(deployment: Deployment, machine: str) -> None:
     """Note that a machine is as it was earlier, and may have old ones."""
     for what in Renewable:
-        if _owed(lab, what).exists():
-            _mark(lab, what, [machine])
+        if _owed(deployment, what).exists():
+            _mark(deployment, what, [machine])
 
 
-def renew(lab: Deployment, what: Renewable) -> None:
+def renew(deployment: Deployment, what: Renewable) -> None:
     """Make new ones, and have all machines owe them."""
-    machines = [machine.name for machine in lab.topology.machines]
-    _mark(lab, what, [name for name in machines if lab.made(name)])
+    machines = [machine.name for machine in deployment.topology.machines]
+    _mark(deployment, what, [name for name in machines if deployment.made(name)])
     if what is Renewable.CERTIFICATES:
-        forget_certificates(lab.folder, [*machines, *(file.stem for file in lab.folder.secrets.glob("role-*.pem"))])
+        forget_certificates(
+            deployment.folder, [*machines, *(file.stem for file in deployment.folder.secrets.glob("role-*.pem"))]
+        )
     else:
-        of_stacks = (name for stack in stacks_of(lab.topology) for name in stack.secrets)
-        ensure_secrets(lab.folder, (), anew=(*OF_ALL, heartbeat.PASSWORD, *of_stacks))
+        of_stacks = (name for stack in stacks_of(deployment.topology) for name in stack.secrets)
+        ensure_secrets(deployment.folder, (), anew=(*OF_ALL, heartbeat.PASSWORD, *of_stacks))
 
 
 async def catch_up(
-    lab: Deployment, cluster: Cluster, progress: Progress, wake: Collection[str] = ()
+    deployment: Deployment, cluster: Cluster, progress: Progress, wake: Collection[str] = ()
 ) -> list[TuchankaError]:
     """Put in force what the cluster's machines owe, and return why some go on owing it: they may be lost for good.
 
     Each is shown as a failed step. Those to ``wake`` are switched on for it. A cluster that lacks a primary gets
     nothing yet, and no node gets new passwords until every running node can take them.
     """
-    nodes = _owing(lab, Renewable.PASSWORDS, [node.name for node in cluster.nodes])
-    certified = _owing(lab, Renewable.CERTIFICATES, needed_by(lab.topology, [cluster]))
+    nodes = _owing(deployment, Renewable.PASSWORDS, [node.name for node in cluster.nodes])
+    certified = _owing(deployment, Renewable.CERTIFICATES, needed_by(deployment.topology, [cluster]))
     if not (nodes or certified):
         return []
-    state = await lab.stack_of(cluster).observe(lab, cluster)
+    state = await deployment.stack_of(cluster).observe(deployment, cluster)
     primaries = {instance.name: primary for instance in state.instances if (primary := instance.primary)}
     if len(primaries) < len(cluster.instances):
-        return [LabError("lacks a primary", where=cluster.name)]
-    await together(*(make_ready(lab.machine(name)) for name in {*nodes, *certified} if name in wake))
-    _, failed = await apart(*(_certify(lab, name, progress) for name in certified))
+        return [DeploymentError("lacks a primary", where=cluster.name)]
+    await together(*(make_ready(deployment.machine(name)) for name in {*nodes, *certified} if name in wake))
+    _, failed = await apart(*(_certify(deployment, name, progress) for name in certified))
     # A running node that keeps the old key while the others load the new key is cut off from them.
     members = {node.name for node in state.nodes if node.online or node.stack_running} & {*nodes}
-    staged, silent = await apart(*(_stage_passwords(lab, name, progress) for name in nodes))
+    staged, silent = await apart(*(_stage_passwords(deployment, name, progress) for name in nodes))
     if not members <= {*staged}:
         return [*failed, *silent]
-    given, refused = await apart(*(_switch_passwords(lab, name) for name in staged))
+    given, refused = await apart(*(_switch_passwords(deployment, name) for name in staged))
     silent += refused
     if given and members <= {*given}:
         with progress.step("passwords", cluster.name):
             for instance in cluster.instances:
-                await set_passwords(lab, instance, primaries[instance.name])
-            await configuration_of(cluster).take_secrets(lab, cluster)
+                await set_passwords(deployment, instance, primaries[instance.name])
+            await configuration_of(cluster).take_secrets(deployment, cluster)
         for name in given:
-            (_owed(lab, Renewable.PASSWORDS) / name).unlink()
+            (_owed(deployment, Renewable.PASSWORDS) / name).unlink()
     return [*failed, *silent]
 
 
-async def complete(lab: Deployment, cluster: Cluster, progress: Progress, wake: Collection[str] = ()) -> None:
+async def complete(deployment: Deployment, cluster: Cluster, progress: Progress, wake: Collection[str] = ()) -> None:
     """Catch up where all machines are there.
 
     Raises:
         TuchankaError: one goes on owing something.
     """
-    for failure in await catch_up(lab, cluster, progress, wake):
+    for failure in await catch_up(deployment, cluster, progress, wake):
         raise failure
 
 
-async def _certify(lab: Deployment, name: str, progress: Progress) -> None:
-    topology = lab.topology
+async def _certify(deployment: Deployment, name: str, progress: Progress) -> None:
+    topology = deployment.topology
     if name in registry.certified(topology):
         with progress.step("certify", name):
-            await _replace(lab.machine(name), certificate_files(lab.folder, topology, topology.machine(name)))
-            await lab.machine(name).run(["sh", "-ec", registry.recertify(topology, name)], timeout=RELOAD_S)
-    (_owed(lab, Renewable.CERTIFICATES) / name).unlink(missing_ok=True)
+            await _replace(
+                deployment.machine(name), certificate_files(deployment.folder, topology, topology.machine(name))
+            )
+            await deployment.machine(name).run(["sh", "-ec", registry.recertify(topology, name)], timeout=RELOAD_S)
+    (_owed(deployment, Renewable.CERTIFICATES) / name).unlink(missing_ok=True)
 
 
-async def _stage_passwords(lab: Deployment, node: str, progress: Progress) -> str:
+async def _stage_passwords(deployment: Deployment, node: str, progress: Progress) -> str:
     """Put a node's new files beside its old files, and return its name."""
     with progress.step("passwords", node):
-        await _stage(lab.machine(node), password_files(lab, node))
+        await _stage(deployment.machine(node), password_files(deployment, node))
     return node
 
 
-async def _switch_passwords(lab: Deployment, node: str) -> str:
+async def _switch_passwords(deployment: Deployment, node: str) -> str:
     """Replace a node's files by the staged files, and return its name."""
-    await _switch(lab.machine(node), password_files(lab, node))
+    await _switch(deployment.machine(node), password_files(deployment, node))
     return node
 
 
-async def before_setup(lab: Deployment, cluster: Cluster) -> None:
+async def before_setup(deployment: Deployment, cluster: Cluster) -> None:
     """Give nodes that were installed with older passwords those that their instances are about to be made with."""
-    for name in _owing(lab, Renewable.PASSWORDS, [node.name for node in cluster.nodes]):
-        await make_ready(lab.machine(name))
-        await _replace(lab.machine(name), password_files(lab, name))
+    for name in _owing(deployment, Renewable.PASSWORDS, [node.name for node in cluster.nodes]):
+        await make_ready(deployment.machine(name))
+        await _replace(deployment.machine(name), password_files(deployment, name))
 
 
 async def _replace(machine: Node, files: Mapping[str, File]) -> None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Completed, Node
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.definitions import make_database
@@ -350,17 +350,17 @@ class Copied:
     whole: bool
 
 
-async def copy_anew(lab: Deployment, move: Move, publisher: Side, subscriber: Side, note: Note) -> Known:
+async def copy_anew(deployment: Deployment, move: Move, publisher: Side, subscriber: Side, note: Note) -> Known:
     """Replace the subscriber's databases by empty ones with the same structure, and begin to copy the contents.
 
     ``note`` is told whom it waits for. Returns what both sides have beside their databases then.
 
     Raises:
         CommandFailed: the structure can't be made there; psql's line says why.
-        LabError: the subscriber's databases have clients of their own.
+        DeploymentError: the subscriber's databases have clients of their own.
     """
-    await let_in(lab, publisher, subscriber)
-    await let_in(lab, subscriber, publisher)
+    await let_in(deployment, publisher, subscriber)
+    await let_in(deployment, subscriber, publisher)
     for one in move.databases:
         await psql(publisher.machine, publisher.port, let_replicate(one))
     of_source, made = await make_alike(publisher, subscriber, move)
@@ -387,7 +387,7 @@ async def make_alike(serving: Side, following: Side, move: Move) -> tuple[Global
     Returns what the serving side has, and what became of it; a step that failed is among what is ``kept``.
 
     Raises:
-        LabError: see ``alike``.
+        DeploymentError: see ``alike``.
     """
     theirs, ours = await together(read_globals(serving), read_globals(following))
     found = alike(theirs, ours, move.known or Known(), whole=move.upgrades)
@@ -406,16 +406,16 @@ async def remove_followers(side: Side, databases: Collection[str]) -> None:
     """Remove the databases where they follow others.
 
     Raises:
-        LabError: one still feeds others, serves, or was opened by somebody, and may have what the other side lacks.
+        DeploymentError: one still feeds others, serves, or was opened by somebody, and may have what the other side lacks.
             Nothing is removed.
     """
     if fed := (await psql(side.machine, side.port, sql.fed_by(databases))).stdout.splitlines():
         hint = "let those subscribers follow the other side, or drop their subscriptions"
-        raise LabError(f"still feeds others, by {', '.join(fed)}", where=side.name, hint=hint)
+        raise DeploymentError(f"still feeds others, by {', '.join(fed)}", where=side.name, hint=hint)
     if served := (await psql(side.machine, side.port, not_following(databases))).stdout.splitlines():
         what = f"lets clients into {', '.join(served)}, and what they wrote would be lost"
         hint = f"save that; then, in psql: alter database … connection limit 0; alter database … set {FOLLOWS} = on"
-        raise LabError(what, where=side.name, hint=hint)
+        raise DeploymentError(what, where=side.name, hint=hint)
     await remove(side, databases)
 
 
@@ -469,7 +469,7 @@ async def wait_copied(
     """Wait until every table is copied and follows; ``broken`` says why that can't be any more, or nothing.
 
     Raises:
-        LabError: it is broken.
+        DeploymentError: it is broken.
         DeadlineExceeded: nothing has moved for ``STILL_S``, and nobody was waited for.
     """
     last, since = (0, 0), time.monotonic()
@@ -483,7 +483,7 @@ async def wait_copied(
         if (left, copied) != last:
             last, since = (left, copied), time.monotonic()
         elif why := await broken():
-            raise LabError(why, where=subscriber.name)
+            raise DeploymentError(why, where=subscriber.name)
         elif others := await blockers(publisher):
             since = time.monotonic()
             note(f"{total - left} of {total} tables, waits for {others}")

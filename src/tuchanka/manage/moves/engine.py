@@ -8,7 +8,7 @@ from functools import partial
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, TuchankaError
+from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.copying import (
@@ -66,9 +66,9 @@ class Handed:
     differences: tuple[Difference, ...]
 
 
-async def sides(lab: Deployment, move: Move) -> tuple[Side, Side]:
+async def sides(deployment: Deployment, move: Move) -> tuple[Side, Side]:
     """Return the side that serves, and the one that follows."""
-    serving, following = await together(side_of(lab, move.serving), side_of(lab, move.following))
+    serving, following = await together(side_of(deployment, move.serving), side_of(deployment, move.following))
     return serving, following
 
 
@@ -104,9 +104,9 @@ class Standing:
     delay_s: float | None = None
 
 
-async def standing(lab: Deployment, move: Move) -> Standing:
+async def standing(deployment: Deployment, move: Move) -> Standing:
     """Look at both sides."""
-    publisher, subscriber = await sides(lab, move)
+    publisher, subscriber = await sides(deployment, move)
     wrong = await broken(move, publisher, subscriber)
     if wrong:
         return Standing(move, wrong, 0, 0, 0)
@@ -131,7 +131,7 @@ async def _delay(publisher: Side, subscriber: Side, database: str) -> float | No
         return round(time.monotonic() - began, 3)
 
 
-async def follow(lab: Deployment, move: Move, progress: Progress) -> Move:
+async def follow(deployment: Deployment, move: Move, progress: Progress) -> Move:
     """Wait until the other side has everything and follows; copies anew where there is no other way.
 
     Raises:
@@ -140,139 +140,139 @@ async def follow(lab: Deployment, move: Move, progress: Progress) -> Move:
     failing = 0.0
     with progress.step("copy", f"→ {move.following}") as note:
         while True:
-            began, before = time.monotonic(), await _timelines(lab, move)
+            began, before = time.monotonic(), await _timelines(deployment, move)
             try:
-                return await _follow(lab, move, note)
+                return await _follow(deployment, move, note)
             except TuchankaError as error:
                 # A failover is under way, or was just now: then the primaries are others, and the copy begins anew.
                 failing = 0.0 if time.monotonic() - began > paced(FAILOVER_S) else failing or began
                 if failing and time.monotonic() - failing > paced(FAILOVER_S):
                     raise
-                if not await _disturbed(lab, record.find(lab.path, move.name), before):
+                if not await _disturbed(deployment, record.find(deployment.path, move.name), before):
                     raise
                 note(error.what)
                 await asyncio.sleep(RETRY_S)
-            move = record.find(lab.path, move.name)
+            move = record.find(deployment.path, move.name)
 
 
-async def _timelines(lab: Deployment, move: Move) -> tuple[int, ...] | None:
+async def _timelines(deployment: Deployment, move: Move) -> tuple[int, ...] | None:
     try:
-        return tuple(one.timeline for one in await sides(lab, move))
+        return tuple(one.timeline for one in await sides(deployment, move))
     except TuchankaError:
         return None
 
 
-async def _disturbed(lab: Deployment, move: Move, before: tuple[int, ...] | None) -> bool:
+async def _disturbed(deployment: Deployment, move: Move, before: tuple[int, ...] | None) -> bool:
     """Say whether a copy that failed may do better now. One that couldn't begin between the same servers won't."""
-    now = await _timelines(lab, move)
+    now = await _timelines(deployment, move)
     if now is None or now != before:
         return True
     try:
-        return bool(move.timelines and await broken(move, *await sides(lab, move)))
+        return bool(move.timelines and await broken(move, *await sides(deployment, move)))
     except TuchankaError:
         return True
 
 
-async def _follow(lab: Deployment, move: Move, note: Note) -> Move:
-    publisher, subscriber = await sides(lab, move)
+async def _follow(deployment: Deployment, move: Move, note: Note) -> Move:
+    publisher, subscriber = await sides(deployment, move)
     why = await broken(move, publisher, subscriber)
     if why:
         note(f"starts again: {why}")
         move = replace(move, state="copying", timelines={})
-        record.write(lab.path, move)
+        record.write(deployment.path, move)
         await must_serve(publisher, move)
-        known = await copy_anew(lab, move, publisher, subscriber, note)
-        move = _begun(lab, replace(move, known=known), publisher, subscriber)
+        known = await copy_anew(deployment, move, publisher, subscriber, note)
+        move = _begun(deployment, replace(move, known=known), publisher, subscriber)
     try:
         why_not = partial(broken, move, publisher, subscriber)
         await wait_copied(publisher, subscriber, move.databases, note, why_not)
     except DeadlineExceeded:
-        record.write(lab.path, replace(move, timelines={}))  # the next call begins anew
+        record.write(deployment.path, replace(move, timelines={}))  # the next call begins anew
         raise
-    if why := await broken(move, *await sides(lab, move)):
-        raise LabError(why, where=move.name)
+    if why := await broken(move, *await sides(deployment, move)):
+        raise DeploymentError(why, where=move.name)
     move = replace(move, state="following")
-    record.write(lab.path, move)
+    record.write(deployment.path, move)
     return move
 
 
-async def begun(lab: Deployment, move: Move) -> Move:
+async def begun(deployment: Deployment, move: Move) -> Move:
     """Keep that a copy was begun between the two primaries that there are now, and return the move so."""
-    return _begun(lab, move, *await sides(lab, move))
+    return _begun(deployment, move, *await sides(deployment, move))
 
 
-def _begun(lab: Deployment, move: Move, publisher: Side, subscriber: Side) -> Move:
+def _begun(deployment: Deployment, move: Move, publisher: Side, subscriber: Side) -> Move:
     move = replace(move, timelines={one.name: one.timeline for one in (publisher, subscriber)})
-    record.write(lab.path, move)
+    record.write(deployment.path, move)
     return move
 
 
-async def settle(lab: Deployment, move: Move) -> Move:
+async def settle(deployment: Deployment, move: Move) -> Move:
     """Bring a hand-over to its end that was interrupted: the side whose databases were opened has them."""
     if move.state == "handing over":
-        old, new = await sides(lab, move)
+        old, new = await sides(deployment, move)
         if await opened(new, move):
-            return await turn_round(lab, move, old, new)
-        await take_back(lab, move)
+            return await turn_round(deployment, move, old, new)
+        await take_back(deployment, move)
         move = replace(move, state="following", turned=None)
-        record.write(lab.path, move)
-    return await with_marks(lab, move)
+        record.write(deployment.path, move)
+    return await with_marks(deployment, move)
 
 
-async def with_marks(lab: Deployment, move: Move) -> Move:
+async def with_marks(deployment: Deployment, move: Move) -> Move:
     """Return the move as today's version keeps it; what an older one has begun gets what it lacks."""
     if move.known is not None:
         return move
-    following = await side_of(lab, move.following)
+    following = await side_of(deployment, move.following)
     there = (await psql(following.machine, following.port, "select datname from pg_database;\n")).stdout.splitlines()
     marks = let_follow([one for one in move.databases if one in there])
     await psql(following.machine, following.port, marks)
     move = replace(move, known=Known())
-    record.write(lab.path, move)
+    record.write(deployment.path, move)
     return move
 
 
-async def take_back(lab: Deployment, move: Move) -> None:
+async def take_back(deployment: Deployment, move: Move) -> None:
     """Open the databases again where they were before a hand-over that came to nothing."""
-    old = await side_of(lab, move.serving)
+    old = await side_of(deployment, move.serving)
     await psql(old.machine, old.port, sql.limit(move.limits.items()))
     await wake_jobs(old, move.jobs)
     # Where the server has gone, its slots have too, or the next hand-over drops them.
     with suppress(TuchankaError):
-        new = await side_of(lab, move.following)
+        new = await side_of(deployment, move.following)
         await psql(new.machine, new.port, let_follow(move.databases))
         await forget_slots(new, move.databases)
         for database in move.databases:
             await silence(new, database)
 
 
-async def ready(lab: Deployment, move: Move) -> tuple[Side, Side]:
+async def ready(deployment: Deployment, move: Move) -> tuple[Side, Side]:
     """Return the side that serves, and the one that can take over from it.
 
     Raises:
-        LabError: it can't: it doesn't follow.
+        DeploymentError: it can't: it doesn't follow.
     """
-    old, new = await sides(lab, move)
+    old, new = await sides(deployment, move)
     why = await broken(move, old, new)
     if not why:
         copied = await tables(new, move.databases)
         if move.state == "copying" or not copied.whole:
             why = f"{copied.left} tables are not copied yet" if copied.left else "the copy isn't complete yet"
     if why:
-        raise LabError(why, where=move.name, hint=f"'tuchanka move start {move.name}' copies what is missing")
+        raise DeploymentError(why, where=move.name, hint=f"'tuchanka move start {move.name}' copies what is missing")
     return old, new
 
 
-async def prepare(lab: Deployment, move: Move, old: Side, new: Side, progress: Progress) -> Move:
+async def prepare(deployment: Deployment, move: Move, old: Side, new: Side, progress: Progress) -> Move:
     """Do what a hand-over needs and can be done while the old side serves; return the move as it is then.
 
     Raises:
-        LabError: the new side could not serve.
+        DeploymentError: the new side could not serve.
     """
     with progress.step("prepare", new.name) as note:
         limits = await databases_of(old)
         if gone := sorted({*move.databases} - limits.keys()):
-            raise LabError(f"{old.name} no longer has it, or allows no connections", where=gone[0])
+            raise DeploymentError(f"{old.name} no longer has it, or allows no connections", where=gone[0])
         if move.upgrades:
             async with session(old.machine, old.port, "postgres") as admin:
                 await must_have_no_more(admin, move)
@@ -292,31 +292,31 @@ async def prepare(lab: Deployment, move: Move, old: Side, new: Side, progress: P
     )
 
 
-async def hand(lab: Deployment, move: Move, budget_s: float, progress: Progress) -> tuple[Move, Handed]:
+async def hand(deployment: Deployment, move: Move, budget_s: float, progress: Progress) -> tuple[Move, Handed]:
     """Have the side that follows take over, and the other one follow it; compare what both had at that moment.
 
     Raises:
         DeadlineExceeded: over budget; nothing has happened.
-        LabError: the other side doesn't follow.
+        DeploymentError: the other side doesn't follow.
     """
-    old, new = await ready(lab, move)
-    move = await prepare(lab, move, old, new, progress)
+    old, new = await ready(deployment, move)
+    move = await prepare(deployment, move, old, new, progress)
     async with sessions_with(old, move.databases) as there, sessions_with(new, move.databases) as here:
-        record.write(lab.path, replace(move, state="handing over"))
+        record.write(deployment.path, replace(move, state="handing over"))
         with progress.step("hand over", f"→ {new.name}"):
             try:
                 gap, done = await hand_over(there, here, move, budget_s)
             except TuchankaError:
-                await settle(lab, replace(move, state="handing over"))
+                await settle(deployment, replace(move, state="handing over"))
                 raise
         with progress.step("turn round", f"→ {old.name}"):
-            move = await turn_round(lab, replace(move, turned=done.turned, kept=done.kept), old, new)
+            move = await turn_round(deployment, replace(move, turned=done.turned, kept=done.kept), old, new)
         with progress.step("compare", move.name) as note:
             rows, differences = await compare_all(there, here, note)
     return move, Handed(gap, rows, differences)
 
 
-async def turn_round(lab: Deployment, move: Move, old: Side, new: Side) -> Move:
+async def turn_round(deployment: Deployment, move: Move, old: Side, new: Side) -> Move:
     """Let what served follow what serves now, from the slot that the hand-over has made; safe to repeat."""
     await psql(old.machine, old.port, let_follow(move.databases))
     for database in move.databases:
@@ -332,7 +332,7 @@ async def turn_round(lab: Deployment, move: Move, old: Side, new: Side) -> Move:
     known = move.turned or Known()
     move = replace(move, serving=new.name, state="following", timelines=timelines, known=known, turned=None)
     move = replace(move, handed_at=time.time())
-    record.write(lab.path, move)
+    record.write(deployment.path, move)
     return move
 
 
@@ -348,9 +348,11 @@ async def compare_all(old: Sessions, new: Sessions, note: Note) -> tuple[int, tu
     return rows, tuple(differences)
 
 
-async def compare_served(lab: Deployment, move: Move, progress: Progress) -> tuple[int, tuple[Difference, ...]]:
+async def compare_served(
+    deployment: Deployment, move: Move, progress: Progress
+) -> tuple[int, tuple[Difference, ...]]:
     """Compare both sides while one serves; its writers wait for a moment, until both show the same one."""
-    serving, following = await sides(lab, move)
+    serving, following = await sides(deployment, move)
     with progress.step("compare", move.name) as note:
         async with sessions_with(serving, move.databases) as there, sessions_with(following, move.databases) as here:
             for database in move.databases:
@@ -358,34 +360,36 @@ async def compare_served(lab: Deployment, move: Move, progress: Progress) -> tup
             return await compare_all(there, here, note)
 
 
-async def finish(lab: Deployment, move: Move, note: Note = lambda _: None) -> None:
+async def finish(deployment: Deployment, move: Move, note: Note = lambda _: None) -> None:
     """End the move: the databases of the side that follows are removed, and all that the move has made.
 
     Raises:
-        LabError: that side has clients of its own, or the only copy.
+        DeploymentError: that side has clients of its own, or the only copy.
     """
-    serving, following = await sides(lab, move)
+    serving, following = await sides(deployment, move)
     await must_serve(serving, move)
     await remove_followers(following, move.databases)
-    await strip(lab, move, note)
-    record.forget(lab.path, move)
+    await strip(deployment, move, note)
+    record.forget(deployment.path, move)
 
 
-async def strip(lab: Deployment, move: Move, note: Note = lambda _: None) -> None:
+async def strip(deployment: Deployment, move: Move, note: Note = lambda _: None) -> None:
     """Remove what the move has made on the side that serves; ``note`` is told what it waits for."""
-    serving = await side_of(lab, move.serving)
+    serving = await side_of(deployment, move.serving)
     await forget_slots(serving, move.databases)
     for database in move.databases:
         await strip_database(serving, database, note)
 
 
-async def end_revived(lab: Deployment, instance: str) -> tuple[str, ...]:
+async def end_revived(deployment: Deployment, instance: str) -> tuple[str, ...]:
     """End the moves that were finished, and that a restore has brought back; return what there is to say of them.
 
     A database that served then would refuse every change of its structure. One that followed stays closed.
     """
-    side = await side_of(lab, instance)
-    moving = {name for move in record.read_all(lab.path) if instance in move.instances for name in move.databases}
+    side = await side_of(deployment, instance)
+    moving = {
+        name for move in record.read_all(deployment.path) if instance in move.instances for name in move.databases
+    }
     databases = sorted({*(await psql(side.machine, side.port, OPEN)).stdout.splitlines()} - moving)
     copies = (await psql(side.machine, side.port, marked_as_following(databases))).stdout.splitlines()
     for database in databases:

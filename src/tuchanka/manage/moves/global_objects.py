@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.quoting import identifier, literal
 from tuchanka.services.heartbeat import USER
 
@@ -206,7 +206,7 @@ def alike(
     that follows is the other one's next version, and has nothing of its own.
 
     Raises:
-        LabError: a role was renamed that the other side has for others, too.
+        DeploymentError: a role was renamed that the other side has for others, too.
     """
     renamed = _renamed(serving, following, known)
     steps = [
@@ -280,7 +280,7 @@ def _renamed(serving: Globals, following: Globals, known: Known) -> dict[str, st
     for old, new in found.items():
         if old not in known.made:
             what = f"is called {new!r} now, and the other side has a role {old!r} of its own"
-            raise LabError(what, where=f"role {old}", hint="rename it there, too")
+            raise DeploymentError(what, where=f"role {old}", hint="rename it there, too")
     return found
 
 

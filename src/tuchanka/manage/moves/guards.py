@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from datetime import UTC, datetime
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.moves.global_objects import following
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import Side
@@ -33,17 +33,17 @@ def must_not_undo_hand_over(moves: Iterable[Move], instance: str, at: datetime |
     """Refuse to set an instance back to before a hand-over; ``at`` is None where the time isn't known. Pure.
 
     Raises:
-        LabError: both sides of a move would serve then, or neither.
+        DeploymentError: both sides of a move would serve then, or neither.
     """
     for move in moves:
         if instance not in move.instances:
             continue
         if move.state in {"handing over", "swapping"}:
             hint = f"'tuchanka move start {move.name}' brings it to its end"
-            raise LabError(f"a cutover of {move.name} was interrupted", where=instance, hint=hint)
+            raise DeploymentError(f"a cutover of {move.name} was interrupted", where=instance, hint=hint)
         if move.handed_at is not None and (at is None or at.timestamp() < move.handed_at):
             since = f"{datetime.fromtimestamp(move.handed_at + 1, UTC):%Y-%m-%d %H:%M:%S} UTC"
-            raise LabError(
+            raise DeploymentError(
                 f"{move.serving} has served {move.name} since {since}: before that, both sides would serve, or none",
                 where=instance,
                 hint=f"say --at with a later time, or --aside, or 'tuchanka move finish {move.name}' first",
@@ -54,29 +54,29 @@ async def must_serve(serving: Side, move: Move) -> None:
     """Make sure that the side which counts as serving has the databases, before the other side's are removed.
 
     Raises:
-        LabError: one was dropped, renamed, or set back to when it was a copy.
+        DeploymentError: one was dropped, renamed, or set back to when it was a copy.
     """
     only = f"and {move.following} may have its only rows"
     if gone := sorted({*move.databases} - {*await _lines(serving, DATABASES)}):
         hint = "bring it back; or, to give it up, make an empty database of that name"
-        raise LabError(f"no longer has {gone[0]}, {only}", where=serving.name, hint=hint)
+        raise DeploymentError(f"no longer has {gone[0]}, {only}", where=serving.name, hint=hint)
     if copies := await _lines(serving, following(move.databases)):
         hint = "restore it to a time after the cutover"
-        raise LabError(f"has {copies[0]} as it was before it served, {only}", where=serving.name, hint=hint)
+        raise DeploymentError(f"has {copies[0]} as it was before it served, {only}", where=serving.name, hint=hint)
 
 
 async def must_have_no_more(admin: Session, move: Move) -> None:
     """Make sure that the serving version has only what was copied: after a hand-over it is removed as a whole.
 
     Raises:
-        LabError: somebody has made more since the upgrade began.
+        DeploymentError: somebody has made more since the upgrade began.
     """
     others = sorted({*await admin.ask(DATABASES)} - {*move.databases, *OWN_DATABASES})
     more = [f"the database {name}" for name in others]
     more += [f"the table {name} in postgres" for name in await admin.ask(f"{TABLES_OF_USERS};\n")]
     if more:
         hint = f"dump and drop that; or 'tuchanka move finish {move.name}', and this version serves on"
-        raise LabError(f"has {', '.join(more)}, which the other version lacks", where=move.serving, hint=hint)
+        raise DeploymentError(f"has {', '.join(more)}, which the other version lacks", where=move.serving, hint=hint)
 
 
 async def _lines(side: Side, question: str) -> list[str]:

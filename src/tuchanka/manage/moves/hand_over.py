@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequen
 from dataclasses import dataclass, replace
 
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, TuchankaError
+from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.copying import SECURE
 from tuchanka.manage.moves.global_objects import (
@@ -316,7 +316,7 @@ async def _take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Al
     for name, found in zip(old.databases, left, strict=True):
         if found:
             what = f"has {', '.join(found)}, which would be lost: {old.side.name} serves on"
-            raise LabError(what, where=name, hint="see 'What can't move' in the manual, and try again")
+            raise DeploymentError(what, where=name, hint="see 'What can't move' in the manual, and try again")
     if move.upgrades:
         await must_have_no_more(old.admin, move)
     done = await _alike(old, new, move)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import InputError, LabError, UnknownName
+from tuchanka.errors import DeploymentError, InputError, UnknownName
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.copying import COMPARABLE, GENERATED_SINCE, poor, read_globals
 from tuchanka.manage.moves.global_objects import Globals, Known, alike
@@ -381,7 +381,7 @@ class Request:
         return Move(self.name, source, target, tuple(self.limits), serving=source, limits=self.limits)
 
 
-async def find_request(lab: Deployment, what: str, to: str) -> Request:
+async def find_request(deployment: Deployment, what: str, to: str) -> Request:
     """Look up what is meant by ``what``: ``INSTANCE.DATABASE``, or ``INSTANCE`` with all its databases.
 
     Raises:
@@ -390,7 +390,7 @@ async def find_request(lab: Deployment, what: str, to: str) -> Request:
     name, _, wanted = what.partition(".")
     if name == to:
         raise InputError("is there already", where=what, hint="name another instance with --to")
-    source, target = await together(side_of(lab, name), side_of(lab, to))
+    source, target = await together(side_of(deployment, name), side_of(deployment, to))
     limits, there = await together(databases_of(source), databases_of(target))
     if wanted and wanted not in limits:
         raise UnknownName("database", wanted, sorted(limits.keys() - {*OWN_DATABASES}))
@@ -400,12 +400,12 @@ async def find_request(lab: Deployment, what: str, to: str) -> Request:
     if taken := sorted({*chosen} & there.keys()):
         raise InputError(f"{to} has a database {taken[0]!r} already", where=what, hint="remove or rename it")
     wish = Request(what, source, target, {one: limits[one] for one in chosen})
-    _must_have_no_rival(lab, wish)
+    _must_have_no_rival(deployment, wish)
     return wish
 
 
-def _must_have_no_rival(lab: Deployment, wish: Request) -> None:
-    if other := rival(record.read_all(lab.path), wish.move):
+def _must_have_no_rival(deployment: Deployment, wish: Request) -> None:
+    if other := rival(record.read_all(deployment.path), wish.move):
         what = f"{other.name} is still being moved from {other.source} to {other.target}"
         raise InputError(what, where=wish.name, hint=f"end that first: 'tuchanka move finish {other.name}'")
 
@@ -416,15 +416,15 @@ async def examine(wish: Request) -> tuple[Point, ...]:
     return plan(*await together(ask_server(wish.source, names), ask_server(wish.target, ())))
 
 
-async def begin_move(lab: Deployment, wish: Request) -> Move:
+async def begin_move(deployment: Deployment, wish: Request) -> Move:
     """Keep the move from now on.
 
     Raises:
-        LabError: it can't be done without a loss.
+        DeploymentError: it can't be done without a loss.
     """
-    _must_have_no_rival(lab, wish)
+    _must_have_no_rival(deployment, wish)
     for point in await examine(wish):
         if point.weight == "no":
-            raise LabError(f"{point.where} {point.what}", where=wish.name, hint=point.todo)
-    record.write(lab.path, wish.move)
+            raise DeploymentError(f"{point.where} {point.what}", where=wish.name, hint=point.todo)
+    record.write(deployment.path, wish.move)
     return wish.move

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Literal, TypeAlias
 from urllib.parse import quote
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.files import write_atomically
 from tuchanka.manage.moves.global_objects import Known
 
@@ -109,8 +109,8 @@ def find(lab: Path, name: str) -> Move:
     """Return the move of this name.
 
     Raises:
-        LabError: there is none.
+        DeploymentError: there is none.
     """
     if move := known(lab, name):
         return move
-    raise LabError("is not being moved", where=name, hint="begin with 'tuchanka move plan'")
+    raise DeploymentError("is not being moved", where=name, hint="begin with 'tuchanka move plan'")

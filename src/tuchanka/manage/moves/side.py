@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.files import File
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Node
@@ -64,38 +64,38 @@ def in_other_version(instance: Instance, version: int) -> Instance:
     return replace(instance, postgresql=version, port=instance.port + away)
 
 
-async def side_of(lab: Deployment, name: str) -> Side:
+async def side_of(deployment: Deployment, name: str) -> Side:
     """Look for the instance's primary; ``INSTANCE@VERSION`` is the one of that version, which may run beside it.
 
     Raises:
-        LabError: it has none.
+        DeploymentError: it has none.
     """
     plain, _, version = name.partition("@")
-    cluster = lab.topology.cluster_with_instance(plain)
+    cluster = deployment.topology.cluster_with_instance(plain)
     instance = cluster.instance(plain)
     if version and int(version) != instance.postgresql:
         instance = in_other_version(instance, int(version))
-        node = await _writable(lab, instance)
+        node = await _writable(deployment, instance)
     else:
-        node = primary_of(await lab.stack_of(cluster).roles(lab, cluster, instance))
+        node = primary_of(await deployment.stack_of(cluster).roles(deployment, cluster, instance))
     if node is None:
-        raise LabError("has no primary", where=name, hint="'tuchanka status' shows why")
-    machine = lab.machine(node)
+        raise DeploymentError("has no primary", where=name, hint="'tuchanka status' shows why")
+    machine = deployment.machine(node)
     timeline = await psql(machine, instance.port, TIMELINE)
     return Side(
         name,
         instance,
         machine,
-        tuple(lab.machine(other) for other in instance.nodes if other != node),
+        tuple(deployment.machine(other) for other in instance.nodes if other != node),
         tuple(str(cluster.node(one).address) for one in instance.nodes),
         int(timeline.stdout),
     )
 
 
-async def _writable(lab: Deployment, instance: Instance) -> str | None:
+async def _writable(deployment: Deployment, instance: Instance) -> str | None:
     for name in instance.nodes:
         with contextlib.suppress(MachineError, DeadlineExceeded):
-            if (await psql(lab.machine(name), instance.port, "select pg_is_in_recovery();\n")).stdout == "f\n":
+            if (await psql(deployment.machine(name), instance.port, "select pg_is_in_recovery();\n")).stdout == "f\n":
                 return name
     return None
 
@@ -114,9 +114,9 @@ async def databases_of(side: Side) -> dict[str, int]:
     return {name: int(limit) for limit, _, name in (line.partition("|") for line in lines)}
 
 
-async def let_in(lab: Deployment, publisher: Side, subscriber: Side) -> None:
+async def let_in(deployment: Deployment, publisher: Side, subscriber: Side) -> None:
     """Let the subscriber's nodes read everything of the publisher, by the role that its standbys have."""
-    password = lab.secrets().replication
+    password = deployment.secrets().replication
     line = f"*:*:*:replicator:{password}\n"
     file = File(line, mode=0o600, owner="postgres", group="postgres")
     await subscriber.machine.put({PASSWORD_FILE: file})
@@ -129,7 +129,9 @@ async def let_in(lab: Deployment, publisher: Side, subscriber: Side) -> None:
     rights += [f"alter role replicator set {limit} to 0" for limit in limits]
     told = (await psql(publisher.machine, publisher.port, carry_out([("rights", one) for one in rights]))).stdout
     if failed := failures(told):
-        raise LabError(f"can't be read by replicator: {failed[0]}", where=publisher.name, hint="look at that role")
+        raise DeploymentError(
+            f"can't be read by replicator: {failed[0]}", where=publisher.name, hint="look at that role"
+        )
 
 
 # --- Statements that wait for others' transactions, however long those take; it is told whom they wait for

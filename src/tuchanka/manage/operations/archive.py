@@ -13,7 +13,7 @@ from tuchanka.cluster.archive.restore import Aside, Target
 from tuchanka.cluster.contract.stack import PlannedStep, Refill, primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import LabError, TuchankaError
+from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import end_revived
 from tuchanka.manage.moves.guards import must_not_undo_hand_over
@@ -21,42 +21,44 @@ from tuchanka.manage.operations.up import prepare_boot
 from tuchanka.topology.types import Cluster, Instance
 
 
-def archived_instances(lab: Deployment, name: str | None) -> tuple[tuple[Cluster, Instance], ...]:
+def archived_instances(deployment: Deployment, name: str | None) -> tuple[tuple[Cluster, Instance], ...]:
     """Return the instances that are archived, or the one of this name.
 
     Raises:
-        LabError: it isn't, or none is.
+        DeploymentError: it isn't, or none is.
     """
     if name is not None:
-        cluster = lab.topology.cluster_with_instance(name)
-        must_be_archived(lab, cluster.instance(name))
+        cluster = deployment.topology.cluster_with_instance(name)
+        must_be_archived(deployment, cluster.instance(name))
         return ((cluster, cluster.instance(name)),)
-    if lab.topology.archive is None:
-        raise LabError(
-            "has no archive", where=lab.topology.source, hint="see docs/how-to/archive.md for how to get one"
+    if deployment.topology.archive is None:
+        raise DeploymentError(
+            "has no archive", where=deployment.topology.source, hint="see docs/how-to/archive.md for how to get one"
         )
     return tuple(
         (cluster, instance)
-        for cluster in lab.topology.clusters
-        if any(lab.made(node.name) for node in cluster.nodes)
+        for cluster in deployment.topology.clusters
+        if any(deployment.made(node.name) for node in cluster.nodes)
         for instance in cluster.instances
         if instance.archive
     )
 
 
-async def read_status(lab: Deployment, cluster: Cluster, instance: Instance, *, whole: bool = False) -> ArchiveStatus:
+async def read_status(
+    deployment: Deployment, cluster: Cluster, instance: Instance, *, whole: bool = False
+) -> ArchiveStatus:
     """Return what the archive has, as the primary is told; ``whole``: with gaps since the first backup."""
-    node = await primary_node(lab, cluster, instance)
-    return await archive_status(lab.machine(node), node, instance.name, instance.port, whole=whole)
+    node = await primary_node(deployment, cluster, instance)
+    return await archive_status(deployment.machine(node), node, instance.name, instance.port, whole=whole)
 
 
 async def back_up(
-    lab: Deployment, instance: Instance, primary: str, kind: pgbackrest.Kind, progress: Progress
+    deployment: Deployment, instance: Instance, primary: str, kind: pgbackrest.Kind, progress: Progress
 ) -> Backup:
     """Make a backup now, on the node with the primary."""
     with progress.step("backup", primary):
         return await make_backup(
-            lab.machine(primary), primary, instance.name, kind, instance.postgresql, instance.port
+            deployment.machine(primary), primary, instance.name, kind, instance.postgresql, instance.port
         )
 
 
@@ -69,43 +71,43 @@ class Verification:
     failed: list[TuchankaError]
 
 
-async def verify(lab: Deployment, name: str | None, progress: Progress) -> Verification:
+async def verify(deployment: Deployment, name: str | None, progress: Progress) -> Verification:
     """Read all that the archive has of the instance of this name, or of each."""
     found = Verification([], {}, [])
-    for cluster, instance in archived_instances(lab, name):
+    for cluster, instance in archived_instances(deployment, name):
         try:
-            node = await primary_node(lab, cluster, instance)
+            node = await primary_node(deployment, cluster, instance)
             with progress.step("verify", instance.name):
-                found.damaged[instance.name] = await verify_files(lab.machine(node), node, instance.name)
-                found.seen.append(await read_status(lab, cluster, instance, whole=True))
+                found.damaged[instance.name] = await verify_files(deployment.machine(node), node, instance.name)
+                found.seen.append(await read_status(deployment, cluster, instance, whole=True))
         except TuchankaError as error:
             found.failed.append(error)
     return found
 
 
-async def check_aside(lab: Deployment, instance: Instance, target: Target, aside: Aside) -> None:
+async def check_aside(deployment: Deployment, instance: Instance, target: Target, aside: Aside) -> None:
     """Refuse a server beside the cluster that the archive or its node can't give; nothing is changed."""
-    start = await must_reach(lab, instance, aside.node, target, time.time())
-    await restore.check_aside(lab.machine(aside.node), aside, start.backup.size)
+    start = await must_reach(deployment, instance, aside.node, target, time.time())
+    await restore.check_aside(deployment.machine(aside.node), aside, start.backup.size)
 
 
 async def restore_aside(
-    lab: Deployment, instance: Instance, target: Target, aside: Aside, progress: Progress
+    deployment: Deployment, instance: Instance, target: Target, aside: Aside, progress: Progress
 ) -> tuple[str, str]:
     """Start a server with an earlier state beside the cluster; return its position, and its last commit's time."""
-    await check_aside(lab, instance, target, aside)
+    await check_aside(deployment, instance, target, aside)
     with progress.step("push", instance.name):
-        await _push(lab, lab.topology.cluster_with_instance(instance.name), instance)
+        await _push(deployment, deployment.topology.cluster_with_instance(instance.name), instance)
     with progress.step("aside", aside.node) as note:
-        subnet = str(lab.topology.network.subnet)
-        return await restore.make_aside(lab.machine(aside.node), aside, target, subnet, note)
+        subnet = str(deployment.topology.network.subnet)
+        return await restore.make_aside(deployment.machine(aside.node), aside, target, subnet, note)
 
 
-async def discard_aside(lab: Deployment, instance: Instance, node: str, progress: Progress) -> bool:
+async def discard_aside(deployment: Deployment, instance: Instance, node: str, progress: Progress) -> bool:
     """Delete the server that stands aside on the node, and say whether there was one."""
     with progress.step("discard", node):
         aside = Aside(instance.name, instance.postgresql, node, 0, instance.paths.found)
-        return await restore.discard_aside(lab.machine(node), aside)
+        return await restore.discard_aside(deployment.machine(node), aside)
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,43 +130,45 @@ class RecoveryPlan:
 
 
 async def plan_total_loss(
-    lab: Deployment, cluster: Cluster, progress: Progress, *, force: bool = False
+    deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool = False
 ) -> RecoveryPlan:
     """Switch the machines on, and plan for a cluster of which nothing is left.
 
     Raises:
         RestoreRefused: a copy is left; ``force`` gives it up.
     """
-    await prepare_boot(lab, cluster, progress)
-    refills = await refill.plan_total_loss(lab, cluster, force=force, now=time.time())
-    return RecoveryPlan(cluster, refills, _steps(lab, cluster, refills))
+    await prepare_boot(deployment, cluster, progress)
+    refills = await refill.plan_total_loss(deployment, cluster, force=force, now=time.time())
+    return RecoveryPlan(cluster, refills, _steps(deployment, cluster, refills))
 
 
-async def plan_point_in_time(lab: Deployment, cluster: Cluster, instance: Instance, target: Target) -> RecoveryPlan:
+async def plan_point_in_time(
+    deployment: Deployment, cluster: Cluster, instance: Instance, target: Target
+) -> RecoveryPlan:
     """Plan to set a whole instance back; nothing is changed."""
     if target != restore.LATEST:
-        must_not_undo_hand_over(record.read_all(lab.path), instance.name, target.at)
-    refills = (await refill.plan_point_in_time(lab, instance, target, time.time()),)
+        must_not_undo_hand_over(record.read_all(deployment.path), instance.name, target.at)
+    refills = (await refill.plan_point_in_time(deployment, instance, target, time.time()),)
     return RecoveryPlan(
-        cluster, refills, _steps(lab, cluster, refills), target, await _outside(lab, cluster, instance)
+        cluster, refills, _steps(deployment, cluster, refills), target, await _outside(deployment, cluster, instance)
     )
 
 
-async def recover(lab: Deployment, plan: RecoveryPlan, progress: Progress) -> tuple[str, ...]:
+async def recover(deployment: Deployment, plan: RecoveryPlan, progress: Progress) -> tuple[str, ...]:
     """Do what was planned, and wait until the cluster is healthy; return what there is to say of its databases."""
     if plan.target is not None:
         for copy in plan.refills:
             instance = plan.cluster.instance(copy.instance)
             with progress.step("push", instance.name):
-                await _push(lab, plan.cluster, instance)
+                await _push(deployment, plan.cluster, instance)
                 # The last question before anything is stopped: now the archive has all.
-                await must_reach(lab, instance, copy.node, plan.target, time.time(), whole=True)
-    await lab.stack_of(plan.cluster).start_from(lab, plan.cluster, plan.refills, progress)
-    return await end_revived(lab, plan.refills[0].instance) if plan.target else ()
+                await must_reach(deployment, instance, copy.node, plan.target, time.time(), whole=True)
+    await deployment.stack_of(plan.cluster).start_from(deployment, plan.cluster, plan.refills, progress)
+    return await end_revived(deployment, plan.refills[0].instance) if plan.target else ()
 
 
-def _steps(lab: Deployment, cluster: Cluster, refills: Sequence[Refill]) -> tuple[PlannedStep, ...]:
-    whole = lab.stack_of(cluster).refills_stop_cluster
+def _steps(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill]) -> tuple[PlannedStep, ...]:
+    whole = deployment.stack_of(cluster).refills_stop_cluster
     stopped = cluster.name if whole else " and ".join(copy.instance for copy in refills)
     filled = [
         PlannedStep(
@@ -182,14 +186,14 @@ def _steps(lab: Deployment, cluster: Cluster, refills: Sequence[Refill]) -> tupl
     )
 
 
-async def _outside(lab: Deployment, cluster: Cluster, instance: Instance) -> tuple[str, ...]:
+async def _outside(deployment: Deployment, cluster: Cluster, instance: Instance) -> tuple[str, ...]:
     """Say what doesn't go back with the instance, if there is a primary that knows."""
-    primary = (await lab.stack_of(cluster).observe(lab, cluster)).instance(instance.name).primary
-    return await stays_behind(lab.machine(primary), instance.port) if primary else ()
+    primary = (await deployment.stack_of(cluster).observe(deployment, cluster)).instance(instance.name).primary
+    return await stays_behind(deployment.machine(primary), instance.port) if primary else ()
 
 
-async def _push(lab: Deployment, cluster: Cluster, instance: Instance) -> None:
+async def _push(deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
     """Have what was written up to now archived, if there is a primary: the target may be in it."""
-    primary = (await lab.stack_of(cluster).observe(lab, cluster)).instance(instance.name).primary
+    primary = (await deployment.stack_of(cluster).observe(deployment, cluster)).instance(instance.name).primary
     if primary is not None:
-        await push_all(lab.machine(primary), primary, instance.name, instance.port)
+        await push_all(deployment.machine(primary), primary, instance.name, instance.port)

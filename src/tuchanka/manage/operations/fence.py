@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from tuchanka.cluster.contract.stack import DeviceAnswer, FencingPlan, require
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Power, PowerLog
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.topology.types import Cluster, FencingDevice
@@ -30,33 +30,33 @@ class DeviceTest:
         return bool(self.states) and (not self.true or self.states == {self.true})
 
 
-async def try_device(lab: Deployment, cluster: Cluster, node: str, progress: Progress) -> DeviceTest:
+async def try_device(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> DeviceTest:
     """Ask the node's device for its state; nothing is switched."""
     with progress.step("ask", node):
         device = device_of(cluster, node)
-        answers = await require(lab.stack_of(cluster).fencer, cluster).ask_device(lab, cluster, device)
-        return DeviceTest(device.agent, answers, await _true_state(lab, node))
+        answers = await require(deployment.stack_of(cluster).fencer, cluster).ask_device(deployment, cluster, device)
+        return DeviceTest(device.agent, answers, await _true_state(deployment, node))
 
 
-async def plan_fencing(lab: Deployment, cluster: Cluster, node: str) -> FencingPlan:
+async def plan_fencing(deployment: Deployment, cluster: Cluster, node: str) -> FencingPlan:
     """Return how the node would be fenced.
 
     Raises:
-        LabError, SwitchoverRefused: the stack can't, or the cluster would not serve on.
+        DeploymentError, SwitchoverRefused: the stack can't, or the cluster would not serve on.
     """
-    stack = lab.stack_of(cluster)
-    return require(stack.fencer, cluster).plan(await stack.observe(lab, cluster), cluster, node)
+    stack = deployment.stack_of(cluster)
+    return require(stack.fencer, cluster).plan(await stack.observe(deployment, cluster), cluster, node)
 
 
 async def fence(
-    lab: Deployment, cluster: Cluster, node: str, plan: FencingPlan, progress: Progress
+    deployment: Deployment, cluster: Cluster, node: str, plan: FencingPlan, progress: Progress
 ) -> tuple[Fencing | None, tuple[str, ...] | None]:
     """Fence the node; return what the journals say, and why the machine stopped meanwhile, as far as known."""
-    stack = lab.stack_of(cluster)
-    known, before = (await stack.observe(lab, cluster)).fenced, _stop_reasons(lab, node)
+    stack = deployment.stack_of(cluster)
+    known, before = (await stack.observe(deployment, cluster)).fenced, _stop_reasons(deployment, node)
     with progress.step("fence", node) as note:
-        seen = await require(stack.fencer, cluster).fence(lab, cluster, node, plan.by, note, known)
-    after = _stop_reasons(lab, node)
+        seen = await require(stack.fencer, cluster).fence(deployment, cluster, node, plan.by, note, known)
+    after = _stop_reasons(deployment, node)
     return seen, None if before is None or after is None else after[len(before) :]
 
 
@@ -64,22 +64,22 @@ def device_of(cluster: Cluster, node: str) -> FencingDevice:
     """Return the node's fencing device.
 
     Raises:
-        LabError: it has none.
+        DeploymentError: it has none.
     """
     device = cluster.fencing.device_of(node)
     if device is None:
         hint = "its watchdog alone fences it; give the cluster fencing.levels with a device"
-        raise LabError("has no fencing device that could be asked", where=node, hint=hint)
+        raise DeploymentError("has no fencing device that could be asked", where=node, hint=hint)
     return device
 
 
-async def _true_state(lab: Deployment, node: str) -> str:
+async def _true_state(deployment: Deployment, node: str) -> str:
     """Return whether the machine is on, where its provider knows."""
-    machine = lab.machine(node)
+    machine = deployment.machine(node)
     return await machine.power_state() if isinstance(machine, Power) else ""
 
 
-def _stop_reasons(lab: Deployment, node: str) -> tuple[str, ...] | None:
+def _stop_reasons(deployment: Deployment, node: str) -> tuple[str, ...] | None:
     """Return why the machine stopped, each time, the oldest first; ``None`` where its provider doesn't know."""
-    machine = lab.machine(node)
+    machine = deployment.machine(node)
     return tuple(stop.reason for stop in machine.stops()) if isinstance(machine, PowerLog) else None

@@ -15,7 +15,7 @@ def _reachable(state: ClusterState, instance: Instance) -> list[str]:
     return [node for node in instance.nodes if state.node(node).power == "on" and not state.node(node).silent]
 
 
-async def find_unrestored(lab: Deployment, state: ClusterState, instance: Instance) -> list[Loss]:
+async def find_unrestored(deployment: Deployment, state: ClusterState, instance: Instance) -> list[Loss]:
     """Return the commits that stopped copies have and the primary has not; a node that fails to answer has none."""
     seen = state.instance(instance.name)
     primary = seen.copy(seen.primary or "")
@@ -23,8 +23,8 @@ async def find_unrestored(lab: Deployment, state: ClusterState, instance: Instan
         return []
 
     async def look(node: str) -> Loss | None:
-        machine, paths = lab.machine(node), instance.paths
-        wal = await find_discarded(machine, paths, lab.machine(primary.node), instance.port)
+        machine, paths = deployment.machine(node), instance.paths
+        wal = await find_discarded(machine, paths, deployment.machine(primary.node), instance.port)
         return await count_loss(machine, paths, f"{paths.data}/pg_wal", wal.timeline, wal.begin) if wal else None
 
     stopped = {copy.node for copy in seen.copies if copy.role == "stopped"}
@@ -32,14 +32,14 @@ async def find_unrestored(lab: Deployment, state: ClusterState, instance: Instan
     return [loss for loss in found if loss]
 
 
-async def find_losses(lab: Deployment, state: ClusterState, instance: Instance, since: float) -> list[Loss]:
+async def find_losses(deployment: Deployment, state: ClusterState, instance: Instance, since: float) -> list[Loss]:
     """Return those commits, and the commits that restores have discarded since a time, in seconds since 1970."""
     nodes = [] if instance.found else _reachable(state, instance)
-    saved, _ = await apart(*(count_saved_losses(lab.machine(node), instance.paths, since) for node in nodes))
-    return [*(loss for of_node in saved for loss in of_node), *await find_unrestored(lab, state, instance)]
+    saved, _ = await apart(*(count_saved_losses(deployment.machine(node), instance.paths, since) for node in nodes))
+    return [*(loss for of_node in saved for loss in of_node), *await find_unrestored(deployment, state, instance)]
 
 
-async def with_losses(lab: Deployment, cluster: Cluster, state: ClusterState) -> ClusterState:
+async def with_losses(deployment: Deployment, cluster: Cluster, state: ClusterState) -> ClusterState:
     """Return the state with a finding for each stopped copy that has commits which the primary has not."""
 
     def with_finding(copy: Copy, losses: list[Loss]) -> Copy:
@@ -50,6 +50,6 @@ async def with_losses(lab: Deployment, cluster: Cluster, state: ClusterState) ->
 
     instances: list[InstanceState] = []
     for seen in state.instances:
-        losses = await find_unrestored(lab, state, cluster.instance(seen.name))
+        losses = await find_unrestored(deployment, state, cluster.instance(seen.name))
         instances.append(replace(seen, copies=tuple(with_finding(copy, losses) for copy in seen.copies)))
     return replace(state, instances=tuple(instances))

@@ -9,7 +9,7 @@ from typing import Generic, TypeVar
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import LabError, NoWay
+from tuchanka.errors import DeploymentError, NoWay
 from tuchanka.machines.base import Node
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.measure.analysis.outages import FRESH_S, longest_without, outages
@@ -126,7 +126,7 @@ class Watched(Generic[T]):
 
 
 async def watch_outage(
-    lab: Deployment,
+    deployment: Deployment,
     cluster: Cluster,
     instance: Instance,
     act: Callable[[], Awaitable[T]],
@@ -161,25 +161,25 @@ async def watch_outage(
         error = next((event.error for event in reversed(events) if isinstance(event, Write)), "")
         return watch.missing() + (f" ({error})" if error else "")
 
-    config = configure(lab, [(cluster, instance)], rate=2 * lab.topology.heartbeat.rate)
+    config = configure(deployment, [(cluster, instance)], rate=2 * deployment.topology.heartbeat.rate)
     async with AsyncExitStack() as recorder:
         try:
-            await recorder.enter_async_context(recording(lab, config, sink))
+            await recorder.enter_async_context(recording(deployment, config, sink))
         except NoWay as why:
             with progress.step("heartbeat", instance.name) as note:
                 note(f"not measured: {why}")
-            return await watch_outage(lab, cluster, instance, act, progress, measure=False)
+            return await watch_outage(deployment, cluster, instance, act, progress, measure=False)
         with progress.step("heartbeat", instance.name):
             await wait_until(steady, deadline_s=STEADY_S, what="a steady heartbeat", why_not=why_not)
         since = time.monotonic()
         result = await act()
         with progress.step("service", instance.name):
             await wait_until(back, deadline_s=BACK_S, what="the service's return", why_not=why_not)
-    primary = primary_of(await lab.stack_of(cluster).roles(lab, cluster, instance))
+    primary = primary_of(await deployment.stack_of(cluster).roles(deployment, cluster, instance))
     if primary is None:
-        raise LabError(f"{instance.name} has no primary to count commits on", where=cluster.name)
+        raise DeploymentError(f"{instance.name} has no primary to count commits on", where=cluster.name)
     counted = await count_commits(
-        lab, cluster, instance, primary=primary, run=config.run, trial=0, up_to=watch.resolved_up_to
+        deployment, cluster, instance, primary=primary, run=config.run, trial=0, up_to=watch.resolved_up_to
     )
     return Watched(result, since, gap_of(events, since, counted))
 
@@ -217,10 +217,10 @@ def _unread(reads: list[Read]) -> float | None:
 
 
 async def count_commits(
-    lab: Deployment, cluster: Cluster, instance: Instance, *, primary: str, run: str, trial: int, up_to: int
+    deployment: Deployment, cluster: Cluster, instance: Instance, *, primary: str, run: str, trial: int, up_to: int
 ) -> CommitsCounted:
     """Ask the primary which beats of the run it has."""
-    machine = lab.machine(cluster.node(primary).name)
+    machine = deployment.machine(cluster.node(primary).name)
     ranges = await found_ranges(machine, instance.port, ranges_query(run) + ";\n", DATABASE)
     return CommitsCounted(time.monotonic(), trial, instance.name, primary, up_to, ranges)
 

@@ -3,7 +3,7 @@
 from tuchanka.cluster.deployment.model import Deployment, needed_by
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.manage.operations import up
 from tuchanka.topology.types import Cluster
@@ -66,20 +66,22 @@ async def wait_for_boot(machine: Node, old_boot: str, note: Note, *, then: str) 
     await machine.wait_ready()
 
 
-def clusters_needing(lab: Deployment, machine: str) -> tuple[Cluster, ...]:
+def clusters_needing(deployment: Deployment, machine: str) -> tuple[Cluster, ...]:
     """Return the clusters that are made, and need the machine."""
-    made = (cluster for cluster in lab.topology.clusters if lab.made(cluster.nodes[0].name))
-    return tuple(cluster for cluster in made if machine in needed_by(lab.topology, [cluster]))
+    made = (cluster for cluster in deployment.topology.clusters if deployment.made(cluster.nodes[0].name))
+    return tuple(cluster for cluster in made if machine in needed_by(deployment.topology, [cluster]))
 
 
-async def refuse_without_spare_vote(lab: Deployment, witness: str) -> None:
-    """Raise ``LabError`` unless each cluster of the witness is healthy, and so keeps its quorum without it."""
-    for cluster in clusters_needing(lab, witness):
-        if wrong := problems(await lab.stack_of(cluster).observe(lab, cluster), cluster):
-            raise LabError(f"{cluster.name} may need its vote: {wrong[0]}", where=witness, hint="correct that first")
+async def refuse_without_spare_vote(deployment: Deployment, witness: str) -> None:
+    """Raise ``DeploymentError`` unless each cluster of the witness is healthy, and so keeps its quorum without it."""
+    for cluster in clusters_needing(deployment, witness):
+        if wrong := problems(await deployment.stack_of(cluster).observe(deployment, cluster), cluster):
+            raise DeploymentError(
+                f"{cluster.name} may need its vote: {wrong[0]}", where=witness, hint="correct that first"
+            )
 
 
-async def wait_for_clusters(lab: Deployment, machine: str, progress: Progress) -> None:
+async def wait_for_clusters(deployment: Deployment, machine: str, progress: Progress) -> None:
     """Wait until the clusters that use the machine are healthy."""
-    for cluster in clusters_needing(lab, machine):
-        await up.wait_healthy(lab, cluster, progress)
+    for cluster in clusters_needing(deployment, machine):
+        await up.wait_healthy(deployment, cluster, progress)

@@ -10,28 +10,28 @@ from tuchanka.topology.types import Cluster, Instance
 
 
 async def restart(
-    lab: Deployment, cluster: Cluster, instance: Instance, progress: Progress, *, node: str | None = None
+    deployment: Deployment, cluster: Cluster, instance: Instance, progress: Progress, *, node: str | None = None
 ) -> None:
     """Restart the server on one node, or on all; after a kill ``standby.take_back`` removes what that has left."""
     with progress.step("restart", node or instance.name):
-        await lab.stack_of(cluster).restart(lab, cluster, instance, node)
+        await deployment.stack_of(cluster).restart(deployment, cluster, instance, node)
 
 
 async def restart_rolling(
-    lab: Deployment, cluster: Cluster, instance: Instance, progress: Progress, *, measure: bool = True
+    deployment: Deployment, cluster: Cluster, instance: Instance, progress: Progress, *, measure: bool = True
 ) -> Gap | None:
     """Restart the standbys one by one, switch over, and restart the old primary; return the switchover's outage."""
 
     async def restart_on(node: str) -> None:
-        await restart(lab, cluster, instance, progress, node=node)
-        await wait_healthy(lab, cluster, progress)
+        await restart(deployment, cluster, instance, progress, node=node)
+        await wait_healthy(deployment, cluster, progress)
 
-    primary = primary_of(await lab.stack_of(cluster).roles(lab, cluster, instance))
+    primary = primary_of(await deployment.stack_of(cluster).roles(deployment, cluster, instance))
     for node in instance.nodes:
         if node != primary:
             await restart_on(node)
     if primary is None:
         return None
-    switchover = await switch_over(lab, cluster, instance, progress, measure=measure)
+    switchover = await switch_over(deployment, cluster, instance, progress, measure=measure)
     await restart_on(primary)
     return switchover.gap

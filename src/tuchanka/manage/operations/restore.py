@@ -37,69 +37,75 @@ class RestorePlan:
     of_node: Restore | None = None
 
 
-async def plan_restore(lab: Deployment, wish: RestoreWish, progress: Progress) -> RestorePlan:
+async def plan_restore(deployment: Deployment, wish: RestoreWish, progress: Progress) -> RestorePlan:
     """Look at the cluster; no data is changed, but machines are switched on, and get passwords that they owe.
 
     Raises:
         InputError: the node hasn't the instance, or the stack leaves no such choice.
-        RestoreRefused, LabError: the restore could lose data, or would not help.
+        RestoreRefused, DeploymentError: the restore could lose data, or would not help.
     """
     woken = [node.name for node in wish.cluster.nodes if wish.node in {None, node.name}]
-    await renewal.catch_up(lab, wish.cluster, progress, woken)
-    return await _plan(lab, wish, progress)
+    await renewal.catch_up(deployment, wish.cluster, progress, woken)
+    return await _plan(deployment, wish, progress)
 
 
-async def _plan(lab: Deployment, wish: RestoreWish, progress: Progress) -> RestorePlan:
-    cluster, stack = wish.cluster, lab.stack_of(wish.cluster)
+async def _plan(deployment: Deployment, wish: RestoreWish, progress: Progress) -> RestorePlan:
+    cluster, stack = wish.cluster, deployment.stack_of(wish.cluster)
     if wish.force or wish.instance:
-        _must_plan_restores(lab, wish)
+        _must_plan_restores(deployment, wish)
     kept = [instance.name for instance in cluster.instances if wish.node in instance.nodes]
     if wish.instance is not None and wish.instance not in kept:
         raise UnknownName("instance", wish.instance, kept)
-    await prepare_boot(lab, cluster, progress)
-    cold = await stack.plan_cold_start(lab, cluster, "restore", progress)
+    await prepare_boot(deployment, cluster, progress)
+    cold = await stack.plan_cold_start(deployment, cluster, "restore", progress)
     if cold is not None or wish.node is None:
         return RestorePlan(wish, cold)
-    return RestorePlan(wish, None, await stack.plan_restore(lab, cluster, wish.node, wish.instance, force=wish.force))
+    return RestorePlan(
+        wish, None, await stack.plan_restore(deployment, cluster, wish.node, wish.instance, force=wish.force)
+    )
 
 
-async def preview(lab: Deployment, wish: RestoreWish, progress: Progress) -> tuple[PlannedStep, ...]:
+async def preview(deployment: Deployment, wish: RestoreWish, progress: Progress) -> tuple[PlannedStep, ...]:
     """Return the steps of a restore, as far as they can be known; refuses like ``plan_restore``."""
-    _must_plan_restores(lab, wish)
-    plan = await _plan(lab, wish, progress)
+    _must_plan_restores(deployment, wish)
+    plan = await _plan(deployment, wish, progress)
     if first := plan.cold or plan.of_node:
         return first.steps
-    return await lab.stack_of(wish.cluster).plan_restore_all(lab, wish.cluster, force=wish.force)
+    return await deployment.stack_of(wish.cluster).plan_restore_all(deployment, wish.cluster, force=wish.force)
 
 
-async def restore(lab: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
+async def restore(deployment: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
     """Do what was planned, and return the steps that the nodes needed."""
-    wish, stack = plan.wish, lab.stack_of(plan.wish.cluster)
+    wish, stack = plan.wish, deployment.stack_of(plan.wish.cluster)
     if plan.cold is not None:
         await plan.cold.carry_out(progress)
-        await renewal.catch_up(lab, wish.cluster, progress)
-    saved = () if stack.plans_restores else await _save_discarded_wal(lab, wish, progress)
+        await renewal.catch_up(deployment, wish.cluster, progress)
+    saved = () if stack.plans_restores else await _save_discarded_wal(deployment, wish, progress)
     if wish.node is None:
         away = plan.cold.away if plan.cold else ()
-        return (*saved, *await stack.restore_all(lab, wish.cluster, progress, force=wish.force, away=away))
-    of_node = plan.of_node or await stack.plan_restore(lab, wish.cluster, wish.node, wish.instance, force=wish.force)
+        return (*saved, *await stack.restore_all(deployment, wish.cluster, progress, force=wish.force, away=away))
+    of_node = plan.of_node or await stack.plan_restore(
+        deployment, wish.cluster, wish.node, wish.instance, force=wish.force
+    )
     await of_node.carry_out(progress)
     return (*saved, *of_node.steps)
 
 
-async def _save_discarded_wal(lab: Deployment, wish: RestoreWish, progress: Progress) -> tuple[PlannedStep, ...]:
+async def _save_discarded_wal(
+    deployment: Deployment, wish: RestoreWish, progress: Progress
+) -> tuple[PlannedStep, ...]:
     """Save the WAL of former primaries before they are started under a stack that rewinds them by itself."""
-    state, steps = await lab.stack_of(wish.cluster).observe(lab, wish.cluster), []
+    state, steps = await deployment.stack_of(wish.cluster).observe(deployment, wish.cluster), []
     for instance in wish.cluster.instances:
         primary = state.instance(instance.name).copy(state.instance(instance.name).primary or "")
         for node in (node for node in instance.nodes if wish.node in {None, node} and not state.node(node).silent):
-            machine = lab.machine(node)
+            machine = deployment.machine(node)
             await make_ready(machine)
             await storage.run_as_root(machine, "mount", instance.paths.storage)
             await refuse_other_server(machine, instance.paths, instance.port)
             if primary is None or primary.in_recovery is not False:
                 continue
-            if wal := await find_discarded(machine, instance.paths, lab.machine(primary.node), instance.port):
+            if wal := await find_discarded(machine, instance.paths, deployment.machine(primary.node), instance.port):
                 steps.append(PlannedStep("save-wal", instance.name, f"{instance.name}: {wal.description}"))
                 with progress.step("restore", node) as note:
                     note(steps[-1].text)
@@ -107,14 +113,16 @@ async def _save_discarded_wal(lab: Deployment, wish: RestoreWish, progress: Prog
     return tuple(steps)
 
 
-async def reinitialise(lab: Deployment, cluster: Cluster, instance: Instance, node: str, progress: Progress) -> None:
+async def reinitialise(
+    deployment: Deployment, cluster: Cluster, instance: Instance, node: str, progress: Progress
+) -> None:
     """Have the stack delete a standby's data, and copy it anew."""
     with progress.step("base backup", node):
-        await require(lab.stack_of(cluster).reinitialise, cluster)(lab, cluster, instance, node)
+        await require(deployment.stack_of(cluster).reinitialise, cluster)(deployment, cluster, instance, node)
 
 
-def _must_plan_restores(lab: Deployment, wish: RestoreWish) -> None:
-    if not lab.stack_of(wish.cluster).plans_restores:
+def _must_plan_restores(deployment: Deployment, wish: RestoreWish) -> None:
+    if not deployment.stack_of(wish.cluster).plans_restores:
         name = wish.node or wish.cluster.name
         what = f"{wish.cluster.stack.capitalize()} itself chooses how it restores a copy"
         raise InputError(what, where=name, hint=f"tuchanka restore {name}")

@@ -11,7 +11,7 @@ from tuchanka.topology.types import Cluster, Instance
 
 
 async def switch_over(
-    lab: Deployment,
+    deployment: Deployment,
     cluster: Cluster,
     instance: Instance,
     progress: Progress,
@@ -26,22 +26,22 @@ async def switch_over(
     Raises:
         UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.
     """
-    stack = lab.stack_of(cluster)
-    switch = await stack.plan_switchover(lab, cluster, instance, to)
+    stack = deployment.stack_of(cluster)
+    switch = await stack.plan_switchover(deployment, cluster, instance, to)
     if switch.done:
         return Watched(switch, time.monotonic(), None)
-    if await _has_unlogged(lab.machine(switch.source), instance):
+    if await _has_unlogged(deployment.machine(switch.source), instance):
         with progress.step("unlogged", instance.name) as note:
             note("has unlogged tables or sequences, which are empty after the switchover")
     with progress.step("catch up", switch.target) as note:
-        await stack.catch_up(lab, cluster, switch, note)
+        await stack.catch_up(deployment, cluster, switch, note)
 
     async def act() -> Switch:
         with progress.step("switchover", f"→ {switch.target}") as note:
-            await stack.switch_over(lab, cluster, switch, note)
+            await stack.switch_over(deployment, cluster, switch, note)
         return switch
 
-    return await watch_outage(lab, cluster, instance, act, progress, measure=measure)
+    return await watch_outage(deployment, cluster, instance, act, progress, measure=measure)
 
 
 async def _has_unlogged(primary: Runner, instance: Instance) -> bool:

@@ -41,52 +41,54 @@ async def serve(lab: Lab, machine: str, progress: Progress) -> None:
         await service_health.serve(lab, machine, note)
 
 
-async def bring_up(lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
     """Make a cluster that is set up healthy, whatever state it is in.
 
     Raises:
         RestoreRefused: that might lose data; ``restore`` asks.
     """
-    machines = needed_by(lab.topology, [cluster])
-    await renewal.catch_up(lab, cluster, progress, machines)
-    await lab.stack_of(cluster).bring_up(lab, cluster, progress)
-    await renewal.complete(lab, cluster, progress, machines)
+    machines = needed_by(deployment.topology, [cluster])
+    await renewal.catch_up(deployment, cluster, progress, machines)
+    await deployment.stack_of(cluster).bring_up(deployment, cluster, progress)
+    await renewal.complete(deployment, cluster, progress, machines)
 
 
-async def wait_healthy(lab: Deployment, cluster: Cluster, progress: Progress) -> ClusterState:
+async def wait_healthy(deployment: Deployment, cluster: Cluster, progress: Progress) -> ClusterState:
     """Wait until the cluster is healthy by itself."""
     with progress.step("healthy", cluster.name) as note:
-        return await lab.stack_of(cluster).wait_healthy(lab, cluster, note)
+        return await deployment.stack_of(cluster).wait_healthy(deployment, cluster, note)
 
 
-async def prepare_boot(lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+async def prepare_boot(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
     """Make the image and the network that a lab's machines need to be switched on."""
-    if isinstance(lab, Lab):
-        await pipeline.must_boot(lab, lab.machines_of((cluster,)), progress)
-        await lab.provider.prepare()
+    if isinstance(deployment, Lab):
+        await pipeline.must_boot(deployment, deployment.machines_of((cluster,)), progress)
+        await deployment.provider.prepare()
 
 
-async def plan_start(lab: Deployment, cluster: Cluster, progress: Progress) -> ColdStart | None:
+async def plan_start(deployment: Deployment, cluster: Cluster, progress: Progress) -> ColdStart | None:
     """Return how to start where not every copy can simply be started: one is of an older timeline, or away."""
-    await prepare_boot(lab, cluster, progress)
-    return await lab.stack_of(cluster).plan_cold_start(lab, cluster, "start", progress)
+    await prepare_boot(deployment, cluster, progress)
+    return await deployment.stack_of(cluster).plan_cold_start(deployment, cluster, "start", progress)
 
 
-async def start(lab: Deployment, cluster: Cluster, cold: ColdStart | None, progress: Progress) -> None:
+async def start(deployment: Deployment, cluster: Cluster, cold: ColdStart | None, progress: Progress) -> None:
     """Start the cluster as ``plan_start`` has said, and wait until its standbys stream."""
-    stack = lab.stack_of(cluster)
+    stack = deployment.stack_of(cluster)
     if cold is None:
         with progress.step("start", cluster.name) as note:
-            await stack.start(lab, cluster, note)
+            await stack.start(deployment, cluster, note)
     else:
         await cold.carry_out(progress)
-        await stack.restore_all(lab, cluster, progress, force=False, away=cold.away)
-    await renewal.catch_up(lab, cluster, progress)
+        await stack.restore_all(deployment, cluster, progress, force=False, away=cold.away)
+    await renewal.catch_up(deployment, cluster, progress)
 
 
-async def stop(lab: Deployment, cluster: Cluster, progress: Progress, nodes: Sequence[Node] | None = None) -> None:
+async def stop(
+    deployment: Deployment, cluster: Cluster, progress: Progress, nodes: Sequence[Node] | None = None
+) -> None:
     """Stop the cluster on these nodes, or on all, as far as they are on; the machines stay on."""
     with progress.step("stop", cluster.name):
-        meant = lab.nodes(cluster) if nodes is None else nodes
+        meant = deployment.nodes(cluster) if nodes is None else nodes
         on = [node for node in meant if not isinstance(node, Power) or await node.power_state() == "on"]
-        await lab.stack_of(cluster).stop(lab, cluster, on)
+        await deployment.stack_of(cluster).stop(deployment, cluster, on)

@@ -37,7 +37,7 @@ def order(state: ClusterState, begun: str | None = None) -> tuple[str, ...]:
 
 
 async def plan_update(
-    lab: Deployment, cluster: Cluster, progress: Progress, *, reboot: bool = False
+    deployment: Deployment, cluster: Cluster, progress: Progress, *, reboot: bool = False
 ) -> dict[str, tuple[Change, ...]]:
     """Return node → what would change there, in the order of the update; nothing is changed.
 
@@ -46,20 +46,20 @@ async def plan_update(
     Raises:
         HostError: no mirror can be asked.
     """
-    begun = node_under_way(lab, cluster)
+    begun = node_under_way(deployment, cluster)
 
     async def ask_mirror(name: str) -> tuple[Change, ...]:
         with progress.step("packages", name):
-            return await _apt_state(lab, name).changes(lab.machine(name))
+            return await _apt_state(deployment, name).changes(deployment.machine(name))
 
-    names = order(await lab.stack_of(cluster).observe(lab, cluster), begun)
+    names = order(await deployment.stack_of(cluster).observe(deployment, cluster), begun)
     found = dict(zip(names, await together(*map(ask_mirror, names)), strict=True))
-    due = await find_reboots_due(lab, names) if reboot else []
+    due = await find_reboots_due(deployment, names) if reboot else []
     return {name: changes for name, changes in found.items() if changes or name in {begun, *due}}
 
 
 async def update(
-    lab: Deployment,
+    deployment: Deployment,
     cluster: Cluster,
     planned: Collection[str] | None,
     progress: Progress,
@@ -77,15 +77,15 @@ async def update(
         SwitchoverRefused: no standby could take over what a node has.
         CommandFailed: apt failed; its node is in standby, and the next run goes on there.
     """
-    names = order(await lab.stack_of(cluster).observe(lab, cluster)) if planned is None else planned
+    names = order(await deployment.stack_of(cluster).observe(deployment, cluster)) if planned is None else planned
     gaps: dict[str, Gap] = {}
 
     async def update_nodes(leave: Callable[[Absence], Awaitable[object]]) -> None:
         for name in names:
-            await _update_node(lab, cluster, name, leave, progress, fetch=planned is not None, reboot=reboot)
+            await _update_node(deployment, cluster, name, leave, progress, fetch=planned is not None, reboot=reboot)
 
     async def leave_measured(absence: Absence) -> None:
-        for name, gap in (await _measured(lab, cluster, partial(absence.leave, progress), progress)).items():
+        for name, gap in (await _measured(deployment, cluster, partial(absence.leave, progress), progress)).items():
             gaps[name] = max(gap, gaps.get(name, gap), key=lambda one: (one.lost, one.write_s or math.inf))
 
     unmeasured = partial(update_nodes, lambda absence: absence.leave(progress))
@@ -94,35 +94,35 @@ async def update(
     elif reboot:  # on servers the heartbeat goes through a node, so only the hand-overs can be measured
         await update_nodes(leave_measured)
     else:
-        gaps = await _measured(lab, cluster, unmeasured, progress)
+        gaps = await _measured(deployment, cluster, unmeasured, progress)
     return gaps
 
 
-async def reboot_node(lab: Deployment, cluster: Cluster, name: str, progress: Progress) -> dict[str, Gap]:
+async def reboot_node(deployment: Deployment, cluster: Cluster, name: str, progress: Progress) -> dict[str, Gap]:
     """Reboot a node while the others serve, and return what its hand-over cost each instance.
 
     Raises:
         SwitchoverRefused: no standby could take over what the node has.
     """
-    absence = await lab.stack_of(cluster).plan_absence(lab, cluster, name)
-    gaps = await _measured(lab, cluster, partial(absence.leave, progress), progress)
-    await reboot_machine(lab.machine(name), progress)
+    absence = await deployment.stack_of(cluster).plan_absence(deployment, cluster, name)
+    gaps = await _measured(deployment, cluster, partial(absence.leave, progress), progress)
+    await reboot_machine(deployment.machine(name), progress)
     with progress.step("healthy", cluster.name) as note:
         await absence.rejoin(note)
     return gaps
 
 
 async def _measured(
-    lab: Deployment, cluster: Cluster, work: Callable[[], Awaitable[object]], progress: Progress
+    deployment: Deployment, cluster: Cluster, work: Callable[[], Awaitable[object]], progress: Progress
 ) -> dict[str, Gap]:
     """Do the work while the heartbeat writes to each instance, if the cluster is healthy."""
-    state = await lab.stack_of(cluster).observe(lab, cluster)
+    state = await deployment.stack_of(cluster).observe(deployment, cluster)
     gaps: dict[str, Gap] = {}
 
     async def watch(instances: Sequence[Instance]) -> None:
         if instances:
             *others, last = instances
-            if gap := (await watch_outage(lab, cluster, last, partial(watch, others), progress)).gap:
+            if gap := (await watch_outage(deployment, cluster, last, partial(watch, others), progress)).gap:
                 gaps[last.name] = gap
         else:
             await work()
@@ -132,7 +132,7 @@ async def _measured(
 
 
 async def _update_node(
-    lab: Deployment,
+    deployment: Deployment,
     cluster: Cluster,
     name: str,
     leave: Callable[[Absence], Awaitable[object]],
@@ -142,19 +142,19 @@ async def _update_node(
     reboot: bool,
 ) -> None:
     """Install a node's packages while others serve, and wait until the cluster is healthy with it again."""
-    machine = lab.machine(name)
+    machine = deployment.machine(name)
     if fetch:
         with progress.step("fetch", name):
-            await _apt_state(lab, name).give(machine)
-    absence = await lab.stack_of(cluster).plan_absence(lab, cluster, name)
-    write_atomically(_memory(lab, cluster), json.dumps(name))
+            await _apt_state(deployment, name).give(machine)
+    absence = await deployment.stack_of(cluster).plan_absence(deployment, cluster, name)
+    write_atomically(_memory(deployment, cluster), json.dumps(name))
     await leave(absence)
     await _install(machine, progress, reboot=reboot)
     with progress.step("healthy", cluster.name) as note:
         await absence.rejoin(note)
-    _memory(lab, cluster).unlink(missing_ok=True)
+    _memory(deployment, cluster).unlink(missing_ok=True)
     if fetch:
-        _drop_apt_state(lab, name)
+        _drop_apt_state(deployment, name)
 
 
 async def _install(machine: Node, progress: Progress, *, reboot: bool) -> None:
@@ -164,51 +164,51 @@ async def _install(machine: Node, progress: Progress, *, reboot: bool) -> None:
         await reboot_machine(machine, progress)
 
 
-async def plan_witness(lab: Deployment, name: str, progress: Progress) -> tuple[Change, ...]:
+async def plan_witness(deployment: Deployment, name: str, progress: Progress) -> tuple[Change, ...]:
     """Return what would change on the witness; nothing is changed."""
     with progress.step("packages", name):
-        return await _apt_state(lab, name).changes(lab.machine(name))
+        return await _apt_state(deployment, name).changes(deployment.machine(name))
 
 
-async def update_witness(lab: Deployment, name: str, progress: Progress, *, reboot: bool) -> None:
+async def update_witness(deployment: Deployment, name: str, progress: Progress, *, reboot: bool) -> None:
     """Install what ``plan_witness`` has named, while every cluster of the witness can do without its vote."""
-    machine = lab.machine(name)
+    machine = deployment.machine(name)
     with progress.step("fetch", name):
-        await _apt_state(lab, name).give(machine)
-    await refuse_without_spare_vote(lab, name)
+        await _apt_state(deployment, name).give(machine)
+    await refuse_without_spare_vote(deployment, name)
     await _install(machine, progress, reboot=reboot)
     await machine.run(["systemctl", "try-restart", "corosync-qnetd*"])  # the installation leaves it running
-    await wait_for_clusters(lab, name, progress)
-    _drop_apt_state(lab, name)
+    await wait_for_clusters(deployment, name, progress)
+    _drop_apt_state(deployment, name)
 
 
-async def reboot_witness(lab: Deployment, name: str, progress: Progress) -> None:
+async def reboot_witness(deployment: Deployment, name: str, progress: Progress) -> None:
     """Reboot the witness, if every cluster that uses it can do without its vote."""
-    await refuse_without_spare_vote(lab, name)
-    await reboot_machine(lab.machine(name), progress)
-    await wait_for_clusters(lab, name, progress)
+    await refuse_without_spare_vote(deployment, name)
+    await reboot_machine(deployment.machine(name), progress)
+    await wait_for_clusters(deployment, name, progress)
 
 
-async def find_reboots_due(lab: Deployment, names: Sequence[str]) -> list[str]:
+async def find_reboots_due(deployment: Deployment, names: Sequence[str]) -> list[str]:
     """Return those of the machines that need a reboot."""
-    due = await together(*(needs_reboot(lab.machine(name)) for name in names))
+    due = await together(*(needs_reboot(deployment.machine(name)) for name in names))
     return [name for name, needs in zip(names, due, strict=True) if needs]
 
 
-def _drop_apt_state(lab: Deployment, name: str) -> None:
-    if isinstance(apt := _apt_state(lab, name), AptState):
+def _drop_apt_state(deployment: Deployment, name: str) -> None:
+    if isinstance(apt := _apt_state(deployment, name), AptState):
         shutil.rmtree(apt.root)
 
 
-def _apt_state(lab: Deployment, node: str) -> AptState | OwnApt:
-    return OwnApt() if lab.topology.on_servers else AptState(lab.path / "packages" / node)
+def _apt_state(deployment: Deployment, node: str) -> AptState | OwnApt:
+    return OwnApt() if deployment.topology.on_servers else AptState(deployment.path / "packages" / node)
 
 
-def node_under_way(lab: Deployment, cluster: Cluster) -> str | None:
+def node_under_way(deployment: Deployment, cluster: Cluster) -> str | None:
     """Return the node whose update was begun, and not ended."""
-    file = _memory(lab, cluster)
+    file = _memory(deployment, cluster)
     return str(json.loads(file.read_text())) if file.exists() else None
 
 
-def _memory(lab: Deployment, cluster: Cluster) -> Path:
-    return lab.path / f"update-{cluster.name}.json"
+def _memory(deployment: Deployment, cluster: Cluster) -> Path:
+    return deployment.path / f"update-{cluster.name}.json"

@@ -34,70 +34,70 @@ class UpgradeWish:
     budget_s: float = 2.0
 
 
-async def find_set_by_hand(lab: Deployment, wish: UpgradeWish) -> ByHand:
+async def find_set_by_hand(deployment: Deployment, wish: UpgradeWish) -> ByHand:
     """Return what was set by hand, and whether the new version has it, too."""
-    _move_under_way(lab, wish)
+    _move_under_way(deployment, wish)
     if wish.to <= wish.instance.postgresql:
         return ByHand((), ())
-    return await set_by_hand(lab, wish.instance, replace(wish.instance, postgresql=wish.to).paths)
+    return await set_by_hand(deployment, wish.instance, replace(wish.instance, postgresql=wish.to).paths)
 
 
-def _move_under_way(lab: Deployment, wish: UpgradeWish) -> Move | None:
+def _move_under_way(deployment: Deployment, wish: UpgradeWish) -> Move | None:
     """Return the move of this upgrade, if it was begun.
 
     Raises:
         InputError: the instance is in another one.
     """
     name = wish.instance.name
-    move = record.known(lab.path, name)
+    move = record.known(deployment.path, name)
     if move and (wish.method == "link" or move.target != f"{name}@{wish.to}"):
         what = f"is being moved from {move.source} to {move.target}"
         raise InputError(what, where=name, hint=f"end that first: 'tuchanka move finish {name}'")
     return move
 
 
-def _new_topology(lab: Deployment, wish: UpgradeWish) -> str:
+def _new_topology(deployment: Deployment, wish: UpgradeWish) -> str:
     """Return the text that the lab keeps afterwards; asked first, as what can't be written down isn't begun."""
-    text = lab.folder.topology_file.read_text(encoding="utf-8")
+    text = deployment.folder.topology_file.read_text(encoding="utf-8")
     return with_version(text, wish.cluster.name, replace(wish.instance, postgresql=wish.to))
 
 
-async def _begin(lab: Deployment, wish: UpgradeWish, progress: Progress) -> Move:
+async def _begin(deployment: Deployment, wish: UpgradeWish, progress: Progress) -> Move:
     if wish.method == "physical":
-        await logical.check_data_files(lab, wish.instance, wish.to)
-    await link.plan(lab, wish.cluster, wish.instance, wish.to)
-    _new_topology(lab, wish)
-    return await logical.begin_upgrade(lab, wish.instance, wish.to, progress)
+        await logical.check_data_files(deployment, wish.instance, wish.to)
+    await link.plan(deployment, wish.cluster, wish.instance, wish.to)
+    _new_topology(deployment, wish)
+    return await logical.begin_upgrade(deployment, wish.instance, wish.to, progress)
 
 
-async def check_online(lab: Deployment, wish: UpgradeWish, progress: Progress) -> None:
+async def check_online(deployment: Deployment, wish: UpgradeWish, progress: Progress) -> None:
     """Refuse what ``upgrade_online`` would refuse, and leave nothing of that."""
-    if _move_under_way(lab, wish) is None:
-        await logical.finish(lab, await _begin(lab, wish, progress))
+    if _move_under_way(deployment, wish) is None:
+        await logical.finish(deployment, await _begin(deployment, wish, progress))
 
 
 async def upgrade_online(
-    lab: Deployment, wish: UpgradeWish, progress: Progress, *, measure: bool = True
+    deployment: Deployment, wish: UpgradeWish, progress: Progress, *, measure: bool = True
 ) -> Watched[tuple[Move, Handed]]:
     """Copy everything into the new version while the old one serves, let it take the place, and compare both.
 
     The old version follows then; ``move`` has the way back, and the end.
     """
-    move = _move_under_way(lab, wish) or await _begin(lab, wish, progress)
-    lab, move = await in_place.settle(lab, move, logical.versions(lab, move), progress)
+    move = _move_under_way(deployment, wish) or await _begin(deployment, wish, progress)
+    deployment, move = await in_place.settle(deployment, move, logical.versions(deployment, move), progress)
     if move.serving == move.target:
-        cutover = Watched((lab, move, 0.0), time.monotonic(), None)
+        cutover = Watched((deployment, move, 0.0), time.monotonic(), None)
     else:
-        move = await logical.ensure(lab, move, progress)
+        move = await logical.ensure(deployment, move, progress)
         if wish.method == "physical" and not move.timelines:
-            move = await logical.copy_data_files(lab, move, progress)
-        move = await engine.follow(lab, move, progress)
-        cluster = lab.topology.cluster_with_instance(move.name)
-        act = partial(in_place.hand, lab, move, logical.versions(lab, move), wish.budget_s, progress)
-        cutover = await watch_outage(lab, cluster, cluster.instance(move.name), act, progress, measure=measure)
-    lab, move, gap_s = cutover.result
-    await record_nodes(lab, lab.topology.cluster_with_instance(move.name))
-    handed = Handed(gap_s, *await engine.compare_served(lab, move, progress))
+            move = await logical.copy_data_files(deployment, move, progress)
+        move = await engine.follow(deployment, move, progress)
+        cluster = deployment.topology.cluster_with_instance(move.name)
+        act = partial(in_place.hand, deployment, move, logical.versions(deployment, move), wish.budget_s, progress)
+        cutover = await watch_outage(deployment, cluster, cluster.instance(move.name), act, progress, measure=measure)
+    deployment, move, gap_s = cutover.result
+    await record_nodes(deployment, deployment.topology.cluster_with_instance(move.name))
+    handed = Handed(gap_s, *await engine.compare_served(deployment, move, progress))
     return Watched((move, handed), cutover.began, cutover.gap)
 
 
@@ -110,33 +110,35 @@ class LinkPlan:
     lost: tuple[str, ...]
 
 
-async def plan_link(lab: Deployment, wish: UpgradeWish, progress: Progress) -> LinkPlan:
+async def plan_link(deployment: Deployment, wish: UpgradeWish, progress: Progress) -> LinkPlan:
     """Have pg_upgrade check the running server; ``upgrade_by_link`` or ``drop_link`` has to follow."""
-    _move_under_way(lab, wish)
-    upgrade = await link.plan(lab, wish.cluster, wish.instance, wish.to)
-    _new_topology(lab, wish)
+    _move_under_way(deployment, wish)
+    upgrade = await link.plan(deployment, wish.cluster, wish.instance, wish.to)
+    _new_topology(deployment, wish)
     if upgrade.begun:
         return LinkPlan(wish, upgrade, ())
-    await link.check(lab, wish.cluster, wish.instance, upgrade, progress)
-    return LinkPlan(wish, upgrade, await link.find_losses(lab, wish.instance, upgrade))
+    await link.check(deployment, wish.cluster, wish.instance, upgrade, progress)
+    return LinkPlan(wish, upgrade, await link.find_losses(deployment, wish.instance, upgrade))
 
 
-async def drop_link(lab: Deployment, plan: LinkPlan) -> None:
+async def drop_link(deployment: Deployment, plan: LinkPlan) -> None:
     """Remove what the check has left; an upgrade that was begun stays."""
     if not plan.upgrade.begun:
-        await link.forget(lab, plan.wish.instance, plan.upgrade)
+        await link.forget(deployment, plan.wish.instance, plan.upgrade)
 
 
-async def upgrade_by_link(lab: Deployment, plan: LinkPlan, progress: Progress) -> Gap | None:
+async def upgrade_by_link(deployment: Deployment, plan: LinkPlan, progress: Progress) -> Gap | None:
     """Make a backup, and upgrade without a way back; return the outage, unless an earlier call had begun it."""
     cluster, instance, upgrade = plan.wish.cluster, plan.wish.instance, plan.upgrade
-    text = _new_topology(lab, plan.wish)
-    if not upgrade.begun and lab.topology.archive is not None and instance.archive:
-        await back_up(lab, instance, upgrade.node, "diff", progress)
-    act = partial(link.carry_out, lab, cluster, instance, upgrade, progress)
-    done = await watch_outage(lab, cluster, instance, act, progress, measure=not upgrade.begun)
-    keep_topology(lab.folder, text, lab.snapshots())
-    upgraded = parse(text, lab.topology.source, lab.folder.topology_folder, existing=True)
-    await record_nodes(lab.at(replace(as_applied(lab.folder, upgraded), ssh=lab.topology.ssh)), cluster)
-    await link.clean(lab, instance, upgrade, progress)
+    text = _new_topology(deployment, plan.wish)
+    if not upgrade.begun and deployment.topology.archive is not None and instance.archive:
+        await back_up(deployment, instance, upgrade.node, "diff", progress)
+    act = partial(link.carry_out, deployment, cluster, instance, upgrade, progress)
+    done = await watch_outage(deployment, cluster, instance, act, progress, measure=not upgrade.begun)
+    keep_topology(deployment.folder, text, deployment.snapshots())
+    upgraded = parse(text, deployment.topology.source, deployment.folder.topology_folder, existing=True)
+    await record_nodes(
+        deployment.at(replace(as_applied(deployment.folder, upgraded), ssh=deployment.topology.ssh)), cluster
+    )
+    await link.clean(deployment, instance, upgrade, progress)
     return done.gap

@@ -10,7 +10,7 @@ from importlib import resources
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.watchdogs import Device, Measurement
-from tuchanka.errors import DeadlineExceeded, LabError
+from tuchanka.errors import DeadlineExceeded, DeploymentError
 from tuchanka.files import printable
 from tuchanka.machines.base import Node
 from tuchanka.manage.operations.reboot import BOOT_ID, wait_for_boot
@@ -60,14 +60,16 @@ async def measure(server: Node, timeout_s: int, note: Note) -> Measurement:
     """Have the watchdog reset a server that no cluster needs now, and wait until the server is back.
 
     Raises:
-        LabError: the watchdog is missing or in use, or something else has reset the server.
+        DeploymentError: the watchdog is missing or in use, or something else has reset the server.
         DeadlineExceeded: the server has not come back.
     """
     device = await identify(server)
     if device is None:
-        raise LabError(f"has no {DEVICE}", where=server.name, hint="load its driver, also on boot")
+        raise DeploymentError(f"has no {DEVICE}", where=server.name, hint="load its driver, also on boot")
     if device.holders:
-        raise LabError(f"{device.holders[0]} holds {DEVICE}", where=server.name, hint="stop that process first")
+        raise DeploymentError(
+            f"{device.holders[0]} holds {DEVICE}", where=server.name, hint="stop that process first"
+        )
     await server.run(["sync"], timeout=SYNC_S)
     boot = (await server.run(["cat", BOOT_ID])).stdout
     note(f"{device.identity} is armed for {timeout_s} s")
@@ -76,15 +78,19 @@ async def measure(server: Node, timeout_s: int, note: Note) -> Measurement:
     if SURVIVED not in output:
         if not SECONDS.search(output):
             why = printable(errors.strip().rpartition("\n")[2]) or "the connection was lost"
-            raise LabError(f"the watchdog can't be measured: {why}", where=server.name, hint="check its driver")
+            raise DeploymentError(
+                f"the watchdog can't be measured: {why}", where=server.name, hint="check its driver"
+            )
         await wait_for_boot(server, boot, note, then="repeat the command")
         reset_s = reset_after_s(output, (await server.run(["cat", REPORT], check=False)).stdout)
     await server.run(["rm", "-f", REPORT])
     if reset_s is not None and reset_s < timeout_s - EARLY_S:
         what = f"was reset after {reset_s:g} s, before the watchdog's timeout of {timeout_s} s"
-        raise LabError(what, where=server.name, hint="find the cause, and measure again")
+        raise DeploymentError(what, where=server.name, hint="find the cause, and measure again")
     if reset_s is not None and await identify(server) is None:
-        raise LabError(f"has no {DEVICE} after a boot", where=server.name, hint="add its driver to /etc/modules")
+        raise DeploymentError(
+            f"has no {DEVICE} after a boot", where=server.name, hint="add its driver to /etc/modules"
+        )
     today = datetime.now(UTC).date().isoformat()
     return Measurement(device.identity, device.fingerprint, timeout_s, reset_s, today)
 

@@ -65,14 +65,14 @@ class ByHand:
     left: tuple[str, ...]
 
 
-async def set_by_hand(lab: Deployment, instance: Instance, new: InstancePaths) -> ByHand:
+async def set_by_hand(deployment: Deployment, instance: Instance, new: InstancePaths) -> ByHand:
     """Return what was set by hand for the instance, on any of its nodes.
 
     What ``ALTER SYSTEM`` wrote is a node's own: the new version gets that of the primary.
     """
 
     async def one(name: str) -> ByHand:
-        node, rendered, old = lab.machine(name), machine_files(lab.topology, name), instance.paths
+        node, rendered, old = deployment.machine(name), machine_files(deployment.topology, name), instance.paths
         kept, left = list[str](), list[str]()
         for path, file in rendered.items():
             if not path.startswith(f"{old.config}/"):

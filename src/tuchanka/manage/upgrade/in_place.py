@@ -11,7 +11,7 @@ from typing import Protocol
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.global_objects import open_databases
 from tuchanka.manage.moves.hand_over import sessions_with, take
@@ -36,47 +36,47 @@ class Endpoint(Protocol):
     def port(self) -> int:
         """The port of the side that follows, once it has the place."""
 
-    async def prepare(self, lab: Deployment, old: Side, new: Side) -> None:
+    async def prepare(self, deployment: Deployment, old: Side, new: Side) -> None:
         """Do what can be done while the old side serves."""
 
-    async def take_back(self, lab: Deployment) -> None:
+    async def take_back(self, deployment: Deployment) -> None:
         """Undo what ``prepare`` did."""
 
-    async def home(self, lab: Deployment) -> str:
+    async def home(self, deployment: Deployment) -> str:
         """Return the node with the primary of the side that follows, whether it runs or not."""
 
-    async def swap(self, lab: Deployment, home: str) -> None:
+    async def swap(self, deployment: Deployment, home: str) -> None:
         """Bring the clients to the side that follows, whose databases are still closed; they wait for it."""
 
-    async def adopt(self, lab: Deployment, home: str, progress: Progress) -> Deployment:
+    async def adopt(self, deployment: Deployment, home: str, progress: Progress) -> Deployment:
         """Let the clusters and the lab know the new order, and return the lab that does."""
 
 
-def endpoint_of(lab: Deployment, move: Move) -> Endpoint | None:
+def endpoint_of(deployment: Deployment, move: Move) -> Endpoint | None:
     """Return the place that changes hands with the move; ``None`` where clients have to be told another one."""
     if move.upgrades:
-        return logical.versions(lab, move)
-    return VipExchange(move, lab.topology) if move.vips else None
+        return logical.versions(deployment, move)
+    return VipExchange(move, deployment.topology) if move.vips else None
 
 
 async def hand(
-    lab: Deployment, move: Move, endpoint: Endpoint, budget_s: float, progress: Progress
+    deployment: Deployment, move: Move, endpoint: Endpoint, budget_s: float, progress: Progress
 ) -> tuple[Deployment, Move, float]:
     """Let the side that follows take the place; return the lab that knows it, and the gap in seconds.
 
     Raises:
         DeadlineExceeded: over budget; nothing has happened.
-        LabError: the other side doesn't follow, or a cluster isn't healthy.
+        DeploymentError: the other side doesn't follow, or a cluster isn't healthy.
     """
-    old, new = await engine.ready(lab, move)
-    await together(*(_must_be_healthy(lab, cluster) for cluster in endpoint.clusters))
-    move = await engine.prepare(lab, move, old, new, progress)
-    record.write(lab.path, replace(move, state="handing over"))
+    old, new = await engine.ready(deployment, move)
+    await together(*(_must_be_healthy(deployment, cluster) for cluster in endpoint.clusters))
+    move = await engine.prepare(deployment, move, old, new, progress)
+    record.write(deployment.path, replace(move, state="handing over"))
     try:
         for cluster in endpoint.clusters:
             with progress.step("maintenance", cluster.name) as note:
-                await set_maintenance(lab, cluster, "on", note)
-        await endpoint.prepare(lab, old, new)
+                await set_maintenance(deployment, cluster, "on", note)
+        await endpoint.prepare(deployment, old, new)
         async with sessions_with(old, move.databases) as there, sessions_with(new, move.databases) as here:
             # A server that is stopped in the gap writes there what it hasn't written yet.
             await together(there.admin.ask("checkpoint;"), here.admin.ask("checkpoint;"))
@@ -85,48 +85,54 @@ async def hand(
                 done = await take(there, here, move, budget_s)
         # From here on there is one way: the old side is closed, and the new one has everything.
         move = replace(move, turned=done.turned, kept=done.kept)
-        record.write(lab.path, replace(move, state="swapping"))
+        record.write(deployment.path, replace(move, state="swapping"))
     except BaseException:
-        await settle(lab, replace(move, state="handing over"), endpoint, progress)
+        await settle(deployment, replace(move, state="handing over"), endpoint, progress)
         raise
     with progress.step("swap", new.machine.name):
-        await _serve(lab, move, endpoint, new.machine.name)
+        await _serve(deployment, move, endpoint, new.machine.name)
     gap = time.monotonic() - began
-    return *await _go_on(lab, move, endpoint, progress), gap
+    return *await _go_on(deployment, move, endpoint, progress), gap
 
 
-async def _must_be_healthy(lab: Deployment, cluster: Cluster) -> None:
-    reconfigurer_of(lab, cluster)
-    found = problems(await lab.stack_of(cluster).observe(lab, cluster, thorough=True), cluster)
+async def _must_be_healthy(deployment: Deployment, cluster: Cluster) -> None:
+    reconfigurer_of(deployment, cluster)
+    found = problems(await deployment.stack_of(cluster).observe(deployment, cluster, thorough=True), cluster)
     if found:
-        raise LabError(f"isn't healthy: {found[0]}", where=cluster.name, hint="'tuchanka status' shows the whole")
+        raise DeploymentError(
+            f"isn't healthy: {found[0]}", where=cluster.name, hint="'tuchanka status' shows the whole"
+        )
 
 
-async def settle(lab: Deployment, move: Move, endpoint: Endpoint, progress: Progress) -> tuple[Deployment, Move]:
+async def settle(
+    deployment: Deployment, move: Move, endpoint: Endpoint, progress: Progress
+) -> tuple[Deployment, Move]:
     """Bring a hand-over to its end that was interrupted."""
     if move.state == "swapping":
-        return await _go_on(lab, move, endpoint, progress)
+        return await _go_on(deployment, move, endpoint, progress)
     if move.state == "handing over":
-        await engine.take_back(lab, move)
-        await endpoint.take_back(lab)
+        await engine.take_back(deployment, move)
+        await endpoint.take_back(deployment)
         for cluster in endpoint.clusters:
             with progress.step("healthy", cluster.name) as note:
-                await set_maintenance(lab, cluster, "off", note)
+                await set_maintenance(deployment, cluster, "off", note)
         move = replace(move, state="following", turned=None)
-        record.write(lab.path, move)
-    return lab, await engine.with_marks(lab, move)
+        record.write(deployment.path, move)
+    return deployment, await engine.with_marks(deployment, move)
 
 
-async def _serve(lab: Deployment, move: Move, endpoint: Endpoint, home: str) -> None:
-    await endpoint.swap(lab, home)
-    await psql(lab.machine(home), endpoint.port, open_databases(move.limits))
+async def _serve(deployment: Deployment, move: Move, endpoint: Endpoint, home: str) -> None:
+    await endpoint.swap(deployment, home)
+    await psql(deployment.machine(home), endpoint.port, open_databases(move.limits))
 
 
-async def _go_on(lab: Deployment, move: Move, endpoint: Endpoint, progress: Progress) -> tuple[Deployment, Move]:
+async def _go_on(
+    deployment: Deployment, move: Move, endpoint: Endpoint, progress: Progress
+) -> tuple[Deployment, Move]:
     """Do all that comes after the hand-over, and let the side that served follow: the way back."""
-    home = await endpoint.home(lab)
-    await _serve(lab, move, endpoint, home)
-    lab = await endpoint.adopt(lab, home, progress)
+    home = await endpoint.home(deployment)
+    await _serve(deployment, move, endpoint, home)
+    deployment = await endpoint.adopt(deployment, home, progress)
     with progress.step("turn round", f"→ {move.serving}"):
-        old, new = await engine.sides(lab, move)
-        return lab, await engine.turn_round(lab, move, old, new)
+        old, new = await engine.sides(deployment, move)
+        return deployment, await engine.turn_round(deployment, move, old, new)

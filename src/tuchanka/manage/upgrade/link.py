@@ -13,7 +13,7 @@ from pathlib import Path
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeadlineExceeded, InputError, LabError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, InputError
 from tuchanka.files import write_atomically
 from tuchanka.machines.base import Node
 from tuchanka.manage.upgrade.by_hand import take_system_settings
@@ -54,14 +54,14 @@ class Upgrade:
     begun: bool = False
 
 
-async def plan(lab: Deployment, cluster: Cluster, instance: Instance, to: int) -> Upgrade:
+async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to: int) -> Upgrade:
     """Look whether the upgrade can be done, or was begun; changes nothing.
 
     Raises:
         InputError: there is no way from this version to that one.
-        LabError: the cluster isn't healthy, a node hasn't the new version, or a standby no room for it.
+        DeploymentError: the cluster isn't healthy, a node hasn't the new version, or a standby no room for it.
     """
-    if begun := _recall(lab, instance):
+    if begun := _recall(deployment, instance):
         if begun.new != to:
             raise InputError(f"its upgrade to {begun.new} was begun", where=instance.name, hint="end that first")
         return begun
@@ -69,26 +69,26 @@ async def plan(lab: Deployment, cluster: Cluster, instance: Instance, to: int) -
         raise InputError(
             f"has PostgreSQL {instance.postgresql} already", where=instance.name, hint="name a newer major version"
         )
-    refuse_shared_directories(lab.topology, replace(instance, postgresql=to))
+    refuse_shared_directories(deployment.topology, replace(instance, postgresql=to))
     programs = replace(instance, postgresql=to).paths.programs
     for node in instance.nodes:
-        if (await lab.machine(node).run(["test", "-x", f"{programs}/pg_upgrade"], check=False)).status != 0:
+        if (await deployment.machine(node).run(["test", "-x", f"{programs}/pg_upgrade"], check=False)).status != 0:
             hint = "a lab's machines have the version they were made with, and Debian's own"
-            hint = f"install postgresql-{to} there" if lab.topology.on_servers else hint
-            raise LabError(f"has no PostgreSQL {to}", where=node, hint=hint)
-        if lab.topology.on_servers:  # in a lab it would be ours, of an upgrade that was killed
-            await refuse_data(lab.machine(node), replace(instance, postgresql=to).paths)
-    reconfigurer_of(lab, cluster)
-    state = await lab.stack_of(cluster).observe(lab, cluster)
+            hint = f"install postgresql-{to} there" if deployment.topology.on_servers else hint
+            raise DeploymentError(f"has no PostgreSQL {to}", where=node, hint=hint)
+        if deployment.topology.on_servers:  # in a lab it would be ours, of an upgrade that was killed
+            await refuse_data(deployment.machine(node), replace(instance, postgresql=to).paths)
+    reconfigurer_of(deployment, cluster)
+    state = await deployment.stack_of(cluster).observe(deployment, cluster)
     primary = state.instance(instance.name).primary
     missing = (*problems(state, cluster), *(() if primary else ("it has no primary",)))
     if missing or primary is None:
-        raise LabError(f"is not healthy: {missing[0]}", where=cluster.name, hint="see 'tuchanka status'")
+        raise DeploymentError(f"is not healthy: {missing[0]}", where=cluster.name, hint="see 'tuchanka status'")
     for node in instance.nodes:
-        left = (await lab.machine(node).run(["sh", "-c", ROOM, instance.paths.data], timeout=STOP_S)).stdout
+        left = (await deployment.machine(node).run(["sh", "-c", ROOM, instance.paths.data], timeout=STOP_S)).stdout
         if node != primary and int(left) < 0:
             what = f"{-int(left) >> 20} MiB more are needed to copy the new version beside the old one"
-            raise LabError(what, where=node, hint="make room")
+            raise DeploymentError(what, where=node, hint="make room")
     return Upgrade(instance.name, primary, instance.postgresql, to)
 
 
@@ -97,103 +97,105 @@ def both(instance: Instance, upgrade: Upgrade) -> tuple[Instance, Instance]:
     return replace(instance, postgresql=upgrade.old), replace(instance, postgresql=upgrade.new)
 
 
-async def check(lab: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress) -> None:
+async def check(
+    deployment: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
+) -> None:
     """Make an empty data directory of the new version, and have pg_upgrade compare it with the running server.
 
     Raises:
-        LabError: pg_upgrade refuses; everything is as it was.
+        DeploymentError: pg_upgrade refuses; everything is as it was.
     """
     old, new = both(instance, upgrade)
-    machine = lab.machine(upgrade.node)
+    machine = deployment.machine(upgrade.node)
     with progress.step("check", upgrade.node):
         await pg_upgrade.check_release(machine, old.paths, old.port, new.paths)
         await pg_upgrade.make_work_folder(machine, new.paths)
-        await put_configuration(lab, cluster, new)
+        await put_configuration(deployment, cluster, new)
         try:
-            await _make_empty(lab, machine, old, new)
+            await _make_empty(deployment, machine, old, new)
             await pg_upgrade.check(machine, old.paths, new.paths)
         except BaseException:
-            await take_back(lab, instance, upgrade)
+            await take_back(deployment, instance, upgrade)
             raise
 
 
-async def find_losses(lab: Deployment, instance: Instance, upgrade: Upgrade) -> tuple[str, ...]:
+async def find_losses(deployment: Deployment, instance: Instance, upgrade: Upgrade) -> tuple[str, ...]:
     """Return the names of what the upgrade doesn't bring along."""
     old, _ = both(instance, upgrade)
-    return await pg_upgrade.lost(lab.machine(upgrade.node), old.paths, old.port)
+    return await pg_upgrade.lost(deployment.machine(upgrade.node), old.paths, old.port)
 
 
 async def carry_out(
-    lab: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
+    deployment: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
 ) -> None:
     """Do what was planned and checked, or go on with it.
 
     Raises:
-        LabError: pg_upgrade failed; the old version serves again.
+        DeploymentError: pg_upgrade failed; the old version serves again.
     """
     old, new = both(instance, upgrade)
-    machine = lab.machine(upgrade.node)
-    _remember(lab, upgrade)
+    machine = deployment.machine(upgrade.node)
+    _remember(deployment, upgrade)
     with progress.step("maintenance", cluster.name) as note:
-        await set_maintenance(lab, cluster, "on", note)
+        await set_maintenance(deployment, cluster, "on", note)
     if not await pg_upgrade.linked(machine, new.paths):
-        await _link(lab, cluster, old, new, upgrade, progress)
+        await _link(deployment, cluster, old, new, upgrade, progress)
     with progress.step("start", upgrade.node):
         await _start(machine, new)
-    standbys = [lab.machine(name) for name in instance.nodes if name != upgrade.node]
+    standbys = [deployment.machine(name) for name in instance.nodes if name != upgrade.node]
     await together(
-        _analyze(machine, new, progress), *(_copy(lab, node, new, upgrade.node, progress) for node in standbys)
+        _analyze(machine, new, progress), *(_copy(deployment, node, new, upgrade.node, progress) for node in standbys)
     )
     with progress.step("adopt", cluster.name) as note:
-        await adopt(lab, cluster, old, new, note)
+        await adopt(deployment, cluster, old, new, note)
 
 
 async def _link(
-    lab: Deployment, cluster: Cluster, old: Instance, new: Instance, upgrade: Upgrade, progress: Progress
+    deployment: Deployment, cluster: Cluster, old: Instance, new: Instance, upgrade: Upgrade, progress: Progress
 ) -> None:
-    machine = lab.machine(upgrade.node)
+    machine = deployment.machine(upgrade.node)
     with progress.step("stop", old.name):
         await _stop(machine, old)
-        await together(*(_stop(lab.machine(name), old) for name in old.nodes if name != upgrade.node))
+        await together(*(_stop(deployment.machine(name), old) for name in old.nodes if name != upgrade.node))
     with progress.step("pg_upgrade", upgrade.node):
         try:
             if upgrade.begun:
-                await _make_empty(lab, machine, old, new)
+                await _make_empty(deployment, machine, old, new)
             await pg_upgrade.link(machine, old.paths, new.paths)
-        except (LabError, DeadlineExceeded):
+        except (DeploymentError, DeadlineExceeded):
             if await pg_upgrade.linked(machine, new.paths):
                 raise
-            await take_back(lab, old, upgrade)
-            await together(*(_start(lab.machine(name), old) for name in old.nodes))
-            await set_maintenance(lab, cluster, "off", lambda _: None)
+            await take_back(deployment, old, upgrade)
+            await together(*(_start(deployment.machine(name), old) for name in old.nodes))
+            await set_maintenance(deployment, cluster, "off", lambda _: None)
             raise
 
 
-async def _make_empty(lab: Deployment, machine: Node, old: Instance, new: Instance) -> None:
+async def _make_empty(deployment: Deployment, machine: Node, old: Instance, new: Instance) -> None:
     """Make the data directory that pg_upgrade fills, whatever an earlier try has left there."""
     await pg_upgrade.take_back(machine, old.paths, new.paths)
-    await initdb(machine, new.paths, lab.topology.locale)
+    await initdb(machine, new.paths, deployment.topology.locale)
     await take_system_settings(machine, old.paths, new.paths)
 
 
-async def put_configuration(lab: Deployment, cluster: Cluster, new: Instance) -> None:
+async def put_configuration(deployment: Deployment, cluster: Cluster, new: Instance) -> None:
     """Put the new version's configuration on the nodes; the other files name the old version until it is adopted."""
-    await put_files(lab, cluster, with_instance(lab.topology, new), below=new.paths.config)
+    await put_files(deployment, cluster, with_instance(deployment.topology, new), below=new.paths.config)
 
 
-async def forget(lab: Deployment, instance: Instance, upgrade: Upgrade) -> None:
+async def forget(deployment: Deployment, instance: Instance, upgrade: Upgrade) -> None:
     """Take back all of a check that found nothing."""
-    await take_back(lab, instance, upgrade)
+    await take_back(deployment, instance, upgrade)
     _, new = both(instance, upgrade)
-    await storage.remove(lab.machine(upgrade.node), pg_upgrade.work_folder(new.paths))
+    await storage.remove(deployment.machine(upgrade.node), pg_upgrade.work_folder(new.paths))
 
 
-async def take_back(lab: Deployment, instance: Instance, upgrade: Upgrade) -> None:
+async def take_back(deployment: Deployment, instance: Instance, upgrade: Upgrade) -> None:
     """Take back what was prepared, but for pg_upgrade's reports; the old version is as it was."""
     old, new = both(instance, upgrade)
-    await pg_upgrade.take_back(lab.machine(upgrade.node), old.paths, new.paths)
-    await together(*(storage.remove_config(lab.machine(name), new.paths) for name in instance.nodes))
-    _memory(lab, instance).unlink(missing_ok=True)
+    await pg_upgrade.take_back(deployment.machine(upgrade.node), old.paths, new.paths)
+    await together(*(storage.remove_config(deployment.machine(name), new.paths) for name in instance.nodes))
+    _memory(deployment, instance).unlink(missing_ok=True)
 
 
 async def _stop(machine: Node, instance: Instance) -> None:
@@ -208,12 +210,12 @@ async def _start(machine: Node, instance: Instance) -> None:
         await pg_ctl.start_to_stay(machine, instance.paths)
 
 
-async def _copy(lab: Deployment, machine: Node, new: Instance, source: str, progress: Progress) -> None:
+async def _copy(deployment: Deployment, machine: Node, new: Instance, source: str, progress: Progress) -> None:
     """Make a standby of the new version; the old version's data stays, as long as nothing else has all of it."""
     with progress.step("base backup", machine.name):
         if (await machine.run(["test", "-e", new.paths.data], check=False)).status != 0:
             await own_folders(machine, new)
-            await base_backup(machine, new.paths, str(lab.topology.machine(source).address), new.port)
+            await base_backup(machine, new.paths, str(deployment.topology.machine(source).address), new.port)
         await _start(machine, new)
 
 
@@ -226,24 +228,26 @@ async def _analyze(machine: Node, new: Instance, progress: Progress) -> None:
             await machine.run(command, user="postgres", timeout=ANALYZE_S)
 
 
-async def clean(lab: Deployment, instance: Instance, upgrade: Upgrade, progress: Progress) -> None:
+async def clean(deployment: Deployment, instance: Instance, upgrade: Upgrade, progress: Progress) -> None:
     """Remove the old version's data and configuration, and what pg_upgrade has left; the lab knows the new one."""
     old, new = both(instance, upgrade)
     with progress.step("clean", instance.name):
         gone = (*old.paths.storage, pg_upgrade.work_folder(new.paths))
-        await together(*(storage.remove(lab.machine(name), *gone) for name in instance.nodes))
-        await together(*(storage.remove_config(lab.machine(name), old.paths) for name in instance.nodes))
-    _memory(lab, instance).unlink(missing_ok=True)
+        await together(*(storage.remove(deployment.machine(name), *gone) for name in instance.nodes))
+        await together(*(storage.remove_config(deployment.machine(name), old.paths) for name in instance.nodes))
+    _memory(deployment, instance).unlink(missing_ok=True)
 
 
-def _remember(lab: Deployment, upgrade: Upgrade) -> None:
-    write_atomically(lab.path / f"upgrade-{upgrade.instance}.json", json.dumps(asdict(replace(upgrade, begun=True))))
+def _remember(deployment: Deployment, upgrade: Upgrade) -> None:
+    write_atomically(
+        deployment.path / f"upgrade-{upgrade.instance}.json", json.dumps(asdict(replace(upgrade, begun=True)))
+    )
 
 
-def _recall(lab: Deployment, instance: Instance) -> Upgrade | None:
-    file = _memory(lab, instance)
+def _recall(deployment: Deployment, instance: Instance) -> Upgrade | None:
+    file = _memory(deployment, instance)
     return Upgrade(**json.loads(file.read_text())) if file.exists() else None
 
 
-def _memory(lab: Deployment, instance: Instance) -> Path:
-    return lab.path / f"upgrade-{instance.name}.json"
+def _memory(deployment: Deployment, instance: Instance) -> Path:
+    return deployment.path / f"upgrade-{instance.name}.json"

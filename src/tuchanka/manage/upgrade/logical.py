@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from tuchanka.cluster.deployment.folder import keep_topology, with_version
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.errors import InputError, LabError, TuchankaError
+from tuchanka.errors import DeploymentError, InputError, TuchankaError
 from tuchanka.files import File
 from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.machines.base import Node
@@ -59,98 +59,100 @@ class SamePort:
         """The instance's."""
         return self.following.port
 
-    async def prepare(self, lab: Deployment, old: Side, new: Side) -> None:
+    async def prepare(self, deployment: Deployment, old: Side, new: Side) -> None:
         """Both versions run already."""
 
-    async def take_back(self, lab: Deployment) -> None:
+    async def take_back(self, deployment: Deployment) -> None:
         """See ``prepare``."""
 
-    async def home(self, lab: Deployment) -> str:
+    async def home(self, deployment: Deployment) -> str:
         """Return the node whose data is a primary's."""
         for name in self.following.nodes:
             signal = f"{self.following.paths.data}/standby.signal"
-            if (await lab.machine(name).run(["test", "-e", signal], check=False)).status != 0:
+            if (await deployment.machine(name).run(["test", "-e", signal], check=False)).status != 0:
                 return name
         what = f"has no primary of PostgreSQL {self.following.postgresql}"
-        raise LabError(what, where=self.following.name, hint="restore one")
+        raise DeploymentError(what, where=self.following.name, hint="restore one")
 
-    async def swap(self, lab: Deployment, home: str) -> None:
+    async def swap(self, deployment: Deployment, home: str) -> None:
         """Let the following version's server run on the instance's port of a node."""
-        machine = lab.machine(home)
+        machine = deployment.machine(home)
         if await pg_ctl.port(machine, self.following.paths) != self.port:
             await together(servers.stop_server(machine, self.serving), servers.stop_server(machine, self.following))
             await pg_ctl.start_to_stay(machine, self.following.paths)
 
-    async def adopt(self, lab: Deployment, home: str, progress: Progress) -> Deployment:
+    async def adopt(self, deployment: Deployment, home: str, progress: Progress) -> Deployment:
         """Let the standbys follow, and the stack and the lab know the version; what served runs beside it then."""
         with progress.step("swap", self.cluster.name):
-            await together(*(self.swap(lab, name) for name in self.following.nodes if name != home))
+            await together(*(self.swap(deployment, name) for name in self.following.nodes if name != home))
         with progress.step("adopt", self.cluster.name) as note:
-            await adopt(lab, self.cluster, self.serving, self.following, note)
-        text = lab.folder.topology_file.read_text(encoding="utf-8")
-        keep_topology(lab.folder, with_version(text, self.cluster.name, self.following), lab.snapshots())
+            await adopt(deployment, self.cluster, self.serving, self.following, note)
+        text = deployment.folder.topology_file.read_text(encoding="utf-8")
+        keep_topology(
+            deployment.folder, with_version(text, self.cluster.name, self.following), deployment.snapshots()
+        )
         left = in_other_version(self.following, self.serving.postgresql)
-        await servers.start_servers(lab, left, home, left.nodes)
-        return lab.at(with_instance(lab.topology, self.following))
+        await servers.start_servers(deployment, left, home, left.nodes)
+        return deployment.at(with_instance(deployment.topology, self.following))
 
 
-def versions(lab: Deployment, move: Move) -> SamePort:
+def versions(deployment: Deployment, move: Move) -> SamePort:
     """Return the instance in both versions."""
-    cluster = lab.topology.cluster_with_instance(move.name)
+    cluster = deployment.topology.cluster_with_instance(move.name)
     instance = cluster.instance(move.name)
     serving, following = (int(name.partition("@")[2]) for name in (move.serving, move.following))
     return SamePort(cluster, replace(instance, postgresql=serving), replace(instance, postgresql=following))
 
 
-async def begin_upgrade(lab: Deployment, instance: Instance, to: int, progress: Progress) -> Move:
+async def begin_upgrade(deployment: Deployment, instance: Instance, to: int, progress: Progress) -> Move:
     """Make servers of the new version, and return the move to them; ``engine.follow`` copies.
 
     Raises:
-        LabError: it can't be done without a loss.
+        DeploymentError: it can't be done without a loss.
     """
-    source = await side_of(lab, f"{instance.name}@{instance.postgresql}")
-    await _make(lab, replace(instance, postgresql=to), source.machine.name, progress)
-    target = await side_of(lab, f"{instance.name}@{to}")
+    source = await side_of(deployment, f"{instance.name}@{instance.postgresql}")
+    await _make(deployment, replace(instance, postgresql=to), source.machine.name, progress)
+    target = await side_of(deployment, f"{instance.name}@{to}")
     limits = await databases_of(source)
     del limits["postgres"]
     try:
-        return await begin_move(lab, Request(instance.name, source, target, limits))
+        return await begin_move(deployment, Request(instance.name, source, target, limits))
     except TuchankaError:
-        await servers.remove_servers(lab, in_other_version(instance, to))
+        await servers.remove_servers(deployment, in_other_version(instance, to))
         raise
 
 
-async def _make(lab: Deployment, new: Instance, primary: str, progress: Progress) -> None:
-    cluster = lab.topology.cluster_with_instance(new.name)
+async def _make(deployment: Deployment, new: Instance, primary: str, progress: Progress) -> None:
+    cluster = deployment.topology.cluster_with_instance(new.name)
     with progress.step("prepare", f"PostgreSQL {new.postgresql}"):
-        await put_files(lab, cluster, with_instance(lab.topology, new), below=new.paths.config)
-        publisher = await side_of(lab, new.name)
-        await let_in(lab, publisher, publisher)
-        await servers.make_servers(lab, in_other_version(new, new.postgresql), primary)
+        await put_files(deployment, cluster, with_instance(deployment.topology, new), below=new.paths.config)
+        publisher = await side_of(deployment, new.name)
+        await let_in(deployment, publisher, publisher)
+        await servers.make_servers(deployment, in_other_version(new, new.postgresql), primary)
 
 
-async def ensure(lab: Deployment, move: Move, progress: Progress) -> Move:
+async def ensure(deployment: Deployment, move: Move, progress: Progress) -> Move:
     """Make the servers that follow anew where they are gone, as after a node's reset; the copy begins anew then."""
     try:
-        await side_of(lab, move.following)
-    except LabError:
-        serving = await side_of(lab, move.serving)
-        await _make(lab, versions(lab, move).following, serving.machine.name, progress)
+        await side_of(deployment, move.following)
+    except DeploymentError:
+        serving = await side_of(deployment, move.serving)
+        await _make(deployment, versions(deployment, move).following, serving.machine.name, progress)
         move = replace(move, state="copying", timelines={})
-        record.write(lab.path, move)
+        record.write(deployment.path, move)
     return move
 
 
-async def finish(lab: Deployment, move: Move, note: Note = lambda _: None) -> None:
+async def finish(deployment: Deployment, move: Move, note: Note = lambda _: None) -> None:
     """End the upgrade: the version that follows is removed, and all that the move has made.
 
     In that order: while it runs, it makes its slots anew.
     """
-    both = versions(lab, move)
-    await must_serve(await side_of(lab, move.serving), move)
-    await servers.remove_servers(lab, in_other_version(both.serving, both.following.postgresql))
-    await engine.strip(lab, move, note)
-    record.forget(lab.path, move)
+    both = versions(deployment, move)
+    await must_serve(await side_of(deployment, move.serving), move)
+    await servers.remove_servers(deployment, in_other_version(both.serving, both.following.postgresql))
+    await engine.strip(deployment, move, note)
+    record.forget(deployment.path, move)
 
 
 SINCE = 17
@@ -171,17 +173,17 @@ session_replication_role = replica
 """
 
 
-async def check_data_files(lab: Deployment, instance: Instance, to: int) -> None:
+async def check_data_files(deployment: Deployment, instance: Instance, to: int) -> None:
     """Refuse what can't be done with data files.
 
     Raises:
         InputError: the instance's version has no pg_createsubscriber, or it has tablespaces.
-        LabError: the new version can't read its catalogue.
+        DeploymentError: the new version can't read its catalogue.
     """
     if instance.postgresql < SINCE:
         what = f"has PostgreSQL {instance.postgresql}, whose data files can't become a subscriber's"
         raise InputError(what, where=instance.name, hint="take --method logical, or link")
-    old = await side_of(lab, instance.name)
+    old = await side_of(deployment, instance.name)
     if (await psql(old.machine, old.port, TABLESPACES)).stdout.strip():
         # A copy on the same node would need the same locations.
         what = "has tablespaces outside of its data directory, of which no second copy fits on a node"
@@ -189,14 +191,14 @@ async def check_data_files(lab: Deployment, instance: Instance, to: int) -> None
     await pg_upgrade.check_release(old.machine, old.paths, old.port, replace(instance, postgresql=to).paths)
 
 
-async def copy_data_files(lab: Deployment, move: Move, progress: Progress) -> Move:
+async def copy_data_files(deployment: Deployment, move: Move, progress: Progress) -> Move:
     """Replace the servers that follow by copies of the data files that do, too; return the move as it is kept.
 
     Raises:
-        LabError: pg_upgrade refuses.
+        DeploymentError: pg_upgrade refuses.
         CommandFailed, DeadlineExceeded: another step failed; the next call begins anew.
     """
-    old, new = await engine.sides(lab, move)
+    old, new = await engine.sides(deployment, move)
     machine, home = old.machine, old.machine.name
     half = old.paths.beside(".copy")
     with progress.step("base backup", home) as note:
@@ -213,9 +215,9 @@ async def copy_data_files(lab: Deployment, move: Move, progress: Progress) -> Mo
         )
     with progress.step("pg_upgrade", home):
         await pg_upgrade.make_work_folder(machine, new.paths)
-        await servers.make_empty(lab, new.instance, home)
+        await servers.make_empty(deployment, new.instance, home)
         await pg_upgrade.link(machine, half, new.paths)
-        await servers.start_servers(lab, new.instance, home, (home,))
+        await servers.start_servers(deployment, new.instance, home, (home,))
         await _remove_copy(machine, half)
         await storage.remove(machine, pg_upgrade.work_folder(new.paths))
     with progress.step("follow", home):
@@ -224,8 +226,8 @@ async def copy_data_files(lab: Deployment, move: Move, progress: Progress) -> Mo
             await silence(new, database)
             await psql(machine, new.port, sql.OURS + sql.adopt(old.connection(database)), database=database)
             await psql(machine, old.port, sql.OURS + sql.forget_copies(), database=database)
-        await servers.make_standbys(lab, new.instance, home)
-    return await engine.begun(lab, move)
+        await servers.make_standbys(deployment, new.instance, home)
+    return await engine.begun(deployment, move)
 
 
 def createsubscriber_command(old: Side, half: InstancePaths, follower: str, databases: Iterable[str]) -> list[str]:

@@ -9,16 +9,18 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.topology.types import Cluster
 
 
-def reconfigurer_of(lab: Deployment, cluster: Cluster) -> Reconfigurer:
+def reconfigurer_of(deployment: Deployment, cluster: Cluster) -> Reconfigurer:
     """Return what lets the cluster's stack take over other servers and VIPs.
 
     Raises:
-        LabError: it can't.
+        DeploymentError: it can't.
     """
-    return require(lab.stack_of(cluster).reconfigurer, cluster)
+    return require(deployment.stack_of(cluster).reconfigurer, cluster)
 
 
-async def set_maintenance(lab: Deployment, cluster: Cluster, mode: Literal["on", "off"], note: Note) -> ClusterState:
+async def set_maintenance(
+    deployment: Deployment, cluster: Cluster, mode: Literal["on", "off"], note: Note
+) -> ClusterState:
     """Begin or end the maintenance, as a part of another step."""
-    work = await lab.stack_of(cluster).set_maintenance(lab, cluster, mode)
+    work = await deployment.stack_of(cluster).set_maintenance(deployment, cluster, mode)
     return await work(note)

@@ -25,7 +25,7 @@ from tuchanka.waiting import together
 
 
 async def adopt(
-    lab: Deployment, cluster: Cluster, instance: Instance, upgraded: Instance, note: Note = lambda _: None
+    deployment: Deployment, cluster: Cluster, instance: Instance, upgraded: Instance, note: Note = lambda _: None
 ) -> ClusterState:
     """Make the stack and every file of the nodes know ``upgraded``, and wait until the cluster is healthy with it.
 
@@ -38,41 +38,41 @@ async def adopt(
     Raises:
         DeadlineExceeded: the cluster wasn't healthy in time; the message says why not.
     """
-    await set_maintenance(lab, cluster, "on", note)
+    await set_maintenance(deployment, cluster, "on", note)
     note("files")
-    await put_files(lab, cluster, with_instance(lab.topology, upgraded))
+    await put_files(deployment, cluster, with_instance(deployment.topology, upgraded))
     # Or ``plan`` would say that its files are newer than what it has read; a server that is stopped reads them later.
     reload = [f"{upgraded.paths.programs}/pg_ctl", "reload", "--pgdata", upgraded.paths.data]
     if_it_runs = ["sh", "-c", f'! {pg_ctl.runs(upgraded.paths.data)} || exec "$@"', "reload", *reload]
-    await together(*(lab.machine(node).run(if_it_runs, user="postgres") for node in upgraded.nodes))
+    await together(*(deployment.machine(node).run(if_it_runs, user="postgres") for node in upgraded.nodes))
     note("parameters")
-    await reconfigurer_of(lab, cluster).adopt_version(lab, cluster, upgraded)
+    await reconfigurer_of(deployment, cluster).adopt_version(deployment, cluster, upgraded)
     # To the topology as it was, the new version's servers are strangers on the instance's port.
-    adopted = lab.at(with_instance(lab.topology, upgraded))
+    adopted = deployment.at(with_instance(deployment.topology, upgraded))
     return await set_maintenance(adopted, adopted.topology.cluster(cluster.name), "off", note)
 
 
-async def put_files(lab: Deployment, cluster: Cluster, now: Topology, *, below: str = "/") -> None:
+async def put_files(deployment: Deployment, cluster: Cluster, now: Topology, *, below: str = "/") -> None:
     """Put every file (below a folder) on the nodes that is another one with the topology ``now``.
 
     What was changed by hand in the instances' files goes along.
     """
 
     async def on_machine(node: Node) -> None:
-        before, after = machine_files(lab.topology, node.name), machine_files(now, node.name)
+        before, after = machine_files(deployment.topology, node.name), machine_files(now, node.name)
         files = {path: file for path, file in after.items() if before.get(path) != file and path.startswith(below)}
         for instance in now.cluster(cluster.name).instances:
             if node.name in instance.nodes:
                 await own_folders(node, instance)
-                old = lab.topology.cluster(cluster.name).instance(instance.name)
+                old = deployment.topology.cluster(cluster.name).instance(instance.name)
                 files = await with_changes(node, old, instance, before, files)
         await node.put(files)
         # The units of services name folders of the data; the archive's server reads its configuration when it starts.
         await node.run(["systemctl", "daemon-reload"])
-        if lab.topology.archive is not None:
+        if deployment.topology.archive is not None:
             await node.run(["systemctl", "try-restart", SERVER])
 
-    await together(*(on_machine(node) for node in lab.nodes(cluster)))
+    await together(*(on_machine(node) for node in deployment.nodes(cluster)))
 
 
 async def own_folders(node: Node, instance: Instance) -> None:
@@ -120,49 +120,49 @@ ALONE = "-c archive_mode=off -c synchronous_standby_names="
 STOP_S = 60.0
 
 
-async def make_servers(lab: Deployment, new: Instance, primary: str) -> None:
+async def make_servers(deployment: Deployment, new: Instance, primary: str) -> None:
     """Make empty servers of the version on every node, whatever an earlier call has left; ``primary`` is a node."""
-    machine = lab.machine(primary)
-    await make_empty(lab, new, primary)
-    await start_servers(lab, new, primary, (primary,))
-    await psql(machine, new.port, replicator_sql(lab.secrets().replication))
+    machine = deployment.machine(primary)
+    await make_empty(deployment, new, primary)
+    await start_servers(deployment, new, primary, (primary,))
+    await psql(machine, new.port, replicator_sql(deployment.secrets().replication))
     # Its jobs come with the databases.
     for extension in created(new):
         await psql(machine, new.port, extension.statements, database=extension.database)
-    await make_standbys(lab, new, primary)
+    await make_standbys(deployment, new, primary)
 
 
-async def make_empty(lab: Deployment, new: Instance, primary: str) -> None:
+async def make_empty(deployment: Deployment, new: Instance, primary: str) -> None:
     """Stop the version's servers, remove their data, and make an empty data directory on ``primary``."""
-    refuse_shared_directories(lab.topology, new)
-    await together(*(_clear(lab.machine(name), new) for name in new.nodes))
-    await own_folders(lab.machine(primary), new)
-    await initdb(lab.machine(primary), new.paths, lab.topology.locale)
-    old = lab.topology.cluster_with_instance(new.name).instance(new.name)
-    await take_system_settings(lab.machine(primary), old.paths, new.paths)
+    refuse_shared_directories(deployment.topology, new)
+    await together(*(_clear(deployment.machine(name), new) for name in new.nodes))
+    await own_folders(deployment.machine(primary), new)
+    await initdb(deployment.machine(primary), new.paths, deployment.topology.locale)
+    old = deployment.topology.cluster_with_instance(new.name).instance(new.name)
+    await take_system_settings(deployment.machine(primary), old.paths, new.paths)
 
 
-async def make_standbys(lab: Deployment, new: Instance, primary: str) -> None:
+async def make_standbys(deployment: Deployment, new: Instance, primary: str) -> None:
     """Copy the running server on ``primary`` to the instance's other nodes, and start its standbys there."""
-    address = str(lab.topology.machine(primary).address)
+    address = str(deployment.topology.machine(primary).address)
 
     async def standby(name: str) -> None:
-        node = lab.machine(name)
+        node = deployment.machine(name)
         await own_folders(node, new)
         await base_backup(node, new.paths, address, new.port)
-        await start_servers(lab, new, primary, (name,))
+        await start_servers(deployment, new, primary, (name,))
 
     await together(*(standby(name) for name in new.nodes if name != primary))
 
 
-async def start_servers(lab: Deployment, new: Instance, primary: str, names: tuple[str, ...]) -> None:
+async def start_servers(deployment: Deployment, new: Instance, primary: str, names: tuple[str, ...]) -> None:
     """Start the servers on these nodes; all but that on ``primary`` are its standbys."""
-    source = f"host={lab.topology.machine(primary).address} port={new.port} user=replicator passfile={PASSWORD_FILE}"
+    source = f"host={deployment.topology.machine(primary).address} port={new.port} user=replicator passfile={PASSWORD_FILE}"
 
     async def on_machine(name: str) -> None:
-        tls = await tls_options(lab.machine(name), new.paths)
+        tls = await tls_options(deployment.machine(name), new.paths)
         follows = f"-c primary_conninfo='{source} application_name={name}{tls}'"
-        await pg_ctl.start_to_stay(lab.machine(name), new.paths, settings=f"-p {new.port} {ALONE} {follows}")
+        await pg_ctl.start_to_stay(deployment.machine(name), new.paths, settings=f"-p {new.port} {ALONE} {follows}")
 
     await together(*map(on_machine, names))
 
@@ -177,12 +177,12 @@ async def _clear(machine: Node, new: Instance) -> None:
     await storage.remove(machine, *new.paths.storage)
 
 
-async def remove_servers(lab: Deployment, new: Instance) -> None:
+async def remove_servers(deployment: Deployment, new: Instance) -> None:
     """Stop the servers, and remove their data and configuration."""
-    refuse_shared_directories(lab.topology, new)
+    refuse_shared_directories(deployment.topology, new)
 
     async def on_machine(machine: Node) -> None:
         await _clear(machine, new)
         await storage.remove_config(machine, new.paths)
 
-    await together(*(on_machine(lab.machine(name)) for name in new.nodes))
+    await together(*(on_machine(deployment.machine(name)) for name in new.nodes))

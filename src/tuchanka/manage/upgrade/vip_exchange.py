@@ -32,13 +32,15 @@ LEAN_NO_MORE = "alter system reset primary_conninfo;\nselect pg_reload_conf();\n
 STREAMS = "select count(*) from pg_stat_wal_receiver where status = 'streaming' and sender_host = '{address}';\n"
 
 
-async def vip_pairs(lab: Deployment, move: Move) -> dict[str, str]:
+async def vip_pairs(deployment: Deployment, move: Move) -> dict[str, str]:
     """Return which VIPs of the source and of the target can change places, by their names.
 
     Raises:
         InputError: clients would not find what they want behind them.
     """
-    source, target = (lab.topology.cluster_with_instance(name).instance(name) for name in (move.source, move.target))
+    source, target = (
+        deployment.topology.cluster_with_instance(name).instance(name) for name in (move.source, move.target)
+    )
     if source.port != target.port:
         what = f"listens on port {source.port}, and {target.name} on {target.port}"
         raise InputError(what, where=source.name, hint="clients have to be told: cut without --take-vip")
@@ -46,7 +48,7 @@ async def vip_pairs(lab: Deployment, move: Move) -> dict[str, str]:
         if not listens_everywhere(instance):
             hint = 'apply listen_addresses = ["*"] first, or cut without --take-vip'
             raise InputError("does not listen on the VIPs of the other instance", where=instance.name, hint=hint)
-        there = await databases_of(await side_of(lab, instance.name))
+        there = await databases_of(await side_of(deployment, instance.name))
         if others := sorted(there.keys() - {*OWN_DATABASES, *move.databases}):
             what = f"serves {others[0]!r} behind the same VIP, which does not move"
             raise InputError(what, where=instance.name, hint="move the whole instance, or cut without --take-vip")
@@ -106,9 +108,9 @@ class VipExchange:
     def _instance(self, name: str) -> Instance:
         return self.topology.cluster_with_instance(name).instance(name)
 
-    async def prepare(self, lab: Deployment, old: Side, new: Side) -> None:
+    async def prepare(self, deployment: Deployment, old: Side, new: Side) -> None:
         """Let the standbys of both sides follow their primaries by the nodes' own addresses."""
-        with_vips(lab.folder.topology_file.read_text(encoding="utf-8"), self.found)  # or it isn't begun
+        with_vips(deployment.folder.topology_file.read_text(encoding="utf-8"), self.found)  # or it isn't begun
         await together(*(self._lean(side, node) for side in (old, new) for node in side.others))
 
     async def _lean(self, side: Side, node: Node) -> None:
@@ -120,23 +122,23 @@ class VipExchange:
 
         await wait_until(streams, deadline_s=STREAM_S, interval_s=0.1, what=f"the replication to {node.name}")
 
-    async def take_back(self, lab: Deployment) -> None:
+    async def take_back(self, deployment: Deployment) -> None:
         """Let the standbys follow their primaries by the VIPs."""
         instances = [self._instance(name) for name in (self.move.serving, self.move.following)]
-        nodes = [(lab.machine(name), instance.port) for instance in instances for name in instance.nodes]
+        nodes = [(deployment.machine(name), instance.port) for instance in instances for name in instance.nodes]
         await together(*(psql(node, port, LEAN_NO_MORE) for node, port in nodes))
 
-    async def home(self, lab: Deployment) -> str:
+    async def home(self, deployment: Deployment) -> str:
         """Return the node of the primary."""
-        return (await side_of(lab, self.move.following)).machine.name
+        return (await side_of(deployment, self.move.following)).machine.name
 
-    async def swap(self, lab: Deployment, home: str) -> None:
+    async def swap(self, deployment: Deployment, home: str) -> None:
         """Take every address from its node to that of its counterpart.
 
         For a moment both have it. That is safe, for neither lets clients in; and those who still ask the old node
         are sent away at once.
         """
-        states = [await lab.stack_of(cluster).observe(lab, cluster) for cluster in self.clusters]
+        states = [await deployment.stack_of(cluster).observe(deployment, cluster) for cluster in self.clusters]
         holders = {vip.name: vip.nodes for state in states for vip in state.vips}
         named = {
             vip.address: vip.name
@@ -145,33 +147,33 @@ class VipExchange:
             for vip in instance.vips
         }
         moves = [
-            (str(vip.address), lab.machine(old), lab.machine(new))
+            (str(vip.address), deployment.machine(old), deployment.machine(new))
             for address, vip in self.found.items()
             for old in holders[vip.name]
             for new in holders[named[address]]
         ]
-        await together(*(_set_vip(lab, new, "start", address) for address, _, new in moves))
-        await together(*(_set_vip(lab, old, "stop", address) for address, old, _ in moves))
+        await together(*(_set_vip(deployment, new, "start", address) for address, _, new in moves))
+        await together(*(_set_vip(deployment, old, "stop", address) for address, old, _ in moves))
 
-    async def adopt(self, lab: Deployment, home: str, progress: Progress) -> Deployment:
+    async def adopt(self, deployment: Deployment, home: str, progress: Progress) -> Deployment:
         """Let the stack, the standbys and the lab know which VIPs are whose."""
         now = with_changes(self.topology, self.found)
-        adopted = lab.at(now)
+        adopted = deployment.at(now)
         for cluster in self.clusters:
             with progress.step("adopt", cluster.name) as note:
-                await set_maintenance(lab, cluster, "on", note)
-                await put_files(lab, cluster, now)
-                await reconfigurer_of(lab, cluster).adopt_vips(lab, cluster, now.cluster(cluster.name))
-        await self.take_back(lab)
+                await set_maintenance(deployment, cluster, "on", note)
+                await put_files(deployment, cluster, now)
+                await reconfigurer_of(deployment, cluster).adopt_vips(deployment, cluster, now.cluster(cluster.name))
+        await self.take_back(deployment)
         for cluster in self.clusters:
             with progress.step("healthy", cluster.name) as note:
                 after = now.cluster(cluster.name)
                 await set_maintenance(adopted, after, "off", note)
-        text = lab.folder.topology_file.read_text(encoding="utf-8")
-        keep_topology(lab.folder, with_vips(text, self.found), lab.snapshots())
+        text = deployment.folder.topology_file.read_text(encoding="utf-8")
+        keep_topology(deployment.folder, with_vips(text, self.found), deployment.snapshots())
         return adopted
 
 
-async def _set_vip(lab: Deployment, node: Node, action: Literal["start", "stop"], address: str) -> None:
-    stack = reconfigurer_of(lab, lab.topology.cluster_of(node.name))
-    await stack.set_vip(node, action, address, lab.topology.network.subnet.prefixlen)
+async def _set_vip(deployment: Deployment, node: Node, action: Literal["start", "stop"], address: str) -> None:
+    stack = reconfigurer_of(deployment, deployment.topology.cluster_of(node.name))
+    await stack.set_vip(node, action, address, deployment.topology.network.subnet.prefixlen)

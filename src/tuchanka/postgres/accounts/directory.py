@@ -11,7 +11,7 @@ import unicodedata
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from tuchanka.errors import CommandFailed, LabError
+from tuchanka.errors import CommandFailed, DeploymentError
 from tuchanka.machines.base import Runner
 from tuchanka.services.accounts.names import DIRECTORY_PASSWORD, Synced
 
@@ -30,7 +30,7 @@ async def search(machine: Runner, synced: Synced, filters: Sequence[str], attrib
     """Return what fits any of the filters: they are asked one after the other, in one connection.
 
     Raises:
-        LabError: the directory can't be asked, or its answer isn't whole.
+        DeploymentError: the directory can't be asked, or its answer isn't whole.
         DeadlineExceeded, MachineError: see ``Runner.run``.
     """
     argv = [
@@ -41,10 +41,10 @@ async def search(machine: Runner, synced: Synced, filters: Sequence[str], attrib
         text = (await machine.run(argv, stdin="".join(f"{one}\n" for one in filters).encode(), timeout=ASK_S)).stdout
     except CommandFailed as error:
         why = error.output.strip().rpartition("\n")[2] or f"status {error.status}"
-        raise LabError(f"the directory can't be asked: {why}", where=synced.instance) from error
+        raise DeploymentError(f"the directory can't be asked: {why}", where=synced.instance) from error
     # A search says last how it ended.
     if len(re.findall(r"^result: 0\b.*\n", text, re.MULTILINE)) != len(filters):
-        raise LabError("the directory's answer was cut off: no role is changed", where=synced.instance)
+        raise DeploymentError("the directory's answer was cut off: no role is changed", where=synced.instance)
     return list(read_ldif(text))
 
 
@@ -135,7 +135,7 @@ async def ask_directory(machine: Runner, synced: Synced) -> Membership:
     """Ask who is in the groups.
 
     Raises:
-        LabError: the directory can't be asked, its answer isn't whole, or it doesn't show who the members are.
+        DeploymentError: the directory can't be asked, its answer isn't whole, or it doesn't show who the members are.
         DeadlineExceeded, MachineError: see ``Runner.run``.
     """
     found = await search(machine, synced, [*map(_group, synced.groups), POLICIES], GROUP)
@@ -150,7 +150,7 @@ async def ask_directory(machine: Runner, synced: Synced) -> Membership:
             groups.setdefault(group, set()).update(map(read_name, members))
     people = await search(machine, synced, [*any_of(terms.values())], PERSON) if terms else []
     if terms and not people:
-        raise LabError("the directory doesn't show who the members of its groups are", where=synced.instance)
+        raise DeploymentError("the directory doesn't show who the members of its groups are", where=synced.instance)
     told = membership(groups, people, [entry for entry in found if _is(entry, "pwdPolicy")])
     return Membership(told.people, told.locked, tuple(group for group in synced.groups if group not in groups))
 
@@ -196,7 +196,7 @@ async def _members(machine: Runner, synced: Synced, group: Entry) -> tuple[str, 
     """Return all members of a group: of a large one, Active Directory has to be asked for part after part.
 
     Raises:
-        LabError: it doesn't show all.
+        DeploymentError: it doesn't show all.
     """
     found, rest = _part(group, 0)
     while rest:
@@ -205,7 +205,7 @@ async def _members(machine: Runner, synced: Synced, group: Entry) -> tuple[str, 
         part, following = _part(answer[0], rest) if answer else ((), 0)
         if not part:
             what = f"the directory shows {rest} members of {dn}, and not the rest: no role is changed"
-            raise LabError(what, where=synced.instance)
+            raise DeploymentError(what, where=synced.instance)
         found, rest = (*found, *part), following
     return found
 

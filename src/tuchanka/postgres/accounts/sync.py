@@ -11,7 +11,7 @@ import re
 import sys
 from pathlib import Path
 
-from tuchanka.errors import CommandFailed, LabError, TuchankaError
+from tuchanka.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.machines.base import Runner
 from tuchanka.postgres.accounts.directory import ask_directory
 from tuchanka.postgres.accounts.roles import Change, Role, changes, without_asking
@@ -75,7 +75,7 @@ async def sync(
         # One that fails, for whatever a person is called, is no reason to leave out the others.
         done = await psql(machine, synced.port, f"\\set ON_ERROR_STOP off\n{statements}")
         if failed := re.search(r"ERROR: *(.*)", done.stderr):
-            raise LabError(f"not all roles could be changed: {failed[1]}", where=synced.instance)
+            raise DeploymentError(f"not all roles could be changed: {failed[1]}", where=synced.instance)
     missing = (Change(group, "is no group of the directory") for group in told.missing)
     return (*missing, *made), why
 

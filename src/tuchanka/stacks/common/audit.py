@@ -50,14 +50,14 @@ class Facts(Protocol):
         """Return what its output says; what it doesn't show is left out."""
 
 
-async def baseline(lab: Deployment, cluster: Cluster, facts: Facts) -> Baseline:
+async def baseline(deployment: Deployment, cluster: Cluster, facts: Facts) -> Baseline:
     """Look at the nodes of a healthy cluster, before the fault."""
     t, wall = time.monotonic(), time.time()
-    return Baseline(t, wall, await _look(lab, cluster, facts, since=wall, cut=wall - YOUNG_S))
+    return Baseline(t, wall, await _look(deployment, cluster, facts, since=wall, cut=wall - YOUNG_S))
 
 
 async def audit(
-    lab: Deployment, cluster: Cluster, trial: int, before: Baseline, unsettled: Unsettled, facts: Facts
+    deployment: Deployment, cluster: Cluster, trial: int, before: Baseline, unsettled: Unsettled, facts: Facts
 ) -> tuple[Event, ...]:
     """Look at the nodes after the trial, when the cluster is healthy again; the events belong into the history.
 
@@ -65,19 +65,19 @@ async def audit(
     heartbeat may still be running.
     """
     end, cut = time.monotonic() + paced(SETTLE_S), time.time() - YOUNG_S
-    nodes = first = await _look(lab, cluster, facts, since=before.wall, cut=cut)
+    nodes = first = await _look(deployment, cluster, facts, since=before.wall, cut=cut)
 
     async def look() -> Nodes:
-        return _with_positions(first, await _look(lab, cluster, facts, since=before.wall, cut=cut))
+        return _with_positions(first, await _look(deployment, cluster, facts, since=before.wall, cut=cut))
 
     while unsettled(nodes) and time.monotonic() + AGAIN_S < end:
         await asyncio.sleep(AGAIN_S)
         nodes = await look()
-    if lab.topology.archive is not None:
-        nodes = await _archived(lab, cluster, nodes, look)
+    if deployment.topology.archive is not None:
+        nodes = await _archived(deployment, cluster, nodes, look)
     now = time.monotonic()
-    stops = [stop for machine in lab.nodes(cluster) for stop in _stops(machine, before.t, now)]
-    logged = {machine.name for machine in lab.nodes(cluster) if isinstance(machine, PowerLog)}
+    stops = [stop for machine in deployment.nodes(cluster) for stop in _stops(machine, before.t, now)]
+    logged = {machine.name for machine in deployment.nodes(cluster) if isinstance(machine, PowerLog)}
     looks = [
         Audited(now, trial, name, *differing(nodes[name], before.nodes.get(name, NodeFacts())), name in logged)
         for name in nodes
@@ -102,7 +102,7 @@ def _with_positions(first: Mapping[str, NodeFacts], nodes: Mapping[str, NodeFact
 
 
 async def _archived(
-    lab: Deployment, cluster: Cluster, nodes: Mapping[str, NodeFacts], look: Callable[[], Awaitable[Nodes]]
+    deployment: Deployment, cluster: Cluster, nodes: Mapping[str, NodeFacts], look: Callable[[], Awaitable[Nodes]]
 ) -> Nodes:
     """Return the nodes once nothing is left to do for their archives, or after ``ARCHIVED_S``, with the gaps.
 
@@ -110,7 +110,7 @@ async def _archived(
     """
     end = time.monotonic() + paced(ARCHIVED_S)
     while True:
-        gaps = await _gaps(lab, cluster, nodes)
+        gaps = await _gaps(deployment, cluster, nodes)
         nodes = {name: _with_gaps(name, node, gaps) for name, node in (await look()).items()}
         primaries = (copy for node in nodes.values() for copy in node.copies.values() if not copy.in_recovery)
         archives = [copy.archive for copy in primaries if copy.archive is not None]
@@ -119,7 +119,7 @@ async def _archived(
         await asyncio.sleep(AGAIN_S)
 
 
-async def _gaps(lab: Deployment, cluster: Cluster, nodes: Mapping[str, NodeFacts]) -> Gaps:
+async def _gaps(deployment: Deployment, cluster: Cluster, nodes: Mapping[str, NodeFacts]) -> Gaps:
     """Ask each archive for its gaps, on the node of the primary; not while much log waits there."""
     found: dict[tuple[str, str], tuple[str, ...]] = {}
     for name, node in nodes.items():
@@ -127,7 +127,9 @@ async def _gaps(lab: Deployment, cluster: Cluster, nodes: Mapping[str, NodeFacts
             if copy.archive is None or copy.in_recovery or copy.archive.waiting >= FEW_FILES:
                 continue
             with contextlib.suppress(TuchankaError):
-                shown = await archive_status(lab.machine(name), name, instance, cluster.instance(instance).port)
+                shown = await archive_status(
+                    deployment.machine(name), name, instance, cluster.instance(instance).port
+                )
                 found[name, instance] = shown.findings
     return found
 
@@ -144,9 +146,11 @@ def _with_gaps(name: str, node: NodeFacts, gaps: Gaps) -> NodeFacts:
     return replace(node, instances=copies)
 
 
-async def _look(lab: Deployment, cluster: Cluster, facts: Facts, *, since: float, cut: float) -> dict[str, NodeFacts]:
+async def _look(
+    deployment: Deployment, cluster: Cluster, facts: Facts, *, since: float, cut: float
+) -> dict[str, NodeFacts]:
     """Return node → its facts, of all nodes at once; none of a node that can't be asked."""
-    moment = Moment(since, cut, archived=lab.topology.archive is not None)
+    moment = Moment(since, cut, archived=deployment.topology.archive is not None)
 
     async def one(machine: Node) -> NodeFacts:
         text = facts.script(cluster, machine.name, moment)
@@ -157,7 +161,7 @@ async def _look(lab: Deployment, cluster: Cluster, facts: Facts, *, since: float
         except (MachineError, DeadlineExceeded):
             return NodeFacts()
 
-    machines = lab.nodes(cluster)
+    machines = deployment.nodes(cluster)
     return dict(zip((node.name for node in cluster.nodes), await together(*map(one, machines)), strict=True))
 
 

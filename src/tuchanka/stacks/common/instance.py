@@ -7,7 +7,7 @@ import os
 
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.files import File
 from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
 from tuchanka.machines.base import Runner
@@ -25,24 +25,26 @@ ALTER = "select format('alter role %I password %L', rolname, '{1}') from pg_role
 IS_EMPTY = '{ [ ! -e "$1" ] || { ! mountpoint -q "$1" && [ -z "$(ls -A "$1/" 2>&1)" ]; }; }'
 
 
-async def setup(lab: Deployment, instance: Instance, roles: str = "") -> None:
+async def setup(deployment: Deployment, instance: Instance, roles: str = "") -> None:
     """Make all copies of the instance; every server is stopped, in good order, at the end.
 
     ``roles`` are statements of the stack's own.
     """
     paths = instance.paths
-    home = lab.machine(instance.home)
-    await together(*(refuse_data(lab.machine(name), paths) for name in instance.nodes if name != instance.home))
-    await initdb(home, paths, lab.topology.locale)
+    home = deployment.machine(instance.home)
+    await together(
+        *(refuse_data(deployment.machine(name), paths) for name in instance.nodes if name != instance.home)
+    )
+    await initdb(home, paths, deployment.topology.locale)
     # For the setup alone: commits wait for no standby.
     await pg_ctl.start(home, paths, settings="-c synchronous_standby_names=")
-    secrets = lab.secrets()
+    secrets = deployment.secrets()
     await psql(home, instance.port, replicator_sql(secrets.replication) + roles, programs=paths.programs)
-    for one in registry.sql(lab.topology, instance, secrets.services):
+    for one in registry.sql(deployment.topology, instance, secrets.services):
         await psql(home, instance.port, one.statements, database=one.database, programs=paths.programs)
-    await trust_new_instance(lab, instance)
-    standbys = [lab.machine(name) for name in instance.nodes if name != instance.home]
-    address = str(lab.topology.machine(instance.home).address)
+    await trust_new_instance(deployment, instance)
+    standbys = [deployment.machine(name) for name in instance.nodes if name != instance.home]
+    address = str(deployment.topology.machine(instance.home).address)
     await together(*(base_backup(standby, paths, address, instance.port) for standby in standbys))
     await pg_ctl.stop(home, paths)
 
@@ -63,25 +65,25 @@ def verifier(password: str, salt: bytes) -> str:
     return "SCRAM-SHA-256${}:{}${}:{}".format(ROUNDS, *parts)
 
 
-def password_files(lab: Deployment, node: str) -> dict[str, File]:
+def password_files(deployment: Deployment, node: str) -> dict[str, File]:
     """Return path → file of all by which a node is let in by the others."""
-    of_stack = configuration_of(lab.topology.cluster_of(node)).secret_files(lab)
-    return {**replicator_files(lab.secrets().replication), **of_stack}
+    of_stack = configuration_of(deployment.topology.cluster_of(node)).secret_files(deployment)
+    return {**replicator_files(deployment.secrets().replication), **of_stack}
 
 
-async def set_passwords(lab: Deployment, instance: Instance, primary: str) -> None:
+async def set_passwords(deployment: Deployment, instance: Instance, primary: str) -> None:
     """Give our roles the deployment's passwords; that waits for no standby, which may need them.
 
     Those of the nodes stay where somebody has changed their files by hand.
     """
-    secrets, machine = lab.secrets(), lab.machine(primary)
+    secrets, machine = deployment.secrets(), deployment.machine(primary)
     roles = {heartbeat.USER: secrets.services[heartbeat.PASSWORD]}
-    files = password_files(lab, primary).items()
+    files = password_files(deployment, primary).items()
     compared = (
         machine.run(["cmp", "-s", "-", path], stdin=file.content.encode(), check=False) for path, file in files
     )
     if not any(done.status for done in await together(*compared)):
-        of_stack = configuration_of(lab.topology.cluster_of(primary)).roles
+        of_stack = configuration_of(deployment.topology.cluster_of(primary)).roles
         roles |= {"replicator": secrets.replication} | {role: secrets.services[of_stack[role]] for role in of_stack}
     statements = "".join(ALTER.format(role, verifier(password, os.urandom(16))) for role, password in roles.items())
     local = f"begin read write;\nset local synchronous_commit = local;\n{statements}commit;\n"
@@ -99,7 +101,7 @@ async def refuse_data(machine: Runner, paths: InstancePaths) -> None:
     """Go on only where the data and WAL directories can be used, and are empty or not there.
 
     Raises:
-        LabError: one is not empty, is a link or a mount point, or its disk is not mounted.
+        DeploymentError: one is not empty, is a link or a mount point, or its disk is not mounted.
     """
     await storage.check_layout(machine, paths)
     for directory in paths.storage:
@@ -110,18 +112,18 @@ async def refuse_files(machine: Runner, directory: str) -> None:
     """Go on only where the directory is empty, or not there.
 
     Raises:
-        LabError: something is in it.
+        DeploymentError: something is in it.
     """
     if (await machine.run(["sh", "-c", IS_EMPTY, "look", directory], check=False)).status:
         what = f"{directory} is not empty, so no new instance is made there"
-        raise LabError(what, where=machine.name, hint="move it away, or set another directory")
+        raise DeploymentError(what, where=machine.name, hint="move it away, or set another directory")
 
 
 async def initdb(machine: Runner, paths: InstancePaths, locale: str) -> None:
     """Make an empty data directory with checksums; its configuration is elsewhere, so initdb's is removed.
 
     Raises:
-        LabError: the folder isn't empty.
+        DeploymentError: the folder isn't empty.
     """
     await refuse_data(machine, paths)
     await storage.make_parents(machine, paths)

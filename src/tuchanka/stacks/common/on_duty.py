@@ -11,10 +11,12 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.topology.types import Cluster
 
 
-async def alarms(lab: Deployment, cluster: Cluster, state: ClusterState) -> tuple[Sequence[str], Sequence[str]]:
+async def alarms(
+    deployment: Deployment, cluster: Cluster, state: ClusterState
+) -> tuple[Sequence[str], Sequence[str]]:
     """Return the alarms that are on, and everything that is wrong; a lost node isn't asked about its services."""
     away = {node.name for node in state.nodes if not node.online}
-    services = await of_services(lab, (name for name in around(lab, cluster) if name not in away))
+    services = await of_services(deployment, (name for name in around(deployment, cluster) if name not in away))
     wrong = (*problems(state, cluster), *(line for lines in services.values() for line in lines))
     found = judged(figures(cluster, state, wrong, services))
     return [f"{one.alarm.name} ({one.about})" for one in found if one.on], wrong

@@ -15,7 +15,7 @@ from tuchanka.cluster.deployment.edits import filter_file, replace_file
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.secrets import authority
-from tuchanka.errors import DeadlineExceeded, LabError
+from tuchanka.errors import DeadlineExceeded, DeploymentError
 from tuchanka.files import File
 from tuchanka.machines.base import Node
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND
@@ -39,15 +39,15 @@ cd "$1" 2> /dev/null
 HANDSHAKE = "timeout 5 openssl s_client -starttls postgres -connect 127.0.0.1:{} < /dev/null > /dev/null 2>&1"
 
 
-async def find_migrations(lab: Deployment, cluster: Cluster) -> list[Migration]:
+async def find_migrations(deployment: Deployment, cluster: Cluster) -> list[Migration]:
     """Return what the cluster's instances lack: TLS, or trust in a certificate that the user has replaced."""
     instances = [instance for instance in cluster.instances if offers_tls(instance)]
-    trusted = await together(*(_read_trust(lab, instance) for instance in instances))
+    trusted = await together(*(_read_trust(deployment, instance) for instance in instances))
     plain, untrusted = [], []
     for instance, texts in zip(instances, trusted, strict=True):
         if not all(texts):
             plain.append(instance)
-        elif not await _is_trusted(lab, instance, texts):
+        elif not await _is_trusted(deployment, instance, texts):
             untrusted.append(instance)
     migrations = []
     if plain:
@@ -60,27 +60,27 @@ async def find_migrations(lab: Deployment, cluster: Cluster) -> list[Migration]:
 
 
 def _migration(title: str, consequence: str, instances: Sequence[Instance]) -> Migration:
-    async def run(lab: Deployment, _write: WriteFiles, progress: Progress) -> None:
+    async def run(deployment: Deployment, _write: WriteFiles, progress: Progress) -> None:
         for instance in instances:
             with progress.step("TLS", instance.name):
-                await secure_replication(lab, instance)
+                await secure_replication(deployment, instance)
 
     return Migration(title, consequence, frozenset(), run)
 
 
-async def _read_trust(lab: Deployment, instance: Instance) -> list[str]:
+async def _read_trust(deployment: Deployment, instance: Instance) -> list[str]:
     """Return the content of each node's trust file; empty where there is none."""
-    reads = (lab.machine(node).run(["cat", trust_file(instance.name)], check=False) for node in instance.nodes)
+    reads = (deployment.machine(node).run(["cat", trust_file(instance.name)], check=False) for node in instance.nodes)
     return [done.stdout for done in await together(*reads)]
 
 
-async def _is_trusted(lab: Deployment, instance: Instance, texts: Sequence[str]) -> bool:
+async def _is_trusted(deployment: Deployment, instance: Instance, texts: Sequence[str]) -> bool:
     """Say whether each node trusts the certificates that the user has put on the nodes."""
     if not {"ssl", "ssl_cert_file"} & instance.settings.keys():
         return True
     argv = ["sh", "-c", VERIFY, "verify", instance.paths.data, _wanted_files(instance)[0]]
     checks = (
-        lab.machine(node).run(argv, stdin=text.encode(), user="postgres", check=False)
+        deployment.machine(node).run(argv, stdin=text.encode(), user="postgres", check=False)
         for node in instance.nodes
         for text in {*texts}
     )
@@ -92,46 +92,46 @@ def _wanted_files(instance: Instance) -> tuple[str, str]:
     return settings.get("ssl_cert_file", "server.crt"), settings.get("ssl_ca_file", "")
 
 
-async def secure_replication(lab: Deployment, instance: Instance) -> None:
+async def secure_replication(deployment: Deployment, instance: Instance) -> None:
     """Prepare all nodes for the instance's rendered files, before any node gets them. Safe to repeat.
 
     Certificates that are configured now stay trusted beside the wanted ones, so either may be in use.
 
     Raises:
-        LabError: a certificate can't be verified, or a server can't use it.
+        DeploymentError: a certificate can't be verified, or a server can't use it.
     """
-    nodes = [lab.machine(name) for name in instance.nodes]
+    nodes = [deployment.machine(name) for name in instance.nodes]
     if not offers_tls(instance):
         await together(*(node.run(["rm", "-f", trust_file(instance.name)]) for node in nodes))
         return
     anchors = await together(*(_read_anchors(node, instance) for node in nodes))
     await together(*(_offer_tls(node, instance) for node in nodes))
-    await _write_trust(lab, instance, anchors)
+    await _write_trust(deployment, instance, anchors)
 
 
-async def prepare_node(lab: Deployment, machine: Node) -> None:
+async def prepare_node(deployment: Deployment, machine: Node) -> None:
     """Have a newly installed machine trust the deployment's authority, and let its servers bind their VIPs."""
-    every = (instance for cluster in lab.topology.clusters for instance in cluster.instances)
+    every = (instance for cluster in deployment.topology.clusters for instance in cluster.instances)
     here = [instance for instance in every if machine.name in instance.nodes]
     if paths := [trust_file(instance.name) for instance in here if offers_tls(instance)]:
-        await machine.put(dict.fromkeys(paths, File(authority(lab.folder, lab.topology).read_text())))
+        await machine.put(dict.fromkeys(paths, File(authority(deployment.folder, deployment.topology).read_text())))
     if not all(map(listens_everywhere, here)):
         await machine.run(["sh", "-ec", APPLY_NONLOCAL_BIND])
 
 
-async def trust_new_instance(lab: Deployment, instance: Instance) -> None:
+async def trust_new_instance(deployment: Deployment, instance: Instance) -> None:
     """Give the nodes of a new instance their trust, unless an earlier version has installed them without TLS."""
-    if offers_tls(instance) and await _setting(lab.machine(instance.home), instance, "ssl") == "on":
-        anchors = await together(*(_read_anchors(lab.machine(name), instance) for name in instance.nodes))
-        await _write_trust(lab, instance, anchors)
+    if offers_tls(instance) and await _setting(deployment.machine(instance.home), instance, "ssl") == "on":
+        anchors = await together(*(_read_anchors(deployment.machine(name), instance) for name in instance.nodes))
+        await _write_trust(deployment, instance, anchors)
 
 
-async def admit(lab: Deployment, cluster: Cluster, name: str) -> None:
+async def admit(deployment: Deployment, cluster: Cluster, name: str) -> None:
     """Have a node that was installed anew replicate as the others do: with their trust, or still without TLS."""
-    node = lab.machine(name)
+    node = deployment.machine(name)
     for instance in (instance for instance in cluster.instances if name in instance.nodes and offers_tls(instance)):
-        if all(await _read_trust(lab, instance)):
-            await trust_new_instance(lab, instance)
+        if all(await _read_trust(deployment, instance)):
+            await trust_new_instance(deployment, instance)
             continue
         await node.run(["rm", "-f", trust_file(instance.name)])
         await _edit_settings(node, instance, "sed", f"s|{verifying(instance.name)}||")
@@ -143,11 +143,11 @@ def join_certificates(texts: Iterable[str]) -> str:
     return "".join(f"{block}\n" for block in found)
 
 
-async def _write_trust(lab: Deployment, instance: Instance, anchors: Iterable[str]) -> None:
-    text = join_certificates([authority(lab.folder, lab.topology).read_text(), *anchors])
-    held = zip(instance.nodes, await _read_trust(lab, instance), strict=True)
+async def _write_trust(deployment: Deployment, instance: Instance, anchors: Iterable[str]) -> None:
+    text = join_certificates([authority(deployment.folder, deployment.topology).read_text(), *anchors])
+    held = zip(instance.nodes, await _read_trust(deployment, instance), strict=True)
     path = trust_file(instance.name)
-    await together(*(replace_file(lab.machine(name), path, File(text)) for name, own in held if own != text))
+    await together(*(replace_file(deployment.machine(name), path, File(text)) for name, own in held if own != text))
 
 
 async def _setting(node: Node, instance: Instance, name: str) -> str:
@@ -170,7 +170,7 @@ async def _read_anchors(node: Node, instance: Instance) -> str:
             hint = "make it readable for postgres"
             if done.status == NO_ROOT:
                 hint = "use a valid certificate, and append its issuers up to the root to that file"
-            raise LabError(what, where=node.name, hint=hint)
+            raise DeploymentError(what, where=node.name, hint=hint)
         found += done.stdout
     return found
 
@@ -186,7 +186,7 @@ async def _offer_tls(node: Node, instance: Instance) -> None:
     """Have a server offer TLS, and change nothing else in its configuration.
 
     Raises:
-        LabError: it doesn't; its file is as before.
+        DeploymentError: it doesn't; its file is as before.
     """
     pg_ctl = f"{AS_POSTGRES} {instance.paths.programs}/pg_ctl -s -D {shlex.quote(instance.paths.data)}"
     offers = f"! {pg_ctl} status || {HANDSHAKE.format(instance.port)}"
@@ -208,4 +208,6 @@ async def _offer_tls(node: Node, instance: Instance) -> None:
         if is_off:  # with files that it can't load, the server would not start again
             await _edit_settings(node, instance, "head", f"--lines=-{len(lines)}")
         hint = f"see 'tuchanka logs {node.name}', and correct the certificate's files, or ALTER SYSTEM RESET ssl"
-        raise LabError(f"{instance.name} does not offer TLS after a reload", where=node.name, hint=hint) from error
+        raise DeploymentError(
+            f"{instance.name} does not offer TLS after a reload", where=node.name, hint=hint
+        ) from error

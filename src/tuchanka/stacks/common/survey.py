@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Interface
 from typing import Any, Literal
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.sections import knock, limited
 from tuchanka.topology.values import SECRET_NAME, is_setting
@@ -125,7 +125,7 @@ def members_of(places: Mapping[str, str], hosts: Sequence[Host]) -> list[Member]
     """Return the nodes; ``places`` maps the stack's names for them to the names or addresses where it looks for them.
 
     Raises:
-        LabError: one has no IPv4 address.
+        DeploymentError: one has no IPv4 address.
     """
     members: list[Member] = []
     for known_as, place in places.items():
@@ -135,7 +135,7 @@ def members_of(places: Mapping[str, str], hosts: Sequence[Host]) -> list[Member]
         if not address and host and host.interfaces:
             address = str(host.interfaces[0].ip)
         if not address:
-            raise LabError(f"no IPv4 address of {place} is known", where=known_as, hint="name that node, too")
+            raise DeploymentError(f"no IPv4 address of {place} is known", where=known_as, hint="name that node, too")
         members.append(Member(plain_name(short, (member.name for member in members)), known_as, address, host))
     return members
 

@@ -10,7 +10,7 @@ from types import MappingProxyType
 from tuchanka.cluster.contract.configuration import Configuration, Members, Migration, Part, Usage
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.files import File, write_atomically
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import as_tar
@@ -133,24 +133,24 @@ class PacemakerConfiguration:
     roles: Mapping[str, str] = MappingProxyType({})
     needs = staticmethod(membership.needs)
 
-    def secret_files(self, lab: Deployment) -> Mapping[str, File]:
+    def secret_files(self, deployment: Deployment) -> Mapping[str, File]:
         """Return corosync's key."""
-        return {COROSYNC_KEY: File(lab.secrets().corosync_key, mode=0o400)}
+        return {COROSYNC_KEY: File(deployment.secrets().corosync_key, mode=0o400)}
 
-    async def take_secrets(self, lab: Deployment, cluster: Cluster) -> None:
+    async def take_secrets(self, deployment: Deployment, cluster: Cluster) -> None:
         """In a reload all nodes take the new key beside the old one, and then drop that. Source: corosync.conf(5)."""
-        running = [node.name for node in (await observe(lab, cluster)).nodes if node.online]
+        running = [node.name for node in (await observe(deployment, cluster)).nodes if node.online]
         for name in running[:1]:
-            await lab.machine(name).run(RELOAD.split())
+            await deployment.machine(name).run(RELOAD.split())
 
-    async def admit(self, lab: Deployment, cluster: Cluster, machine: str) -> None:
+    async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
         """Give it the trust of the other nodes and of the witness."""
-        await replication_tls.admit(lab, cluster, machine)
-        await membership.admit(lab, cluster, machine)
+        await replication_tls.admit(deployment, cluster, machine)
+        await membership.admit(deployment, cluster, machine)
 
-    async def find_migrations(self, lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
+    async def find_migrations(self, deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
         """Return the migrations that the cluster has not completed."""
-        return await replication_tls.find_migrations(lab, cluster)
+        return await replication_tls.find_migrations(deployment, cluster)
 
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
         """Look it up."""
@@ -181,66 +181,70 @@ class PacemakerConfiguration:
         by_nodes = {2: 0.7, 3: 2.3, 4: 2.5} if topology.helpers.paf_shortcuts else {2: 3.5, 3: 6.0}
         return by_nodes[min(by_nodes, key=lambda nodes: abs(nodes - len(cluster.nodes)))]
 
-    async def read_shared(self, lab: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
+    async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
         """Ask Pacemaker; where it doesn't run, read what it would start with."""
         del cluster
         query = limited(QUERY_S, "cibadmin --query")
         script = f"if systemctl is-active --quiet pacemaker; then {query}; else cat {CIB}; fi"
-        done = await lab.machine(node).run(["sh", "-c", script, "cibadmin"], check=False)
+        done = await deployment.machine(node).run(["sh", "-c", script, "cibadmin"], check=False)
         return None if done.status else cib.meaning(done.stdout)
 
     async def render_shared(
-        self, lab: Deployment, topology: Topology, cluster: Cluster, node: str
+        self, deployment: Deployment, topology: Topology, cluster: Cluster, node: str
     ) -> Mapping[str, str]:
         """Return what the pcs scripts make of an empty CIB."""
-        return cib.meaning(await _render(lab, topology, cluster, lab.machine(node)))
+        return cib.meaning(await _render(deployment, topology, cluster, deployment.machine(node)))
 
-    async def try_shared(self, lab: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
+    async def try_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
         """Ask crm_simulate."""
-        node = await _contact(lab, cluster)
-        patch = await _patch(lab, cluster, node, keys)
+        node = await _contact(deployment, cluster)
+        patch = await _patch(deployment, cluster, node, keys)
         if patch.bans:  # the rest is asked when these hold
-            patch = await _patch(lab, cluster, node, patch.bans)
+            patch = await _patch(deployment, cluster, node, patch.bans)
         if patch.exchanged:  # it knows nothing of the refresh, and announces a restart
             return
         said = await node.run(["sh", "-ec", SIMULATE, "crm_simulate"], stdin=patch.archive)
         for action, resource in cib.actions(said.stdout):
             if not is_foreseen(action, resource, cluster, keys):
                 what = f"with the new CIB Pacemaker would {action.lower()} {resource}, which the plan doesn't say"
-                raise LabError(what, where=cluster.name, hint="see 'tuchanka status', and constraints of your own")
+                raise DeploymentError(
+                    what, where=cluster.name, hint="see 'tuchanka status', and constraints of your own"
+                )
 
-    async def write_shared(self, lab: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
+    async def write_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
         """Patch the CIB in one step, and wait until Pacemaker has followed.
 
         An instance that goes is stopped first: Pacemaker would stop it without a demotion, which its agent refuses.
         So is a copy that goes: with a lower clone-max Pacemaker stops the last one that it counts, wherever that is.
         """
-        node = await _contact(lab, cluster)
-        patch = await _patch(lab, cluster, node, keys)
+        node = await _contact(deployment, cluster)
+        patch = await _patch(deployment, cluster, node, keys)
         if patch.bans:
-            first = await _patch(lab, cluster, node, patch.bans)
+            first = await _patch(deployment, cluster, node, patch.bans)
             await node.run(["sh", "-ec", PATCH, "cibadmin"], stdin=first.archive, timeout=2 * SETTLE_S)
-            await self.try_shared(lab, cluster, keys)
-            patch = await _patch(lab, cluster, node, keys)
+            await self.try_shared(deployment, cluster, keys)
+            patch = await _patch(deployment, cluster, node, keys)
         if clones := sorted(name for name in patch.gone if name.endswith("-clone")):
             await node.run(["sh", "-ec", DISABLE, "crm_resource", *clones], timeout=STOP_S + SETTLE_S)
-            patch = await _patch(lab, cluster, node, keys)
+            patch = await _patch(deployment, cluster, node, keys)
         if patch.exchanged:
             await node.run(["sh", "-ec", f"umask 077; cat > {BOTH_CIBS}", "cibadmin"], stdin=patch.archive)
             await run_to_its_end(node, "cibadmin", EXCHANGE, [BOTH_CIBS, *patch.exchanged], 5 * SETTLE_S)
         else:
             await node.run(["sh", "-ec", PATCH, "cibadmin"], stdin=patch.archive, timeout=2 * SETTLE_S)
 
-    async def restart_in_place(self, lab: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
+    async def restart_in_place(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
         """Use pg_ctl, while the node is in maintenance."""
-        paths, stop_s = instance.paths, paced(timing_of(lab.topology, cluster).stop_timeout_s)
+        paths, stop_s = instance.paths, paced(timing_of(deployment.topology, cluster).stop_timeout_s)
         arguments = [node, f"{paths.programs}/pg_ctl", paths.config, paths.log, f"{stop_s:.0f}"]
-        await run_to_its_end(lab.machine(node), "pg_ctl restart", RESTART, arguments, START_S + 3 * SETTLE_S + stop_s)
+        await run_to_its_end(
+            deployment.machine(node), "pg_ctl restart", RESTART, arguments, START_S + 3 * SETTLE_S + stop_s
+        )
 
 
-async def _contact(lab: Deployment, cluster: Cluster) -> Node:
+async def _contact(deployment: Deployment, cluster: Cluster) -> Node:
     """Return the last node that runs Pacemaker and has the cluster's CIB: one that comes begins with an empty one."""
-    first, *others = lab.nodes(cluster)
+    first, *others = deployment.nodes(cluster)
     for node in reversed(others):
         if not (await node.run(["sh", "-c", HAS_CIB, "cibadmin"], check=False)).status:
             return node
@@ -277,20 +281,20 @@ class Patch:
         return cib.resources(self.old).keys() - cib.resources(self.new).keys()
 
 
-async def _patch(lab: Deployment, cluster: Cluster, node: Node, keys: Collection[str]) -> Patch:
+async def _patch(deployment: Deployment, cluster: Cluster, node: Node, keys: Collection[str]) -> Patch:
     """Return what makes these keys as they are wanted.
 
     Raises:
-        LabError: a resource would be replaced that has something of somebody else's.
+        DeploymentError: a resource would be replaced that has something of somebody else's.
     """
-    wanted = await _render(lab, lab.topology, cluster, node)
+    wanted = await _render(deployment, deployment.topology, cluster, node)
     live = (await node.run(["cibadmin", "--query"])).stdout
     patch = Patch(cib.with_keys(live, wanted, ()), cib.with_keys(live, wanted, keys))
     of_gone = tuple(f"resource {name} " for name in patch.gone)
     for key, _ in sorted(cib.meaning(patch.old).items() ^ cib.meaning(patch.new).items()):
         if key not in keys and not key.startswith(of_gone):
             what = f"'{key}' in the CIB was changed by hand, and would go with this change"
-            raise LabError(what, where=cluster.name, hint="undo it by pcs, and set it again after apply")
+            raise DeploymentError(what, where=cluster.name, hint="undo it by pcs, and set it again after apply")
     return patch
 
 
@@ -305,11 +309,11 @@ def is_foreseen(action: str, resource: str, cluster: Cluster, keys: Collection[s
     return resource in {*standbys, *(device_resource(node.name) for node in cluster.nodes), "watchdog"}
 
 
-async def _render(lab: Deployment, topology: Topology, cluster: Cluster, node: Node) -> str:
+async def _render(deployment: Deployment, topology: Topology, cluster: Cluster, node: Node) -> str:
     """Return the CIB that the scripts make. pcs takes long, so it is kept; the setup has left the first on a node."""
     texts, agent = scripts(topology, cluster), helpers.agent(topology.helpers)
     digest = _digest("".join(texts.values()))
-    kept = lab.path / "cibs" / f"{digest}.xml"
+    kept = deployment.path / "cibs" / f"{digest}.xml"
     if not kept.exists():
         of_setup = await node.run(["sh", "-c", f"test -s {WORK}/cib.xml && cat {WORK}/*.sh"], check=False)
         if _digest(of_setup.stdout) == digest:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from xml.etree import ElementTree
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.sections import limited
 from tuchanka.stacks.common import survey
@@ -58,12 +58,14 @@ def _configuration(hosts: Sequence[Host]) -> tuple[Corosync, Cib]:
     readable = [host for host in hosts if host["cib"].endswith("</configuration>")]
     if not readable:
         hint = "is Pacemaker set up?" if hosts[0]["user"] == "root" else "sudo, or the group haclient, shows it"
-        raise LabError(f"{hosts[0]['user']} can't read the CIB", where=hosts[0].ssh, hint=hint)
+        raise DeploymentError(f"{hosts[0]['user']} can't read the CIB", where=hosts[0].ssh, hint=hint)
     host = max(readable, key=lambda host: len(_corosync(host).joined))
     cib = Cib(ElementTree.fromstring(host["cib"]))  # noqa: S314 - Pacemaker wrote it, on the user's own server
     if not cib.databases:
         what = "Pacemaker has no promotable clone of pgsqlms or pgsql"
-        raise LabError(what, where=host.ssh, hint="'tuchanka measure' and 'tuchanka ready' work with any PostgreSQL")
+        raise DeploymentError(
+            what, where=host.ssh, hint="'tuchanka measure' and 'tuchanka ready' work with any PostgreSQL"
+        )
     return _corosync(host), cib
 
 

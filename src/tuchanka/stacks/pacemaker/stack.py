@@ -86,139 +86,154 @@ class Pacemaker:
         """Return the pcs scripts."""
         return pcs.scripts(topology, cluster)
 
-    async def install(self, lab: Deployment, machine: Node) -> None:
+    async def install(self, deployment: Deployment, machine: Node) -> None:
         """Give the nodes corosync's key, and the witness its certificate authority."""
-        witness = lab.topology.witness
+        witness = deployment.topology.witness
         if witness is not None and machine.name == witness.name:
-            await setup.install_qnetd(machine, anew=not lab.topology.on_servers)
-        elif lab.topology.is_node(machine.name) and lab.topology.cluster_of(machine.name).stack == "pacemaker":
-            await machine.put({files.COROSYNC_KEY: File(lab.secrets().corosync_key, mode=0o400)})
-            if lab.topology.helpers.paf_order:
+            await setup.install_qnetd(machine, anew=not deployment.topology.on_servers)
+        elif (
+            deployment.topology.is_node(machine.name)
+            and deployment.topology.cluster_of(machine.name).stack == "pacemaker"
+        ):
+            await machine.put({files.COROSYNC_KEY: File(deployment.secrets().corosync_key, mode=0o400)})
+            if deployment.topology.helpers.paf_order:
                 await machine.run([AGENT, "check"])
-            if lab.topology.archive and archived_here(lab.topology.cluster_of(machine.name), machine.name):
+            if deployment.topology.archive and archived_here(
+                deployment.topology.cluster_of(machine.name), machine.name
+            ):
                 await setup.allow_fetches(machine)
 
-    async def setup(self, lab: Lab | Bare, cluster: Cluster) -> None:
+    async def setup(self, deployment: Lab | Bare, cluster: Cluster) -> None:
         """Make instances, certificates and Pacemaker's configuration."""
-        await setup.set_up_cluster(lab, cluster)
+        await setup.set_up_cluster(deployment, cluster)
 
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
         """Predict from the cluster's timeouts."""
         return predict(timing_of(topology, cluster), reaction)
 
-    async def bring_up(self, lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+    async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
         """Switch on, start, restore, and wait until healthy."""
-        await bring_up.bring_up(lab, cluster, progress)
+        await bring_up.bring_up(deployment, cluster, progress)
 
-    async def start(self, lab: Deployment, cluster: Cluster, note: Note) -> None:
+    async def start(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
         """Start it on every node at once."""
-        await control.start(lab, cluster)
-        await control.wait_healthy(lab, cluster, note=note)
+        await control.start(deployment, cluster)
+        await control.wait_healthy(deployment, cluster, note=note)
 
-    async def stop(self, lab: Deployment, cluster: Cluster, nodes: Sequence[Node]) -> None:
+    async def stop(self, deployment: Deployment, cluster: Cluster, nodes: Sequence[Node]) -> None:
         """Let the standbys that stay catch up; then stop the resources, then the rest."""
         if len(nodes) < len(cluster.nodes):
-            await switchover.catch_up_without(lab, cluster, [node.name for node in nodes], lambda _: None)
+            await switchover.catch_up_without(deployment, cluster, [node.name for node in nodes], lambda _: None)
         await control.stop_nodes(cluster, nodes)
 
-    async def wait_healthy(self, lab: Deployment, cluster: Cluster, note: Note) -> PacemakerState:
+    async def wait_healthy(self, deployment: Deployment, cluster: Cluster, note: Note) -> PacemakerState:
         """Look again and again."""
-        return await control.wait_healthy(lab, cluster, note=note)
+        return await control.wait_healthy(deployment, cluster, note=note)
 
-    async def plan_switchover(self, lab: Deployment, cluster: Cluster, instance: Instance, to: str | None) -> Switch:
+    async def plan_switchover(
+        self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
+    ) -> Switch:
         """Look at the cluster and choose."""
-        return await switchover.plan(lab, cluster, instance, to)
+        return await switchover.plan(deployment, cluster, instance, to)
 
-    async def catch_up(self, lab: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
+    async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
         """Wait for the standby, and write out what the primary's stop would have to write."""
-        await switchover.make_ready(lab, cluster, cluster.instance(switch.instance), switch, note)
+        await switchover.make_ready(deployment, cluster, cluster.instance(switch.instance), switch, note)
 
-    async def switch_over(self, lab: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
+    async def switch_over(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
         """Raise the standby's promotion score."""
-        await switchover.move(lab, cluster, switch, note)
+        await switchover.move(deployment, cluster, switch, note)
 
-    async def put_in_standby(self, lab: Deployment, cluster: Cluster, node: str) -> Operation:
+    async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
         """Use ``pcs node standby``."""
-        by = await control.contact_for_standby(lab, cluster, node)
-        return partial(control.put_in_standby, lab, cluster, node, by)
+        by = await control.contact_for_standby(deployment, cluster, node)
+        return partial(control.put_in_standby, deployment, cluster, node, by)
 
-    async def take_out_of_standby(self, lab: Deployment, cluster: Cluster, node: str) -> Operation:
+    async def take_out_of_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
         """Use ``pcs node unstandby``."""
-        return partial(control.take_out_of_standby, lab, cluster, node, await control.find_contact(lab, cluster))
+        return partial(
+            control.take_out_of_standby, deployment, cluster, node, await control.find_contact(deployment, cluster)
+        )
 
-    async def set_maintenance(self, lab: Deployment, cluster: Cluster, wanted: Literal["on", "off"]) -> Operation:
+    async def set_maintenance(
+        self, deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"]
+    ) -> Operation:
         """Set ``maintenance-mode``."""
-        return partial(control.set_maintenance, lab, cluster, wanted, await control.find_contact(lab, cluster))
+        return partial(
+            control.set_maintenance, deployment, cluster, wanted, await control.find_contact(deployment, cluster)
+        )
 
-    async def observe(self, lab: Deployment, cluster: Cluster, *, thorough: bool = False) -> PacemakerState:
+    async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PacemakerState:
         """Ask Pacemaker, Corosync and PostgreSQL on every node."""
-        return await observe(lab, cluster, thorough=thorough)
+        return await observe(deployment, cluster, thorough=thorough)
 
-    async def roles(self, lab: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
+    async def roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return the roles as Pacemaker sees them."""
-        state = await observe(lab, cluster)
+        state = await observe(deployment, cluster)
         return {copy.node: copy.role for copy in state.instance(instance.name).copies}
 
-    async def alarms(self, lab: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
+    async def alarms(self, deployment: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
         """Return what ``tuchanka alarms`` and ``tuchanka status`` say; a lost node isn't asked about its services."""
-        state = await observe(lab, cluster, thorough=True)
+        state = await observe(deployment, cluster, thorough=True)
         away = {node.name for node in state.nodes if not node.online}
-        services = await of_services(lab, (name for name in around(lab, cluster) if name not in away))
+        services = await of_services(deployment, (name for name in around(deployment, cluster) if name not in away))
         wrong = (*problems(state, cluster), *(line for lines in services.values() for line in lines))
         found = judged(figures(cluster, state, wrong, services))
         return [f"{one.alarm.name} ({one.about})" for one in found if one.on], wrong
 
-    async def is_lost(self, lab: Deployment, cluster: Cluster, node: str) -> bool:
+    async def is_lost(self, deployment: Deployment, cluster: Cluster, node: str) -> bool:
         """Say whether Pacemaker has given the node up, and is sure that it is fenced."""
-        state = await observe(lab, cluster)
+        state = await observe(deployment, cluster)
         return not state.node(node).online and not state.node(node).unclean and state.quorum.quorate
 
     async def plan_cold_start(
-        self, lab: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
+        self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
         """Compare the copies, unless one serves or is about to."""
-        return await offers.plan_cold_start(lab, cluster, purpose, progress)
+        return await offers.plan_cold_start(deployment, cluster, purpose, progress)
 
     async def plan_restore(
-        self, lab: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
+        self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> Restore:
         """Plan the restore of the instance, or of every one on the node."""
-        return await offers.plan_node(lab, cluster, node, instance, force=force)
+        return await offers.plan_node(deployment, cluster, node, instance, force=force)
 
-    async def plan_restore_all(self, lab: Deployment, cluster: Cluster, *, force: bool) -> tuple[PlannedStep, ...]:
+    async def plan_restore_all(
+        self, deployment: Deployment, cluster: Cluster, *, force: bool
+    ) -> tuple[PlannedStep, ...]:
         """Plan for each node with a copy that doesn't stream."""
-        return await offers.plan_all(lab, cluster, force=force)
+        return await offers.plan_all(deployment, cluster, force=force)
 
     async def restore_all(
-        self, lab: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
+        self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
         """Let the cluster settle, and restore what doesn't stream then."""
-        return await offers.restore_all(lab, cluster, progress, force=force, away=away)
+        return await offers.restore_all(deployment, cluster, progress, force=force, away=away)
 
-    async def restart(self, lab: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
+    async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
         """Use ``pcs resource restart``."""
-        await planned_work.restart(lab, cluster, instance, node)
+        await planned_work.restart(deployment, cluster, instance, node)
 
-    async def plan_absence(self, lab: Deployment, cluster: Cluster, node: str) -> Absence:
+    async def plan_absence(self, deployment: Deployment, cluster: Cluster, node: str) -> Absence:
         """Switch over, put it in standby, and stop the cluster there."""
-        return await planned_work.plan_absence(lab, cluster, node)
+        return await planned_work.plan_absence(deployment, cluster, node)
 
-    async def take_back(self, lab: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
+    async def take_back(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
         """Change Pacemaker's configuration, and wait for nothing."""
-        return await planned_work.take_back(lab, cluster, work, node)
+        return await planned_work.take_back(deployment, cluster, work, node)
 
     async def start_from(
-        self, lab: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+        self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
     ) -> None:
         """Start the cluster as one of which no copy serves."""
-        await from_archive.start_from(lab, cluster, refills, progress)
+        await from_archive.start_from(deployment, cluster, refills, progress)
 
-    async def begin_audit(self, lab: Deployment, cluster: Cluster) -> FinishAudit:
+    async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
         """Look at Pacemaker's configuration and counters, the daemons, and every copy."""
-        before = await audit.baseline(lab, cluster, audit_facts)
+        before = await audit.baseline(deployment, cluster, audit_facts)
 
         async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:
-            return await audit.audit(lab, cluster, trial, before, unsettled, audit_facts)
+            return await audit.audit(deployment, cluster, trial, before, unsettled, audit_facts)
 
         return finish
 

@@ -114,19 +114,22 @@ class PatroniConfiguration:
         packages = (*cluster.traits.packages, "python3-idna")
         return Needs(packages, tuple(ports), TAKEN, watchdog=cluster.patroni.watchdog == "required")
 
-    async def admit(self, lab: Deployment, cluster: Cluster, machine: str) -> None:
+    async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
         """Have it speak TLS only as far as the others do; a start replaces a member of etcd that has no data."""
-        await replication_tls.admit(lab, cluster, machine)
-        await etcd_tls.admit(lab, cluster, machine)
+        await replication_tls.admit(deployment, cluster, machine)
+        await etcd_tls.admit(deployment, cluster, machine)
 
-    def secret_files(self, lab: Deployment) -> Mapping[str, File]:
+    def secret_files(self, deployment: Deployment) -> Mapping[str, File]:
         """Return the environment of Patroni's units."""
-        secrets = lab.secrets()
+        secrets = deployment.secrets()
         return render.secret_files(secrets.replication, secrets.services)
 
-    async def find_migrations(self, lab: Deployment, cluster: Cluster) -> Sequence[Migration]:
+    async def find_migrations(self, deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
         """Return the migrations that the cluster has not completed."""
-        return [*await replication_tls.find_migrations(lab, cluster), *await etcd_tls.find_migrations(lab, cluster)]
+        return [
+            *await replication_tls.find_migrations(deployment, cluster),
+            *await etcd_tls.find_migrations(deployment, cluster),
+        ]
 
     def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
         """Patroni writes a postgresql.conf of its own, which includes ours under another name."""
@@ -174,10 +177,12 @@ class PatroniConfiguration:
         del topology, cluster
         return 1.6
 
-    async def read_shared(self, lab: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
+    async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
         """Ask etcd. A pause is no configuration: ``status`` shows it."""
-        etcdctl = [*ETCDCTL, f"--endpoints={endpoints(lab.topology, cluster)}", f"--command-timeout={ETCD_S}s"]
-        done = await lab.machine(node).run([*etcdctl, "--write-out=json", "get", "--prefix", NAMESPACE], check=False)
+        etcdctl = [*ETCDCTL, f"--endpoints={endpoints(deployment.topology, cluster)}", f"--command-timeout={ETCD_S}s"]
+        done = await deployment.machine(node).run(
+            [*etcdctl, "--write-out=json", "get", "--prefix", NAMESPACE], check=False
+        )
         keys, found = read_keys(done.stdout) or {}, dict[str, str]()
         for instance in cluster.instances:
             try:
@@ -188,10 +193,10 @@ class PatroniConfiguration:
         return found
 
     async def render_shared(
-        self, lab: Deployment, topology: Topology, cluster: Cluster, node: str
+        self, deployment: Deployment, topology: Topology, cluster: Cluster, node: str
     ) -> Mapping[str, str]:
         """Return ``bootstrap.dcs`` of each instance."""
-        del lab, node
+        del deployment, node
         return {
             f"{instance.name} {path}": value
             for instance in cluster.instances
@@ -199,27 +204,27 @@ class PatroniConfiguration:
             for path, value in read_bootstrap(files[InstanceNames(instance).config].content)
         }
 
-    async def try_shared(self, lab: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
+    async def try_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
         """There is nothing to find out: Patroni restarts no server for a parameter unless it is told to."""
 
-    async def write_shared(self, lab: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
+    async def write_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
         """Use ``patronictl edit-config``, once for each instance."""
-        wanted = await self.render_shared(lab, lab.topology, cluster, "")
+        wanted = await self.render_shared(deployment, deployment.topology, cluster, "")
         for instance in cluster.instances:
             own = [key for key in keys if key.startswith(f"{instance.name} ")]
             if not own:
                 continue
-            lacks = await self.read_shared(lab, replace(cluster, instances=(instance,)), instance.home) is None
-            if lacks and (await observe(lab, cluster)).quorum.quorate:
+            lacks = await self.read_shared(deployment, replace(cluster, instances=(instance,)), instance.home) is None
+            if lacks and (await observe(deployment, cluster)).quorum.quorate:
                 continue  # a new one: its first Patroni writes it
             words = [f"--set={key.partition(' ')[2]}={_as_yaml(key, wanted.get(key))}" for key in own]
-            await patronictl(lab.machine(instance.home), instance, "edit-config", *words, "--force", "--quiet")
+            await patronictl(deployment.machine(instance.home), instance, "edit-config", *words, "--force", "--quiet")
             if f"{instance.name} ttl" in own:
-                await lease.wait_for_lease(lab, cluster, instance)
+                await lease.wait_for_lease(deployment, cluster, instance)
 
-    async def restart_in_place(self, lab: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
+    async def restart_in_place(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
         """Use ``patronictl restart``: a primary keeps its lease meanwhile."""
-        await planned_work.restart(lab, cluster, instance, node)
+        await planned_work.restart(deployment, cluster, instance, node)
 
 
 def _base(path: str) -> str:

@@ -9,7 +9,7 @@ from typing import Any
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Node
 from tuchanka.sizes import size
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, ETCD_CONFIG, ETCD_DATA, ETCDCTL, endpoints, members
@@ -39,13 +39,13 @@ systemctl stop etcd-alone
 """
 
 
-async def make_room(lab: Deployment, cluster: Cluster, by: Node, note: Note) -> None:
+async def make_room(deployment: Deployment, cluster: Cluster, by: Node, note: Note) -> None:
     """Drop old revisions, give free pages back, let the store grow where that isn't enough, and end the alarm.
 
     Raises:
-        LabError: it is full of what somebody keeps there.
+        DeploymentError: it is full of what somebody keeps there.
     """
-    every = endpoints(lab.topology, cluster)
+    every = endpoints(deployment.topology, cluster)
     note("makes room in etcd")
     await by.run(["sh", "-ec", AS_ETCD_CLIENT + COMPACT, "compact"], timeout=DEFRAG_S)
     seen = await _status(by, every)
@@ -57,9 +57,9 @@ async def make_room(lab: Deployment, cluster: Cluster, by: Node, note: Note) -> 
         await by.run(defrag, timeout=DEFRAG_S)
     used = max(store.size for store in read_stores(json.dumps(await _status(by, every))).values())
     here = {one["Endpoint"].rpartition(":")[0] for one in seen}
-    for one in members(lab.topology, cluster):
+    for one in members(deployment.topology, cluster):
         if str(one.address) in here:
-            await _grow(lab.machine(one.name), used)
+            await _grow(deployment.machine(one.name), used)
     await by.run([*ETCDCTL, "alarm", "disarm"])
 
 
@@ -69,7 +69,9 @@ async def _grow(node: Node, used: int) -> None:
     wanted = min(MOST, max(QUOTA, 2 * used))
     if used > FILLING * wanted:
         what = f"etcd has {size(used)} of keys, far more than Patroni writes"
-        raise LabError(what, where=node.name, hint="'etcdctl get / --prefix --keys-only' shows whose; delete those")
+        raise DeploymentError(
+            what, where=node.name, hint="'etcdctl get / --prefix --keys-only' shows whose; delete those"
+        )
     if 2 * used > quota and wanted > quota:
         await node.run(["sh", "-ec", GROW, "grow", ETCD_CONFIG, str(wanted)], timeout=START_S)
 
@@ -79,7 +81,7 @@ async def _status(by: Node, every: str) -> list[dict[str, Any]]:
     asked = [*ETCDCTL, f"--endpoints={every}", "--write-out=json", "endpoint", "status"]
     found: list[dict[str, Any]] = json.loads((await by.run(asked, check=False)).stdout or "[]")
     if not found:
-        raise LabError("etcd does not answer", where=by.name, hint="'tuchanka status' shows the whole")
+        raise DeploymentError("etcd does not answer", where=by.name, hint="'tuchanka status' shows the whole")
     return found
 
 

@@ -29,7 +29,7 @@ from tuchanka.cluster.deployment.edits import (
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.record import RECORD
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.files import File
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
@@ -108,13 +108,13 @@ def with_certificates(config: str) -> str:
     """Return a patroni.yml in which Patroni uses TLS as a client, and which is otherwise the same. Pure.
 
     Raises:
-        LabError: it has no section for etcd in the form that was rendered.
+        DeploymentError: it has no section for etcd in the form that was rendered.
     """
     if render.ETCD_CLIENT in config:
         return config
     if "\netcd3:\n" not in config or re.search(r"^(ctl:|  protocol:)", config, re.MULTILINE):
         what = "the sections etcd3 or ctl of a patroni.yml were changed by hand"
-        raise LabError(what, hint="undo that change; 'tuchanka plan' shows it")
+        raise DeploymentError(what, hint="undo that change; 'tuchanka plan' shows it")
     return config.replace("\netcd3:\n", f"\n{render.CTL}\netcd3:\n{render.ETCD_CLIENT}", 1)
 
 
@@ -126,53 +126,57 @@ async def _has_reached(machine: Node, phase: Phase) -> bool:
     return all(PHASES.index(own) >= PHASES.index(phase) for own in await _read_phases(machine))
 
 
-def _voting_nodes(lab: Deployment, cluster: Cluster) -> list[Node]:
-    return [lab.machine(member.name) for member in members(lab.topology, cluster) if member in cluster.nodes]
+def _voting_nodes(deployment: Deployment, cluster: Cluster) -> list[Node]:
+    return [
+        deployment.machine(member.name) for member in members(deployment.topology, cluster) if member in cluster.nodes
+    ]
 
 
-async def find_migrations(lab: Deployment, cluster: Cluster) -> list[Migration]:
+async def find_migrations(deployment: Deployment, cluster: Cluster) -> list[Migration]:
     """Return the migration unless it is complete. The nodes come last in it, so the witness need not answer."""
-    if all(await together(*(_has_reached(node, "tls") for node in _voting_nodes(lab, cluster)))):
+    if all(await together(*(_has_reached(node, "tls") for node in _voting_nodes(deployment, cluster)))):
         return []
 
-    async def run(lab: Deployment, write: WriteFiles, progress: Progress) -> None:
-        await migrate(lab, cluster, write, progress)
+    async def run(deployment: Deployment, write: WriteFiles, progress: Progress) -> None:
+        await migrate(deployment, cluster, write, progress)
 
     vip_configs = (InstanceNames(instance).vip_config for instance in cluster.instances)
     return [Migration(TITLE, CONSEQUENCE, frozenset({ETCD_CONFIG, ETCDCTL_ENV, *vip_configs}), run)]
 
 
-async def migrate(lab: Deployment, cluster: Cluster, write: WriteFiles, progress: Progress) -> None:
+async def migrate(deployment: Deployment, cluster: Cluster, write: WriteFiles, progress: Progress) -> None:
     """Take the steps that are left.
 
     Raises:
-        LabError: a patroni.yml can't be changed; nothing was.
+        DeploymentError: a patroni.yml can't be changed; nothing was.
         DeadlineExceeded: a member of etcd is not healthy, so no other is restarted.
     """
-    voters = sorted(members(lab.topology, cluster), key=lambda member: member in cluster.nodes)
-    machines = [lab.machine(name) for name in dict.fromkeys(one.name for one in (*voters, *cluster.nodes))]
+    voters = sorted(members(deployment.topology, cluster), key=lambda member: member in cluster.nodes)
+    machines = [deployment.machine(name) for name in dict.fromkeys(one.name for one in (*voters, *cluster.nodes))]
     await together(*(run_to_its_end(machine, "wait", "", [], RESTART_S) for machine in machines))
     for instance in cluster.instances:
         for name in instance.nodes:
-            with_certificates(await read_text(lab.machine(name), InstanceNames(instance).config))
+            with_certificates(await read_text(deployment.machine(name), InstanceNames(instance).config))
     for member in voters:
-        await _advance(lab, cluster, member, "both", progress)
-    phases = await together(*(_read_phases(lab.machine(member.name)) for member in voters))
+        await _advance(deployment, cluster, member, "both", progress)
+    phases = await together(*(_read_phases(deployment.machine(member.name)) for member in voters))
     if not any("tls" in own for own in phases):
         for machine in machines:
             await write(machine.name, [ETCDCTL_ENV])
-        await _certify_clients(lab, cluster, progress)
+        await _certify_clients(deployment, cluster, progress)
     for member in voters:
-        await _advance(lab, cluster, member, "tls", progress)
+        await _advance(deployment, cluster, member, "tls", progress)
 
 
-async def _advance(lab: Deployment, cluster: Cluster, member: Member, phase: Phase, progress: Progress) -> None:
+async def _advance(
+    deployment: Deployment, cluster: Cluster, member: Member, phase: Phase, progress: Progress
+) -> None:
     """Restart one member in a later phase, while all others are healthy."""
-    machine, voters = lab.machine(member.name), members(lab.topology, cluster)
+    machine, voters = deployment.machine(member.name), members(deployment.topology, cluster)
     if await _has_reached(machine, phase):
         return
     with progress.step("etcd TLS", member.name):
-        await _wait_healthy(lab, voters)
+        await _wait_healthy(deployment, voters)
         rendered = render.etcd_config(cluster, member, voters, phase)
         await machine.put(
             {ETCD_CONFIG + NEW: File(keep_added_settings(rendered, await read_text(machine, ETCD_CONFIG)))}
@@ -185,14 +189,16 @@ async def _advance(lab: Deployment, cluster: Cluster, member: Member, phase: Pha
             script += SERVES_PLAIN
         arguments = [ETCD_CONFIG, record_line(ETCD_CONFIG, rendered)]
         await run_to_its_end(machine, "restart of etcd", script, arguments, RESTART_S)
-        await _wait_healthy(lab, voters)
+        await _wait_healthy(deployment, voters)
 
 
-async def _wait_healthy(lab: Deployment, voters: Sequence[Member]) -> None:
+async def _wait_healthy(deployment: Deployment, voters: Sequence[Member]) -> None:
     ailing: list[str] = []
 
     async def are_healthy() -> bool:
-        asked = (lab.machine(member.name).run([*ETCDCTL, "endpoint", "health"], check=False) for member in voters)
+        asked = (
+            deployment.machine(member.name).run([*ETCDCTL, "endpoint", "health"], check=False) for member in voters
+        )
         ailing[:] = (member.name for member, done in zip(voters, await together(*asked), strict=True) if done.status)
         return not ailing
 
@@ -206,23 +212,23 @@ async def _wait_healthy(lab: Deployment, voters: Sequence[Member]) -> None:
     )
 
 
-async def _certify_clients(lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+async def _certify_clients(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
     for instance in cluster.instances:
-        names, nodes = InstanceNames(instance), [lab.machine(name) for name in instance.nodes]
+        names, nodes = InstanceNames(instance), [deployment.machine(name) for name in instance.nodes]
         with progress.step("Patroni TLS", instance.name):
             for node in nodes:
                 config = await read_text(node, names.config)
                 await _try_config(node, names, with_certificates(config))
                 await edit_file(node, names.config, config, with_certificates(config))
-                rendered = render.vip_config(lab.topology, cluster, instance, cluster.node(node.name))
+                rendered = render.vip_config(deployment.topology, cluster, instance, cluster.node(node.name))
                 await _replace_environment(node, names.vip_config, rendered)
                 if cluster.patroni.watchdog != "required":
                     await node.run(["systemctl", "try-restart", names.vip_manager])
-            await restart_patroni(lab, cluster, instance, nodes, paused=False)
+            await restart_patroni(deployment, cluster, instance, nodes, paused=False)
 
 
 async def _try_config(node: Node, names: InstanceNames, config: str) -> None:
-    """Raise ``LabError`` unless Patroni would reach etcd with this patroni.yml."""
+    """Raise ``DeploymentError`` unless Patroni would reach etcd with this patroni.yml."""
     await node.put({names.config + NEW: File(config)})
     argv = ["timeout", f"{paced(TRY_S):g}", "patronictl", "-c", names.config + NEW, "list"]
     done = await node.run(argv, user="postgres", timeout=2 * TRY_S, check=False)
@@ -230,7 +236,7 @@ async def _try_config(node: Node, names: InstanceNames, config: str) -> None:
     if done.status:
         why = next((line for line in reversed(done.stderr.splitlines()) if "ERROR" in line), done.stderr.strip())
         hint = "correct that, and apply again; Patroni's configuration on this node is unchanged"
-        raise LabError(f"Patroni would not reach etcd with TLS: {why[-300:]}", where=node.name, hint=hint)
+        raise DeploymentError(f"Patroni would not reach etcd with TLS: {why[-300:]}", where=node.name, hint=hint)
 
 
 async def _replace_environment(machine: Node, path: str, rendered: str) -> None:
@@ -242,10 +248,10 @@ async def _write_variant(machine: Node, path: str, text: str) -> None:
     await replace_file(machine, path, File(text), record_line(path, text))
 
 
-async def admit(lab: Deployment, cluster: Cluster, name: str) -> None:
+async def admit(deployment: Deployment, cluster: Cluster, name: str) -> None:
     """Take a machine that was installed anew back to the phase of the others; the next ``apply`` migrates all."""
-    machine, voters = lab.machine(name), members(lab.topology, cluster)
-    others = [lab.machine(member.name) for member in voters if member.name != name]
+    machine, voters = deployment.machine(name), members(deployment.topology, cluster)
+    others = [deployment.machine(member.name) for member in voters if member.name != name]
     phases = {phase for own in await together(*map(_read_phases, others)) for phase in own}
     is_plain = "plain" in phases
     for member in voters:
@@ -257,11 +263,11 @@ async def admit(lab: Deployment, cluster: Cluster, name: str) -> None:
         names, here = InstanceNames(instance), cluster.node(name)
         verifies = not (await machine.run(["test", "-e", trust_file(instance.name)], check=False)).status
         config = render.patroni_config(
-            lab.topology, cluster, instance, here, tls=phases <= {"tls"}, verifies=verifies
+            deployment.topology, cluster, instance, here, tls=phases <= {"tls"}, verifies=verifies
         )
         await _write_variant(machine, names.config, config if is_plain else with_certificates(config))
         if is_plain:
-            plain = render.vip_config(lab.topology, cluster, instance, here, tls=False)
+            plain = render.vip_config(deployment.topology, cluster, instance, here, tls=False)
             card = re.findall(r"^VIP_INTERFACE=.*\n", await read_text(machine, names.vip_config), re.MULTILINE)
             line = record_line(names.vip_config, plain)
             await replace_file(machine, names.vip_config, File(plain + "".join(card)), line)
@@ -274,13 +280,13 @@ async def _forget_certificate(machine: Node) -> None:
     )
 
 
-async def align_witness(lab: Deployment, cluster: Cluster) -> None:
+async def align_witness(deployment: Deployment, cluster: Cluster) -> None:
     """Before a new etcd starts: take the witness back to plain HTTP if the nodes went back to an earlier version."""
-    voters = members(lab.topology, cluster)
-    if await _read_phases(_voting_nodes(lab, cluster)[0]) != ["plain"]:
+    voters = members(deployment.topology, cluster)
+    if await _read_phases(_voting_nodes(deployment, cluster)[0]) != ["plain"]:
         return
     for member in (member for member in voters if member not in cluster.nodes):
-        witness = lab.machine(member.name)
+        witness = deployment.machine(member.name)
         if await _read_phases(witness) != ["plain"]:
             await _write_variant(witness, ETCD_CONFIG, render.etcd_config(cluster, member, voters, "plain"))
             await _forget_certificate(witness)

@@ -25,41 +25,41 @@ etcdctl --endpoints="$1" put "$2/failover" "{\\"member\\": \\"$3\\"}" > /dev/nul
 """
 
 
-async def start_from(lab: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+async def start_from(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
     """Stop each instance, fill its copy, and have the others follow it; a run that was killed is repeated.
 
     Raises:
         RestoreRefused: the cluster is in maintenance.
-        LabError: the log ends before what was asked for.
+        DeploymentError: the log ends before what was asked for.
         DeadlineExceeded: Patroni didn't promote the copy.
     """
-    await start_etcd(lab, cluster)
-    if paused := {one.instance for one in refills}.intersection((await observe(lab, cluster)).paused):
+    await start_etcd(deployment, cluster)
+    if paused := {one.instance for one in refills}.intersection((await observe(deployment, cluster)).paused):
         what = f"{', '.join(sorted(paused))} is paused, so Patroni would promote nothing"
         raise RestoreRefused(what, where=cluster.name, hint=f"'tuchanka maintenance off {cluster.name}'")
     for one in refills:
         instance = cluster.instance(one.instance)
         with progress.step("stop", instance.name):
-            await stop_instances(lab, cluster, [instance], lab.nodes(cluster))
+            await stop_instances(deployment, cluster, [instance], deployment.nodes(cluster))
         with progress.step("refill", one.node) as note:
             await one.fill(note)
         if one.alone:
-            await put_others_aside(lab, instance, one.node, instance.paths)
+            await put_others_aside(deployment, instance, one.node, instance.paths)
         with progress.step("promote", one.node) as note:
-            await _promote(lab, cluster, instance, lab.machine(one.node), note)
-            await set_passwords(lab, instance, one.node)  # the archive has those of its time
-    await bring_up(lab, cluster, progress)
+            await _promote(deployment, cluster, instance, deployment.machine(one.node), note)
+            await set_passwords(deployment, instance, one.node)  # the archive has those of its time
+    await bring_up(deployment, cluster, progress)
 
 
-async def _promote(lab: Deployment, cluster: Cluster, instance: Instance, node: Node, note: Note) -> None:
+async def _promote(deployment: Deployment, cluster: Cluster, instance: Instance, node: Node, note: Note) -> None:
     """Start Patroni where the copy is, and nowhere else until it is the primary."""
     names = InstanceNames(instance)
-    told = [endpoints(lab.topology, cluster), f"{NAMESPACE}{names.scope}", node.name]
+    told = [endpoints(deployment.topology, cluster), f"{NAMESPACE}{names.scope}", node.name]
     await node.run(["sh", "-ec", AS_ETCD_CLIENT + FORGET, "forget", *told])
     await enable(node, [names.patroni, names.vip_manager])
     note("waiting for the primary")
 
     async def promoted() -> bool:
-        return (await observe(lab, cluster)).instance(instance.name).primary == node.name
+        return (await observe(deployment, cluster)).instance(instance.name).primary == node.name
 
     await wait_until(promoted, deadline_s=HEALTHY_S, interval_s=0.5, what=f"the primary on {node.name}")

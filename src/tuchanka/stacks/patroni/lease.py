@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from tuchanka.cluster.contract.configuration import PARTS, Part
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.stacks.patroni.settings import settings_of
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together, wait_until
@@ -24,22 +24,22 @@ def order_parts(earlier: Sequence[Cluster], now: Cluster) -> tuple[Part, ...]:
     """Return the order that never shortens the watchdog's timeout on the way. Pure.
 
     Raises:
-        LabError: an unfinished change leaves open whether the margin grows or shrinks.
+        DeploymentError: an unfinished change leaves open whether the margin grows or shrinks.
     """
     margins, margin = [settings_of(cluster).safety_margin for cluster in earlier], settings_of(now).safety_margin
     if min(margins) < margin < max(margins):
         hint = "run that apply again, or take it back"
-        raise LabError("a change of the watchdog's timeout has not ended", where=now.name, hint=hint)
+        raise DeploymentError("a change of the watchdog's timeout has not ended", where=now.name, hint=hint)
     return ("shared", "nodes", "quorum") if margin > min(margins) else PARTS
 
 
-async def wait_for_lease(lab: Deployment, cluster: Cluster, instance: Instance) -> None:
+async def wait_for_lease(deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
     """Wait until each running Patroni of the instance has the topology's ``ttl``, where a margin depends on it."""
     settings = settings_of(cluster)
     show = ["sh", "-c", '! pgrep -x patroni > /dev/null || cat "$0"', f"{instance.paths.data}/{CACHE}"]
 
     async def has_lease(node: str) -> bool:
-        cached = (await lab.machine(node).run(show, check=False)).stdout
+        cached = (await deployment.machine(node).run(show, check=False)).stdout
         return not cached or json.loads(cached).get("ttl") == settings.ttl
 
     async def all_have_lease() -> bool:

@@ -48,55 +48,57 @@ def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
     return None
 
 
-async def make_instance(lab: Deployment, instance: Instance) -> None:
+async def make_instance(deployment: Deployment, instance: Instance) -> None:
     """Make it as in a new cluster. What etcd has of an earlier one of its name goes."""
-    for node in map(lab.machine, instance.nodes):
+    for node in map(deployment.machine, instance.nodes):
         await node.run(["sh", "-ec", INCLUDE, "include", instance.paths.config], user="postgres")
-    await operate.make_instance(lab, instance)
-    cluster = lab.topology.cluster_with_instance(instance.name)
-    by, _ = await _known(lab, cluster)
+    await operate.make_instance(deployment, instance)
+    cluster = deployment.topology.cluster_with_instance(instance.name)
+    by, _ = await _known(deployment, cluster)
     await by.run([*ETCDCTL, "del", "--prefix", f"{NAMESPACE}{InstanceNames(instance).scope}/"])
 
 
-async def release(lab: Deployment, instance: Instance, node: str) -> None:
+async def release(deployment: Deployment, instance: Instance, node: str) -> None:
     """Stop its Patroni, its server and its address."""
-    await operate.stop_copies(lab.machine(node), [instance])
+    await operate.stop_copies(deployment.machine(node), [instance])
 
 
-async def regroup(lab: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
+async def regroup(deployment: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
     """Make etcd's members those of the topology. Safe to repeat; Patroni starts when the cluster is brought up.
 
     etcd takes no new member while one is dead, so such a one goes first; all others go last.
     """
     del coming, going
-    await together(*map(make_ready, lab.machines_of((cluster,))))
-    wanted = {str(member.address): lab.machine(member.name) for member in members(lab.topology, cluster)}
-    by, known = await _known(lab, cluster)
+    await together(*map(make_ready, deployment.machines_of((cluster,))))
+    wanted = {
+        str(member.address): deployment.machine(member.name) for member in members(deployment.topology, cluster)
+    }
+    by, known = await _known(deployment, cluster)
     for address in sorted(known.keys() - wanted.keys()):
         if await _is_dead(by, address):
             await _remove(by, known.pop(address))
     lacking = [address for address in wanted if address not in known or await _is_dead(by, address)]
     for address in sorted(lacking, key=lambda address: address not in known):
-        await wanted[address].put(etcd_files(lab.topology, wanted[address].name))
-        await operate.replace_member(lab, cluster, by, wanted[address])
-    by, known = await _known(lab, cluster)
-    successor = known[str(lab.topology.machine(by.name).address)]
+        await wanted[address].put(etcd_files(deployment.topology, wanted[address].name))
+        await operate.replace_member(deployment, cluster, by, wanted[address])
+    by, known = await _known(deployment, cluster)
+    successor = known[str(deployment.topology.machine(by.name).address)]
     for address in sorted(known.keys() - wanted.keys()):
         await by.run(["sh", "-ec", AS_ETCD_CLIENT + GIVE_UP_THE_LEAD, "lead", f"{address}:{CLIENT_PORT}", successor])
         await _remove(by, known[address])
-    topology = lab.topology
+    topology = deployment.topology
     voting = {member.name for other in patroni_clusters(topology) for member in members(topology, other)}
     names = [node.name for node in cluster.nodes] + ([topology.witness.name] if topology.witness else [])
-    for name in (name for name in names if name not in voting and lab.made(name)):
+    for name in (name for name in names if name not in voting and deployment.made(name)):
         with suppress(MachineError, DeadlineExceeded):  # etcd has forgotten it, and it may be off for good
-            await _end_etcd(lab.machine(name))
+            await _end_etcd(deployment.machine(name))
 
 
-async def _known(lab: Deployment, cluster: Cluster) -> tuple[Node, dict[str, str]]:
+async def _known(deployment: Deployment, cluster: Cluster) -> tuple[Node, dict[str, str]]:
     """Return a member that stays and has a quorum, and address → id of all members that etcd has."""
 
     async def ask() -> tuple[Node, dict[str, str]] | None:
-        for machine in (lab.machine(member.name) for member in members(lab.topology, cluster)):
+        for machine in (deployment.machine(member.name) for member in members(deployment.topology, cluster)):
             done = await machine.run([*ETCDCTL, "--write-out=json", "member", "list"], check=False)
             if not done.status and await _is_healthy(machine, "127.0.0.1"):
                 return machine, read_members(done.stdout)

@@ -15,7 +15,7 @@ from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.cluster.health import problems
-from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, MachineError
+from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Completed, Node, Power, make_ready
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.trial_start import NOT_THE_DATA
@@ -94,62 +94,66 @@ MAY_REWIND = "".join(
 """Source: Patroni, "Convert a Standalone to a Patroni Cluster"."""
 
 
-async def name_card(lab: Deployment, node: Node) -> None:
+async def name_card(deployment: Deployment, node: Node) -> None:
     """Tell vip-manager on a node which network card has the node's address."""
-    cluster = lab.topology.cluster_of(node.name)
+    cluster = deployment.topology.cluster_of(node.name)
     files = [InstanceNames(instance).vip_config for instance in instances_on(cluster, node.name)]
     await node.run(["sh", "-ec", CARD, "card", str(cluster.node(node.name).address), *files])
 
 
-async def setup(lab: Lab | Bare, cluster: Cluster) -> None:
+async def setup(deployment: Lab | Bare, cluster: Cluster) -> None:
     """Make every copy of every instance, as Patroni takes them over."""
-    nodes = lab.nodes(cluster)
+    nodes = deployment.nodes(cluster)
     await together(*map(make_ready, nodes))
-    await together(*(make_instance(lab, instance) for instance in cluster.instances))
+    await together(*(make_instance(deployment, instance) for instance in cluster.instances))
 
 
-async def make_instance(lab: Deployment, instance: Instance) -> None:
+async def make_instance(deployment: Deployment, instance: Instance) -> None:
     """Make all its copies, with the role by which Patroni rewinds."""
-    role = f"create role {REWINDER} with login password '{lab.secrets().services[REWIND]}';\n{MAY_REWIND}"
-    await instances.setup(lab, instance, role)
+    role = f"create role {REWINDER} with login password '{deployment.secrets().services[REWIND]}';\n{MAY_REWIND}"
+    await instances.setup(deployment, instance, role)
 
 
-async def observe(lab: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
+async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
     """Look at every node of the cluster at once and join what they show.
 
     ``thorough``: find out as well whether each copy would take over, which costs the nodes some time.
     """
-    reports = await together(*(_ask(lab, machine, cluster, thorough=thorough) for machine in lab.nodes(cluster)))
-    return join_reports(lab.topology, cluster, dict(zip((node.name for node in cluster.nodes), reports, strict=True)))
+    reports = await together(
+        *(_ask(deployment, machine, cluster, thorough=thorough) for machine in deployment.nodes(cluster))
+    )
+    return join_reports(
+        deployment.topology, cluster, dict(zip((node.name for node in cluster.nodes), reports, strict=True))
+    )
 
 
-async def _ask(lab: Deployment, machine: Node, cluster: Cluster, *, thorough: bool) -> NodeReport:
+async def _ask(deployment: Deployment, machine: Node, cluster: Cluster, *, thorough: bool) -> NodeReport:
     try:
         power = await machine.power_state() if isinstance(machine, Power) else "on"
         if power == "off":
             return NodeReport(power)
-        script = report_script(lab.topology, cluster, machine.name, thorough=thorough)
+        script = report_script(deployment.topology, cluster, machine.name, thorough=thorough)
         done = await ask(machine, script, timeout=REPORT_S)
     except (MachineError, DeadlineExceeded) as error:
         return NodeReport("on", silent=True, why_silent=why_silent(machine, error))
     return read_report(done.stdout, power)
 
 
-async def start(lab: Deployment, cluster: Cluster, note: Note = lambda _: None) -> None:
+async def start(deployment: Deployment, cluster: Cluster, note: Note = lambda _: None) -> None:
     """Switch the machines on and start everything on all of them; safe to repeat."""
-    await start_etcd(lab, cluster, note)
-    await together(*(enable(node, _without_etcd(lab, node.name)) for node in lab.nodes(cluster)))
+    await start_etcd(deployment, cluster, note)
+    await together(*(enable(node, _without_etcd(deployment, node.name)) for node in deployment.nodes(cluster)))
 
 
-async def start_etcd(lab: Deployment, cluster: Cluster, note: Note = lambda _: None) -> None:
+async def start_etcd(deployment: Deployment, cluster: Cluster, note: Note = lambda _: None) -> None:
     """Switch the machines on and start etcd, until it takes writes; members without their data are replaced.
 
     Raises:
-        LabError: too few members start for a quorum; nothing was replaced.
+        DeploymentError: too few members start for a quorum; nothing was replaced.
     """
-    await together(*map(make_ready, lab.machines_of((cluster,))))
-    voters = [lab.machine(member.name) for member in members(lab.topology, cluster)]
-    having, quorum = await _with_data(lab, cluster, voters), len(voters) // 2 + 1
+    await together(*map(make_ready, deployment.machines_of((cluster,))))
+    voters = [deployment.machine(member.name) for member in members(deployment.topology, cluster)]
+    having, quorum = await _with_data(deployment, cluster, voters), len(voters) // 2 + 1
     if 0 < len(having) < quorum:
         note("etcd has lost most of its members: one goes on alone")
         having, quorum = [await go_on_alone(having)], 1
@@ -158,21 +162,21 @@ async def start_etcd(lab: Deployment, cluster: Cluster, note: Note = lambda _: N
     up = [member for member, runs in zip(starting, await together(*map(_starts, starting)), strict=True) if runs]
     if len(up) < quorum:
         what = f"etcd starts on {' and '.join(member.name for member in up) or 'no machine'}, which is no quorum"
-        raise LabError(what, where=cluster.name, hint="'journalctl -u etcd' on the others says why")
+        raise DeploymentError(what, where=cluster.name, hint="'journalctl -u etcd' on the others says why")
     for node in voters:
         if node not in up:
-            await replace_member(lab, cluster, up[0], node)
-    await _take_writes(lab, cluster, up[0], note)
+            await replace_member(deployment, cluster, up[0], node)
+    await _take_writes(deployment, cluster, up[0], note)
 
 
-async def _take_writes(lab: Deployment, cluster: Cluster, by: Node, note: Note) -> None:
+async def _take_writes(deployment: Deployment, cluster: Cluster, by: Node, note: Note) -> None:
     """Make room in etcd where it has none, or little."""
-    if not (await observe(lab, cluster)).full:
+    if not (await observe(deployment, cluster)).full:
         return
-    await make_room(lab, cluster, by, note)
+    await make_room(deployment, cluster, by, note)
 
     async def has_room() -> bool:
-        return not (await observe(lab, cluster)).full
+        return not (await observe(deployment, cluster)).full
 
     await wait_until(has_room, deadline_s=START_S, what="room in etcd", hint="'tuchanka status' says what it lacks")
 
@@ -191,16 +195,16 @@ async def enable(node: Node, names: Iterable[str]) -> None:
     await node.run(["env", "SYSTEMCTL_SKIP_SYSV=1", "sh", "-c", script, "start", *names], timeout=START_S)
 
 
-def _without_etcd(lab: Deployment, name: str) -> list[str]:
-    return [unit for unit in units(lab.topology, name) if unit != ETCD]
+def _without_etcd(deployment: Deployment, name: str) -> list[str]:
+    return [unit for unit in units(deployment.topology, name) if unit != ETCD]
 
 
-async def replace_member(lab: Deployment, cluster: Cluster, by: Node, node: Node) -> None:
+async def replace_member(deployment: Deployment, cluster: Cluster, by: Node, node: Node) -> None:
     """Make a node whose etcd has no data, or none that is of use, a new member in place of the one that it was.
 
     Source: etcd, "Runtime reconfiguration": replace a failed machine.
     """
-    url = f"{await _peer_scheme(node)}://{lab.topology.machine(node.name).address}:{PEER_PORT}"
+    url = f"{await _peer_scheme(node)}://{deployment.topology.machine(node.name).address}:{PEER_PORT}"
     await node.run(["systemctl", "stop", ETCD], timeout=STOP_S)
     await node.run(["rm", "-rf", f"{ETCD_DATA}/member"])
     # A new disk belongs to root.
@@ -209,7 +213,7 @@ async def replace_member(lab: Deployment, cluster: Cluster, by: Node, node: Node
     added = await change_members(by, add, "etcdctl member add")
     await node.run(["sh", "-ec", BEGINS, "begins", ETCD_CONFIG, added.stdout.splitlines()[-1], "existing"])
     await enable(node, [ETCD])
-    await _begin_together(lab, cluster, node)
+    await _begin_together(deployment, cluster, node)
 
 
 async def change_members(by: Node, argv: Sequence[str], what: str) -> Completed:
@@ -230,26 +234,26 @@ async def _peer_scheme(node: Node) -> str:
     return "https" if plain.status else "http"
 
 
-async def _begin_together(lab: Deployment, cluster: Cluster, node: Node) -> None:
+async def _begin_together(deployment: Deployment, cluster: Cluster, node: Node) -> None:
     """Have a member's configuration as it was rendered."""
-    every = peers(members(lab.topology, cluster), await _peer_scheme(node))
+    every = peers(members(deployment.topology, cluster), await _peer_scheme(node))
     await node.run(["sh", "-ec", BEGINS, "begins", ETCD_CONFIG, every, "new"])
 
 
-async def _with_data(lab: Deployment, cluster: Cluster, voters: Sequence[Node]) -> list[Node]:
+async def _with_data(deployment: Deployment, cluster: Cluster, voters: Sequence[Node]) -> list[Node]:
     """Return the members of etcd that have data; the others are told to begin as new ones.
 
     The witness's is emptied where no node has any: they were made anew, or went back to before the first start.
     """
     own = {node.name for node in cluster.nodes}
     having = [member for member, has in zip(voters, await together(*map(_has_data, voters)), strict=True) if has]
-    await together(*(_begin_together(lab, cluster, member) for member in voters))
+    await together(*(_begin_together(deployment, cluster, member) for member in voters))
     if any(member.name in own for member in having):
         return having
     for member in voters:
         await member.run(["systemctl", "stop", "etcd"], timeout=STOP_S)
         await member.run(["rm", "-rf", ETCD_DATA])
-    await etcd_tls.align_witness(lab, cluster)
+    await etcd_tls.align_witness(deployment, cluster)
     return []
 
 
@@ -258,23 +262,23 @@ async def _has_data(node: Node) -> bool:
     return (await node.run(["sh", "-c", f"ls {ETCD_DATA}/member/wal/*.wal"], check=False)).status == 0
 
 
-async def start_on(lab: Deployment, node: str) -> None:
+async def start_on(deployment: Deployment, node: str) -> None:
     """Start everything on one node that is on."""
-    await enable(lab.machine(node), units(lab.topology, node))
+    await enable(deployment.machine(node), units(deployment.topology, node))
 
 
-async def stop(lab: Deployment, cluster: Cluster, on: Sequence[Node], *, etcd: bool = True) -> None:
+async def stop(deployment: Deployment, cluster: Cluster, on: Sequence[Node], *, etcd: bool = True) -> None:
     """Stop the cluster on these nodes, and have it stay so over a boot; ``etcd``: that, too, at last."""
-    await stop_instances(lab, cluster, cluster.instances, on)
-    voters = {member.name for member in members(lab.topology, cluster)} if etcd else set()
+    await stop_instances(deployment, cluster, cluster.instances, on)
+    voters = {member.name for member in members(deployment.topology, cluster)} if etcd else set()
     await together(*(_disable(node, [ETCD]) for node in on if node.name in voters))
 
 
 async def stop_instances(
-    lab: Deployment, cluster: Cluster, instances: Sequence[Instance], on: Sequence[Node]
+    deployment: Deployment, cluster: Cluster, instances: Sequence[Instance], on: Sequence[Node]
 ) -> None:
     """Stop instances, the standbys first: none of them may take over from a primary that stops."""
-    state = await observe(lab, cluster)
+    state = await observe(deployment, cluster)
 
     async def on_machine(node: Node, *, primaries: bool) -> None:
         here = [instance for instance in instances if node.name in instance.nodes]
@@ -308,77 +312,77 @@ async def _disable(node: Node, names: Iterable[str]) -> None:
     )
 
 
-async def bring_up(lab: Deployment, cluster: Cluster, progress: Progress) -> PatroniState:
+async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> PatroniState:
     """Switch everything on, start what doesn't run, and wait until Patroni has repaired the rest."""
-    state = await observe(lab, cluster)
+    state = await observe(deployment, cluster)
     if not problems(state, cluster):
         return state
     with progress.step("start", cluster.name) as note:
-        await start(lab, cluster, note)
+        await start(deployment, cluster, note)
     with progress.step("healthy", cluster.name) as note:
-        return await _repair(lab, cluster, note)
+        return await _repair(deployment, cluster, note)
 
 
-async def restore(lab: Deployment, cluster: Cluster, node: str, progress: Progress) -> None:
+async def restore(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> None:
     """Switch a node on, start what doesn't run there, and wait until its copies stream again.
 
     Raises:
         DeadlineExceeded: they don't in time; the message says why not.
     """
-    machine = lab.machine(node)
+    machine = deployment.machine(node)
     with progress.step("start", node) as note:
         await make_ready(machine)
-        await _rejoin_etcd(lab, cluster, machine, note)
-        await start_on(lab, node)
+        await _rejoin_etcd(deployment, cluster, machine, note)
+        await start_on(deployment, node)
     with progress.step("restore", node) as note:
-        await _repair(lab, cluster, note, node)
+        await _repair(deployment, cluster, note, node)
 
 
-async def _rejoin_etcd(lab: Deployment, cluster: Cluster, node: Node, note: Note) -> None:
+async def _rejoin_etcd(deployment: Deployment, cluster: Cluster, node: Node, note: Note) -> None:
     """Start the node's etcd, as a new member if its data is gone or broken; and all of etcd if that has no quorum.
 
     Raises:
-        LabError: too few machines are on for a quorum.
+        DeploymentError: too few machines are on for a quorum.
     """
-    voters = [lab.machine(member.name) for member in members(lab.topology, cluster)]
-    state = await observe(lab, cluster)
+    voters = [deployment.machine(member.name) for member in members(deployment.topology, cluster)]
+    state = await observe(deployment, cluster)
     away = [member.name for member in voters if isinstance(member, Power) and await member.power_state() == "off"]
     if 2 * len(away) >= len(voters):
         what = f"etcd has no quorum without {' and '.join(away)}, so nothing could be primary"
-        raise LabError(what, where=cluster.name, hint=f"'tuchanka up {cluster.name}' switches them on")
+        raise DeploymentError(what, where=cluster.name, hint=f"'tuchanka up {cluster.name}' switches them on")
     if not state.quorum.quorate and not away:
-        await start_etcd(lab, cluster, note)
+        await start_etcd(deployment, cluster, note)
         return
     others = [member for member in voters if member.name not in {node.name, *state.absent, *away}]
     if node.name in {member.name for member in voters}:
         useful = await _has_data(node) and await _starts(node)
         if not useful and state.quorum.quorate and 2 * len(others) > len(voters):
-            await replace_member(lab, cluster, others[0], node)
+            await replace_member(deployment, cluster, others[0], node)
     # The store of a new member may be larger than that of the others.
     if state.quorum.quorate and others:
-        await _take_writes(lab, cluster, others[0], note)
+        await _take_writes(deployment, cluster, others[0], note)
 
 
-async def _repair(lab: Deployment, cluster: Cluster, note: Note, node: str | None = None) -> PatroniState:
+async def _repair(deployment: Deployment, cluster: Cluster, note: Note, node: str | None = None) -> PatroniState:
     """Wait until the cluster is healthy, or only ``node`` is back, as long as any copy gets nearer to that.
 
     What nothing else repairs is copied anew, once.
     """
-    before, copied = await observe(lab, cluster), False
-    await _give_up_addresses(lab, cluster, before)
+    before, copied = await observe(deployment, cluster), False
+    await _give_up_addresses(deployment, cluster, before)
     while True:
         try:
-            return await wait_healthy(lab, cluster, note=note, node=node)
+            return await wait_healthy(deployment, cluster, note=note, node=node)
         except DeadlineExceeded:
-            now = await observe(lab, cluster, thorough=True)
+            now = await observe(deployment, cluster, thorough=True)
             if not now.copying and not nearer(before, now):
-                if copied or not await _copy_anew(lab, cluster, now, note, node):
+                if copied or not await _copy_anew(deployment, cluster, now, note, node):
                     raise
                 copied = True
             before = now
 
 
-async def _give_up_addresses(lab: Deployment, cluster: Cluster, state: PatroniState) -> None:
+async def _give_up_addresses(deployment: Deployment, cluster: Cluster, state: PatroniState) -> None:
     """Start vip-manager again where an address is without its primary: it may have missed that this went away."""
     for vip in state.vips:
         primary, unit = (
@@ -387,7 +391,7 @@ async def _give_up_addresses(lab: Deployment, cluster: Cluster, state: PatroniSt
         )
         for name in vip.nodes if primary else ():
             if name != primary:
-                await lab.machine(name).run(["systemctl", "try-restart", unit], timeout=STOP_S)
+                await deployment.machine(name).run(["systemctl", "try-restart", unit], timeout=STOP_S)
 
 
 def nearer(before: PatroniState, now: PatroniState) -> bool:
@@ -422,12 +426,14 @@ def hopeless(state: PatroniState, node: str | None) -> list[tuple[str, str]]:
     ]
 
 
-async def _copy_anew(lab: Deployment, cluster: Cluster, state: PatroniState, note: Note, node: str | None) -> bool:
+async def _copy_anew(
+    deployment: Deployment, cluster: Cluster, state: PatroniState, note: Note, node: str | None
+) -> bool:
     """Have Patroni copy the standbys anew that nothing else brings back; say whether there was one."""
     found = hopeless(state, node)
     for name, where in found:
         note(f"{name} on {where} is copied anew")
-        await patronictl(lab.machine(where), cluster.instance(name), "reinit", where, "--force")
+        await patronictl(deployment.machine(where), cluster.instance(name), "reinit", where, "--force")
     return bool(found)
 
 
@@ -438,19 +444,19 @@ async def patronictl(by: Node, instance: Instance, command: str, *words: str) ->
 
     Raises:
         CommandFailed: it could not ask.
-        LabError: Patroni refused; the message has its words.
+        DeploymentError: Patroni refused; the message has its words.
     """
     names = InstanceNames(instance)
     argv = ["sh", "-c", PATRONICTL, "patronictl", names.config, command, names.scope, *words]
     said = (await by.run(argv, timeout=COMMAND_S)).stdout
     if refused := REFUSED.search(said):
         what = f"Patroni refused the {command}: {refused[1]}"
-        raise LabError(what, where=instance.name, hint=f"'tuchanka logs {by.name}' may say why")
+        raise DeploymentError(what, where=instance.name, hint=f"'tuchanka logs {by.name}' may say why")
     return said
 
 
 async def wait_healthy(
-    lab: Deployment, cluster: Cluster, *, note: Note = lambda _: None, node: str | None = None
+    deployment: Deployment, cluster: Cluster, *, note: Note = lambda _: None, node: str | None = None
 ) -> PatroniState:
     """Wait until the cluster is healthy, or only ``node`` is back; ``note`` is told what is still missing.
 
@@ -462,7 +468,7 @@ async def wait_healthy(
 
     async def healthy() -> PatroniState | None:
         nonlocal last, reached
-        state = await observe(lab, cluster)
+        state = await observe(deployment, cluster)
         last = problems(state, cluster) if node is None else missing(state, node)
         # A copy takes as long as there is data, and catching up as long as there is WAL.
         behind = (copy for instance in state.instances for copy in instance.copies if copy.state != "streaming")

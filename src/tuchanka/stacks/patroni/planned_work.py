@@ -7,7 +7,7 @@ from tuchanka.cluster.contract.stack import Switch, Unfinished, unfit_to_take_ov
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
-from tuchanka.errors import LabError, SwitchoverRefused, UnknownName
+from tuchanka.errors import DeploymentError, SwitchoverRefused, UnknownName
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
 from tuchanka.sizes import size
@@ -55,7 +55,7 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
     return Switch(instance.name, source.node, best.node, source.lsn)
 
 
-async def catch_up(lab: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
+async def catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
     """Wait until the standby lacks little: Patroni refuses one that lacks more than a failover would accept.
 
     Raises:
@@ -65,7 +65,7 @@ async def catch_up(lab: Deployment, cluster: Cluster, switch: Switch, note: Note
 
     async def has_it() -> bool:
         nonlocal lacks, received
-        copy = (await observe(lab, cluster)).instance(switch.instance).copy(switch.target)
+        copy = (await observe(deployment, cluster)).instance(switch.instance).copy(switch.target)
         received = (copy and copy.received) or ""
         lacks = lsn(switch.position) - lsn(received) if received else 0
         note(f"lacks {size(lacks)}" if lacks > 0 else "")
@@ -80,35 +80,35 @@ async def catch_up(lab: Deployment, cluster: Cluster, switch: Switch, note: Note
     )
 
 
-async def switch_over(lab: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
+async def switch_over(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
     """Have Patroni move the primary, which first waits until the standby has everything; return when it has moved.
 
     Raises:
-        LabError: Patroni refused, with its words.
+        DeploymentError: Patroni refused, with its words.
         DeadlineExceeded: the new primary didn't come.
     """
     instance = cluster.instance(switch.instance)
     words = ("--leader", switch.source, "--candidate", switch.target, "--force")
-    await patronictl(lab.machine(switch.target), instance, "switchover", *words)
+    await patronictl(deployment.machine(switch.target), instance, "switchover", *words)
     note("waiting for the new primary")
 
     async def has_moved() -> bool:
-        copy = (await observe(lab, cluster)).instance(instance.name).copy(switch.target)
+        copy = (await observe(deployment, cluster)).instance(instance.name).copy(switch.target)
         return copy is not None and copy.role == "primary" and copy.in_recovery is False
 
     await wait_until(has_moved, deadline_s=MOVED_S, interval_s=0.3, what=f"the primary on {switch.target}")
 
 
-async def running(lab: Deployment, cluster: Cluster) -> PatroniState:
+async def running(deployment: Deployment, cluster: Cluster) -> PatroniState:
     """Look at the cluster.
 
     Raises:
-        LabError: Patroni runs on no node.
+        DeploymentError: Patroni runs on no node.
     """
-    state = await observe(lab, cluster)
+    state = await observe(deployment, cluster)
     if not any(node.online for node in state.nodes):
         hint = f"'tuchanka cluster start {cluster.name}'"
-        raise LabError("the cluster is not running on any node", where=cluster.name, hint=hint)
+        raise DeploymentError("the cluster is not running on any node", where=cluster.name, hint=hint)
     return state
 
 
@@ -123,36 +123,36 @@ def switches_away(state: PatroniState, cluster: Cluster, node: str) -> tuple[Swi
 
 
 async def put_in_standby(
-    lab: Deployment, cluster: Cluster, node: str, switches: Iterable[Switch], note: Note
+    deployment: Deployment, cluster: Cluster, node: str, switches: Iterable[Switch], note: Note
 ) -> PatroniState:
     """Move the primaries away from a node, and stop Patroni there; its etcd goes on voting."""
     for switch in switches:
         note(f"{switch.instance} → {switch.target}")
-        await switch_over(lab, cluster, switch, note)
-    await stop(lab, cluster, [lab.machine(node)], etcd=False)
-    return await observe(lab, cluster)
+        await switch_over(deployment, cluster, switch, note)
+    await stop(deployment, cluster, [deployment.machine(node)], etcd=False)
+    return await observe(deployment, cluster)
 
 
-async def take_out_of_standby(lab: Deployment, cluster: Cluster, node: str, note: Note) -> PatroniState:
+async def take_out_of_standby(deployment: Deployment, cluster: Cluster, node: str, note: Note) -> PatroniState:
     """Start Patroni on the node again, and wait until all is healthy."""
-    await start_on(lab, node)
-    return await wait_healthy(lab, cluster, note=note)
+    await start_on(deployment, node)
+    return await wait_healthy(deployment, cluster, note=note)
 
 
 async def set_maintenance(
-    lab: Deployment, cluster: Cluster, wanted: Literal["on", "off"], state: PatroniState, note: Note
+    deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"], state: PatroniState, note: Note
 ) -> PatroniState:
     """Pause Patroni, or have it resume, for every instance of the cluster, and wait until all nodes know."""
     by = {node.name for node in state.nodes if node.online}
     for instance in cluster.instances:
         if (instance.name in state.paused) != (wanted == "on"):
             chosen = next(name for name in instance.nodes if name in by)
-            await patronictl(lab.machine(chosen), instance, "pause" if wanted == "on" else "resume", "--wait")
+            await patronictl(deployment.machine(chosen), instance, "pause" if wanted == "on" else "resume", "--wait")
     if wanted == "off":
-        return await wait_healthy(lab, cluster, note=note)
+        return await wait_healthy(deployment, cluster, note=note)
 
     async def state_in_pause() -> PatroniState | None:
-        seen = await observe(lab, cluster)
+        seen = await observe(deployment, cluster)
         return seen if seen.maintenance and not seen.unaware else None
 
     return await wait_until(
@@ -160,50 +160,54 @@ async def set_maintenance(
     )
 
 
-async def start_anew(lab: Deployment, cluster: Cluster) -> None:
+async def start_anew(deployment: Deployment, cluster: Cluster) -> None:
     """Restart each Patroni that runs, so that it reads its passwords; the servers keep running."""
-    state = await observe(lab, cluster)
+    state = await observe(deployment, cluster)
     for instance in cluster.instances:
         on = (state.node(name) for name in instance.nodes)
-        nodes = [lab.machine(node.name) for node in on if (node.online or node.stack_running) and not node.standby]
-        await restart_patroni(lab, cluster, instance, nodes, paused=instance.name in state.paused)
+        nodes = [
+            deployment.machine(node.name) for node in on if (node.online or node.stack_running) and not node.standby
+        ]
+        await restart_patroni(deployment, cluster, instance, nodes, paused=instance.name in state.paused)
 
 
-async def restart(lab: Deployment, cluster: Cluster, instance: Instance, node: str | None = None) -> None:
+async def restart(deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None = None) -> None:
     """Have Patroni restart the server on one node, or on all of them one after another; return when it runs again.
 
     Raises:
-        LabError: Patroni refused, or the server runs on as before.
+        DeploymentError: Patroni refused, or the server runs on as before.
     """
-    state = await running(lab, cluster)
+    state = await running(deployment, cluster)
     there = [name for name in instance.nodes if node in {None, name} and state.node(name).online]
-    before = {name: await _start_time(lab, instance, name) for name in there}
-    await patronictl(lab.machine(there[0]), instance, "restart", *([node] if node else []), "--force")
+    before = {name: await _start_time(deployment, instance, name) for name in there}
+    await patronictl(deployment.machine(there[0]), instance, "restart", *([node] if node else []), "--force")
     for name in there:
-        if await _start_time(lab, instance, name) in {"", before[name]}:
+        if await _start_time(deployment, instance, name) in {"", before[name]}:
             what = f"the server on {name} was not restarted"
-            raise LabError(what, where=instance.name, hint=f"'tuchanka logs {name}' may say why")
+            raise DeploymentError(what, where=instance.name, hint=f"'tuchanka logs {name}' may say why")
 
 
-async def _start_time(lab: Deployment, instance: Instance, node: str) -> str:
+async def _start_time(deployment: Deployment, instance: Instance, node: str) -> str:
     """Return when a server was started; empty where none answers."""
     asked = "select pg_postmaster_start_time()"
-    return (await psql(lab.machine(node), instance.port, asked, programs=instance.paths.programs, check=False)).stdout
+    return (
+        await psql(deployment.machine(node), instance.port, asked, programs=instance.paths.programs, check=False)
+    ).stdout
 
 
-async def reinitialise(lab: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
+async def reinitialise(deployment: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
     """Have Patroni delete a standby's data and copy it anew; return when the new copy streams."""
-    await patronictl(lab.machine(node), instance, "reinit", node, "--force", "--wait")
-    await wait_healthy(lab, cluster, node=node)
+    await patronictl(deployment.machine(node), instance, "reinit", node, "--force", "--wait")
+    await wait_healthy(deployment, cluster, node=node)
 
 
-async def take_back(lab: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
+async def take_back(deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
     """End the standby of ``node``, or the pause; false if Patroni runs on no node."""
-    state = await observe(lab, cluster)
+    state = await observe(deployment, cluster)
     if not any(member.online for member in state.nodes):
         return False
     if work == "standby":
-        await take_out_of_standby(lab, cluster, node, lambda _: None)
+        await take_out_of_standby(deployment, cluster, node, lambda _: None)
     elif work == "maintenance":
-        await set_maintenance(lab, cluster, "off", state, lambda _: None)
+        await set_maintenance(deployment, cluster, "off", state, lambda _: None)
     return True

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from urllib.parse import urlsplit
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.measure.events.journal import PROMOTION_DONE, TOKEN_LOST, VIP_UP, VOTED, JournalRule
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.sections import limited
@@ -106,13 +106,15 @@ def account_of(hosts: Sequence[Host]) -> Account:
     """Return the cluster in the words of a topology.
 
     Raises:
-        LabError: Patroni doesn't tell its members.
+        DeploymentError: Patroni doesn't tell its members.
     """
     scopes = _scopes(hosts)
     for scope, patroni in scopes.items():
         if not _view(hosts, scope).get("members"):
             what = f"{patroni['api']}/cluster names no members"
-            raise LabError(what, where=scope, hint="does its DCS answer, and the API without a client certificate?")
+            raise DeploymentError(
+                what, where=scope, hint="does its DCS answer, and the API without a client certificate?"
+            )
     places, ports = _places(hosts)
     account = Account(survey.members_of(places, hosts))
     instances: Table = {}

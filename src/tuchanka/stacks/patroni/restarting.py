@@ -22,7 +22,7 @@ WAIT_S = 40
 
 
 async def restart_patroni(
-    lab: Deployment, cluster: Cluster, instance: Instance, nodes: Sequence[Node], *, paused: bool
+    deployment: Deployment, cluster: Cluster, instance: Instance, nodes: Sequence[Node], *, paused: bool
 ) -> None:
     """Restart the instance's Patroni on these nodes, one after the other; ``paused``: it was paused before."""
     names, wait_s = InstanceNames(instance), WAIT_S + settings_of(cluster).loop_wait
@@ -39,7 +39,7 @@ async def restart_patroni(
         if pauses:
             await together(*(other.run(["sh", "-e"], stdin=arm.encode()) for other in nodes))
         key = f"{NAMESPACE}{names.scope}/members/{node.name}"
-        arguments = [names.patroni, names.config, endpoints(lab.topology, cluster), key]
+        arguments = [names.patroni, names.config, endpoints(deployment.topology, cluster), key]
         arguments += ["pause" if pauses else "paused", str(wait_s)]
         await run_to_its_end(node, f"restart of {names.patroni}", script, arguments, 4 * wait_s)
     if pauses:

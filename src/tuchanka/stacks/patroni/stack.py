@@ -56,140 +56,151 @@ class Patroni:
         del topology, cluster
         return {}
 
-    async def install(self, lab: Deployment, machine: Node) -> None:
+    async def install(self, deployment: Deployment, machine: Node) -> None:
         """Give the nodes the passwords, and vip-manager the name of the network card."""
-        if lab.topology.is_node(machine.name) and lab.topology.cluster_of(machine.name).stack == "patroni":
-            secrets = lab.secrets()
+        if (
+            deployment.topology.is_node(machine.name)
+            and deployment.topology.cluster_of(machine.name).stack == "patroni"
+        ):
+            secrets = deployment.secrets()
             await machine.put(render.secret_files(secrets.replication, secrets.services))
-            await operate.name_card(lab, machine)
+            await operate.name_card(deployment, machine)
 
-    async def setup(self, lab: Lab | Bare, cluster: Cluster) -> None:
+    async def setup(self, deployment: Lab | Bare, cluster: Cluster) -> None:
         """Make the instances."""
-        await operate.setup(lab, cluster)
+        await operate.setup(deployment, cluster)
 
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
         """Predict from the cluster's settings."""
         del topology
         return settings.predict(settings.settings_of(cluster), reaction)
 
-    async def bring_up(self, lab: Deployment, cluster: Cluster, progress: Progress) -> None:
+    async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
         """Switch on, start, and wait until Patroni has made it healthy."""
-        await operate.bring_up(lab, cluster, progress)
+        await operate.bring_up(deployment, cluster, progress)
 
-    async def start(self, lab: Deployment, cluster: Cluster, note: Note) -> None:
+    async def start(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
         """Start it on every node at once."""
-        await operate.start(lab, cluster, note)
-        await operate.wait_healthy(lab, cluster, note=note)
+        await operate.start(deployment, cluster, note)
+        await operate.wait_healthy(deployment, cluster, note=note)
 
-    async def stop(self, lab: Deployment, cluster: Cluster, nodes: Sequence[Node]) -> None:
+    async def stop(self, deployment: Deployment, cluster: Cluster, nodes: Sequence[Node]) -> None:
         """Stop the standbys, then the primaries, then etcd."""
-        await operate.stop(lab, cluster, nodes)
+        await operate.stop(deployment, cluster, nodes)
 
-    async def wait_healthy(self, lab: Deployment, cluster: Cluster, note: Note) -> PatroniState:
+    async def wait_healthy(self, deployment: Deployment, cluster: Cluster, note: Note) -> PatroniState:
         """Look again and again."""
-        return await operate.wait_healthy(lab, cluster, note=note)
+        return await operate.wait_healthy(deployment, cluster, note=note)
 
-    async def plan_switchover(self, lab: Deployment, cluster: Cluster, instance: Instance, to: str | None) -> Switch:
+    async def plan_switchover(
+        self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
+    ) -> Switch:
         """Look at the cluster and choose."""
-        return planned_work.choose(await operate.observe(lab, cluster, thorough=True), instance, to)
+        return planned_work.choose(await operate.observe(deployment, cluster, thorough=True), instance, to)
 
-    async def catch_up(self, lab: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
+    async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
         """Wait until the standby has what the primary had; Patroni waits for the rest."""
-        await planned_work.catch_up(lab, cluster, switch, note)
+        await planned_work.catch_up(deployment, cluster, switch, note)
 
-    async def switch_over(self, lab: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
+    async def switch_over(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
         """Use ``patronictl switchover``."""
-        await planned_work.switch_over(lab, cluster, switch, note)
+        await planned_work.switch_over(deployment, cluster, switch, note)
 
-    async def put_in_standby(self, lab: Deployment, cluster: Cluster, node: str) -> Operation:
+    async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
         """Move its primaries, and stop Patroni there."""
-        switches = planned_work.switches_away(await planned_work.running(lab, cluster), cluster, node)
-        return partial(planned_work.put_in_standby, lab, cluster, node, switches)
+        switches = planned_work.switches_away(await planned_work.running(deployment, cluster), cluster, node)
+        return partial(planned_work.put_in_standby, deployment, cluster, node, switches)
 
-    async def take_out_of_standby(self, lab: Deployment, cluster: Cluster, node: str) -> Operation:
+    async def take_out_of_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
         """Start Patroni there again."""
-        await planned_work.running(lab, cluster)
-        return partial(planned_work.take_out_of_standby, lab, cluster, node)
+        await planned_work.running(deployment, cluster)
+        return partial(planned_work.take_out_of_standby, deployment, cluster, node)
 
-    async def set_maintenance(self, lab: Deployment, cluster: Cluster, wanted: Literal["on", "off"]) -> Operation:
+    async def set_maintenance(
+        self, deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"]
+    ) -> Operation:
         """Use ``patronictl pause`` and ``resume``."""
-        return partial(planned_work.set_maintenance, lab, cluster, wanted, await planned_work.running(lab, cluster))
+        return partial(
+            planned_work.set_maintenance, deployment, cluster, wanted, await planned_work.running(deployment, cluster)
+        )
 
-    async def observe(self, lab: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
+    async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
         """Look at PostgreSQL, etcd and the addresses."""
-        return await operate.observe(lab, cluster, thorough=thorough)
+        return await operate.observe(deployment, cluster, thorough=thorough)
 
-    async def roles(self, lab: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
+    async def roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return the roles as etcd has them."""
-        state = await operate.observe(lab, cluster)
+        state = await operate.observe(deployment, cluster)
         return {copy.node: copy.role for copy in state.instance(instance.name).copies}
 
-    async def alarms(self, lab: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
+    async def alarms(self, deployment: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
         """Return what ``tuchanka alarms`` and ``tuchanka status`` say."""
-        return await on_duty.alarms(lab, cluster, await operate.observe(lab, cluster, thorough=True))
+        return await on_duty.alarms(deployment, cluster, await operate.observe(deployment, cluster, thorough=True))
 
-    async def is_lost(self, lab: Deployment, cluster: Cluster, node: str) -> bool:
+    async def is_lost(self, deployment: Deployment, cluster: Cluster, node: str) -> bool:
         """Say whether the node's lease is over while etcd goes on without it."""
-        state = await operate.observe(lab, cluster)
+        state = await operate.observe(deployment, cluster)
         return state.quorum.quorate and not state.node(node).online
 
     async def plan_cold_start(
-        self, lab: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
+        self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
         """Return none: Patroni compares the copies itself."""
-        del lab, cluster, purpose, progress
+        del deployment, cluster, purpose, progress
         return None
 
     async def plan_restore(
-        self, lab: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
+        self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> Restore:
         """Start what doesn't run there; Patroni rewinds or copies the data by itself, and asks nobody."""
         del instance, force
-        return Restore((), partial(operate.restore, lab, cluster, node))
+        return Restore((), partial(operate.restore, deployment, cluster, node))
 
-    async def plan_restore_all(self, lab: Deployment, cluster: Cluster, *, force: bool) -> tuple[PlannedStep, ...]:
+    async def plan_restore_all(
+        self, deployment: Deployment, cluster: Cluster, *, force: bool
+    ) -> tuple[PlannedStep, ...]:
         """Return none: they are Patroni's."""
-        del lab, cluster, force
+        del deployment, cluster, force
         return ()
 
     async def restore_all(
-        self, lab: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
+        self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
         """Bring the cluster up."""
         del force, away
-        await operate.bring_up(lab, cluster, progress)
+        await operate.bring_up(deployment, cluster, progress)
         return ()
 
-    async def restart(self, lab: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
+    async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
         """Use ``patronictl restart``."""
-        await planned_work.restart(lab, cluster, instance, node)
+        await planned_work.restart(deployment, cluster, instance, node)
 
-    async def plan_absence(self, lab: Deployment, cluster: Cluster, node: str) -> Absence:
+    async def plan_absence(self, deployment: Deployment, cluster: Cluster, node: str) -> Absence:
         """A standby is all that it takes."""
-        standby = await self.put_in_standby(lab, cluster, node)
+        standby = await self.put_in_standby(deployment, cluster, node)
 
         async def leave(progress: Progress) -> None:
             with progress.step("standby", node) as note:
                 await standby(note)
 
-        return Absence(leave, partial(planned_work.take_out_of_standby, lab, cluster, node))
+        return Absence(leave, partial(planned_work.take_out_of_standby, deployment, cluster, node))
 
-    async def take_back(self, lab: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
+    async def take_back(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
         """End the standby or the pause; a restart leaves nothing."""
-        return await planned_work.take_back(lab, cluster, work, node)
+        return await planned_work.take_back(deployment, cluster, work, node)
 
     async def start_from(
-        self, lab: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+        self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
     ) -> None:
         """Stop only the instances that go back."""
-        await from_archive.start_from(lab, cluster, refills, progress)
+        await from_archive.start_from(deployment, cluster, refills, progress)
 
-    async def begin_audit(self, lab: Deployment, cluster: Cluster) -> FinishAudit:
+    async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
         """Look at Patroni's configuration, the daemons, and every copy."""
-        before = await audit.baseline(lab, cluster, audit_facts)
+        before = await audit.baseline(deployment, cluster, audit_facts)
 
         async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:
-            return await audit.audit(lab, cluster, trial, before, unsettled, audit_facts)
+            return await audit.audit(deployment, cluster, trial, before, unsettled, audit_facts)
 
         return finish
 

@@ -96,16 +96,16 @@ def _is_of_interest(entry: dict[str, Any]) -> bool:
 # What is measured, with what, on what: the first things that a history says.
 
 
-async def run_started(lab: Deployment, clusters: tuple[Cluster, ...], command: str) -> RunStarted:
+async def run_started(deployment: Deployment, clusters: tuple[Cluster, ...], command: str) -> RunStarted:
     """Return what is measured; the clusters' machines are on."""
-    of_stacks = dict.fromkeys(package for cluster in clusters for package in lab.stack_of(cluster).packages)
-    packages = (*(f"postgresql-{version}" for version in lab.topology.versions), *of_stacks)
-    found = {cluster.name: await versions(lab.nodes(cluster)[0], packages) for cluster in clusters}
+    of_stacks = dict.fromkeys(package for cluster in clusters for package in deployment.stack_of(cluster).packages)
+    packages = (*(f"postgresql-{version}" for version in deployment.topology.versions), *of_stacks)
+    found = {cluster.name: await versions(deployment.nodes(cluster)[0], packages) for cluster in clusters}
     return RunStarted(
         time.monotonic(),
-        lab=lab.topology.name,
-        profile=lab.topology.profile,
-        provider=lab.topology.provider,
+        lab=deployment.topology.name,
+        profile=deployment.topology.profile,
+        provider=deployment.topology.provider,
         cores=os.cpu_count() or 0,
         versions={
             "tuchanka": __version__,
@@ -115,7 +115,7 @@ async def run_started(lab: Deployment, clusters: tuple[Cluster, ...], command: s
         },
         memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
         command=command,
-        helpers=asdict(lab.topology.helpers),
+        helpers=asdict(deployment.topology.helpers),
     )
 
 
@@ -146,7 +146,12 @@ T = TypeVar("T")
 
 
 async def ask_primary(
-    lab: Deployment, cluster: Cluster, instance: Instance, question: Callable[[str], Awaitable[T]], *, what: str
+    deployment: Deployment,
+    cluster: Cluster,
+    instance: Instance,
+    question: Callable[[str], Awaitable[T]],
+    *,
+    what: str,
 ) -> T:
     """Return what ``question`` returns for the node with the primary; one that goes meanwhile has a successor.
 
@@ -157,7 +162,7 @@ async def ask_primary(
 
     async def answered() -> list[T]:
         nonlocal trouble
-        primary = primary_of(await lab.stack_of(cluster).roles(lab, cluster, instance))
+        primary = primary_of(await deployment.stack_of(cluster).roles(deployment, cluster, instance))
         if primary is None:
             return []
         try:
@@ -179,14 +184,14 @@ COUNT_S = 5.0
 
 @asynccontextmanager
 async def waiting_log_sampled(
-    lab: Deployment, cluster: Cluster, add: Callable[[LogWaits], None]
+    deployment: Deployment, cluster: Cluster, add: Callable[[LogWaits], None]
 ) -> AsyncIterator[None]:
     """Record what waits as long as the block runs; nothing where there is no archive."""
-    archived = [one for one in cluster.instances if one.archive and lab.topology.archive is not None]
+    archived = [one for one in cluster.instances if one.archive and deployment.topology.archive is not None]
     if not archived:
         yield
         return
-    looking = asyncio.create_task(_look_at_log(lab, cluster, archived, add))
+    looking = asyncio.create_task(_look_at_log(deployment, cluster, archived, add))
     try:
         yield
     finally:
@@ -195,13 +200,15 @@ async def waiting_log_sampled(
 
 
 async def _look_at_log(
-    lab: Deployment, cluster: Cluster, archived: list[Instance], add: Callable[[LogWaits], None]
+    deployment: Deployment, cluster: Cluster, archived: list[Instance], add: Callable[[LogWaits], None]
 ) -> None:
     async def one(instance: Instance, node: str) -> None:
         folder = f"{instance.paths.data}/pg_wal"
         # A node that the fault took away has nothing to say.
         with contextlib.suppress(TuchankaError):
-            done = await lab.machine(node).run(["sh", "-c", COUNT, "count", folder], timeout=COUNT_S, check=False)
+            done = await deployment.machine(node).run(
+                ["sh", "-c", COUNT, "count", folder], timeout=COUNT_S, check=False
+            )
             if (found := read_count(done.stdout)) is not None:
                 add(LogWaits(time.monotonic(), instance.name, node, found[1]))
 
@@ -220,25 +227,32 @@ AGAIN_S = 2.0
 Add = Callable[[AlarmsSeen], None]
 
 
-async def alarms_raised(lab: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
+async def alarms_raised(deployment: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
     """Look until an alarm is on if something is wrong, and otherwise none; add the last look to the history."""
-    await _look_at_alarms(lab, cluster, trial, add, lambda seen: bool(seen.alarms) == bool(seen.wrong), RAISED_S)
+    await _look_at_alarms(
+        deployment, cluster, trial, add, lambda seen: bool(seen.alarms) == bool(seen.wrong), RAISED_S
+    )
 
 
-async def alarms_closed(lab: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
+async def alarms_closed(deployment: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
     """Look until no alarm is on, and nothing wrong; add the last look to the history."""
-    await _look_at_alarms(lab, cluster, trial, add, lambda seen: not seen.alarms and not seen.wrong, CLOSED_S)
+    await _look_at_alarms(deployment, cluster, trial, add, lambda seen: not seen.alarms and not seen.wrong, CLOSED_S)
 
 
 async def _look_at_alarms(
-    lab: Deployment, cluster: Cluster, trial: int, add: Add, enough: Callable[[AlarmsSeen], bool], seconds: float
+    deployment: Deployment,
+    cluster: Cluster,
+    trial: int,
+    add: Add,
+    enough: Callable[[AlarmsSeen], bool],
+    seconds: float,
 ) -> None:
     seen = AlarmsSeen(time.monotonic(), trial, [], ["the cluster can't be asked"])
 
     async def as_wanted() -> bool:
         nonlocal seen
         try:
-            alarms, wrong = await lab.stack_of(cluster).alarms(lab, cluster)
+            alarms, wrong = await deployment.stack_of(cluster).alarms(deployment, cluster)
         except (DeadlineExceeded, MachineError) as error:
             alarms, wrong = (), (str(error),)
         seen = AlarmsSeen(time.monotonic(), trial, list(alarms), list(wrong))
@@ -255,14 +269,16 @@ ASK_S = 15.0
 FOLDER = "evidence"
 
 
-async def keep_evidence(lab: Deployment, cluster: Cluster, folder: Path, trial: int, moment: str = "") -> str:
+async def keep_evidence(deployment: Deployment, cluster: Cluster, folder: Path, trial: int, moment: str = "") -> str:
     """Ask every machine of the cluster, and the witness, for everything; return where it is, below ``folder``.
 
     ``moment`` names a look of its own in the middle of a trial. A machine that is off only has its console.
     """
     here = Path(FOLDER) / f"trial-{trial}" / moment
-    machines = lab.machines_of((cluster,))
-    await together(*(_of_machine(one, folder / here / one.name, lab.stack_of(cluster).evidence) for one in machines))
+    machines = deployment.machines_of((cluster,))
+    await together(
+        *(_of_machine(one, folder / here / one.name, deployment.stack_of(cluster).evidence) for one in machines)
+    )
     return str(here)
 
 

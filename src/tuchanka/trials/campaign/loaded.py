@@ -23,7 +23,7 @@ BEFORE_S = 5.0
 
 @asynccontextmanager
 async def loaded(
-    lab: Deployment,
+    deployment: Deployment,
     cluster: Cluster,
     instance: Instance,
     load: Load | None,
@@ -39,27 +39,32 @@ async def loaded(
         yield
         return
     config = Config(
-        load, instance.name, str(instance.primary_vip.address), instance.port, USER, lab.secrets().services[PASSWORD]
+        load,
+        instance.name,
+        str(instance.primary_vip.address),
+        instance.port,
+        USER,
+        deployment.secrets().services[PASSWORD],
     )
 
     async def make(primary: str) -> None:
-        await psql(lab.machine(primary), instance.port, schema.create(load, USER))
-        await psql(lab.machine(primary), instance.port, schema.tables(USER), database=schema.DATABASE)
+        await psql(deployment.machine(primary), instance.port, schema.create(load, USER))
+        await psql(deployment.machine(primary), instance.port, schema.tables(USER), database=schema.DATABASE)
 
     async def count(primary: str) -> LoadCounted:
-        machine = lab.machine(primary)
+        machine = deployment.machine(primary)
         there = (await psql(machine, instance.port, schema.IS_THERE)).stdout.strip()
         found = await found_ranges(machine, instance.port, schema.FOUND, schema.DATABASE) if there else []
         return LoadCounted(time.monotonic(), trial, instance.name, primary, found)
 
     async def drop(primary: str) -> None:
-        await psql(lab.machine(primary), instance.port, schema.DROP)
+        await psql(deployment.machine(primary), instance.port, schema.DROP)
 
     with progress.step("load", instance.name):
-        await ask_primary(lab, cluster, instance, make, what="for the load's database")
-    async with running(lab, "tuchanka.measure.load", to_json(config), add, what="the load"):
+        await ask_primary(deployment, cluster, instance, make, what="for the load's database")
+    async with running(deployment, "tuchanka.measure.load", to_json(config), add, what="the load"):
         with progress.step("load", f"{load.rate} a second"):
             await asyncio.sleep(BEFORE_S)
         yield
-    add(await ask_primary(lab, cluster, instance, count, what="to count the load's commits on"))
-    await ask_primary(lab, cluster, instance, drop, what="to drop the load's database on")
+    add(await ask_primary(deployment, cluster, instance, count, what="to count the load's commits on"))
+    await ask_primary(deployment, cluster, instance, drop, what="to drop the load's database on")

@@ -12,7 +12,7 @@ from random import Random
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress, Silent
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import DiskHang, Machine, PowerLog
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.up import bring_up
@@ -118,7 +118,7 @@ async def _interrupted(machine: Machine, kind: Kind, seconds: float) -> float:
 
 async def _without_storage(machine: Machine, seconds: float) -> float:
     if not isinstance(machine, DiskHang):
-        raise LabError("its provider can't let a disk hang", where=machine.name, hint="choose another --kind")
+        raise DeploymentError("its provider can't let a disk hang", where=machine.name, hint="choose another --kind")
     began = await machine.hang_disk()
     try:
         await asyncio.sleep(max(0.0, began + seconds - time.monotonic()))

@@ -14,7 +14,7 @@ from tuchanka.cluster.deployment.folder import topology_at
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
-from tuchanka.errors import LabError, TuchankaError
+from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.verdict import Verdict, judge
@@ -55,20 +55,20 @@ def side_by_side(clusters: int, cores: int | None = None) -> int:
     return max(1, min(clusters, have // 2))
 
 
-async def run_campaign(lab: Deployment, todo: Todo, history: History, progress: Progress) -> None:
+async def run_campaign(deployment: Deployment, todo: Todo, history: History, progress: Progress) -> None:
     """Run the trials; their results are in the history.
 
     Raises:
         TuchankaError: a cluster could not be brought up, not even from its snapshot; the others went on to the end.
     """
     names = dict.fromkeys(one.cluster for one in todo.trials)
-    clusters = tuple(lab.topology.cluster(name) for name in names)
+    clusters = tuple(deployment.topology.cluster(name) for name in names)
     # A command that was killed in the middle of a fault has left it. What is of no concern here is not switched on.
-    if isinstance(lab, Lab):
+    if isinstance(deployment, Lab):
         with progress.step("heal", "everything"):
-            await heal_lab(lab, [machine.name for machine in lab.machines_of(clusters)])
-    history.add(await run_started(lab, clusters, todo.command))
-    campaign = _Campaign(lab, todo, history, progress, clusters)
+            await heal_lab(deployment, [machine.name for machine in deployment.machines_of(clusters)])
+    history.add(await run_started(deployment, clusters, todo.command))
+    campaign = _Campaign(deployment, todo, history, progress, clusters)
     await together(*(campaign.work_through(cluster) for cluster in clusters))
     if campaign.given_up:
         raise campaign.given_up[0]
@@ -101,9 +101,9 @@ class _Campaign:
     """What the clusters' workers share."""
 
     def __init__(
-        self, lab: Deployment, todo: Todo, history: History, progress: Progress, clusters: Sequence[Cluster]
+        self, deployment: Deployment, todo: Todo, history: History, progress: Progress, clusters: Sequence[Cluster]
     ) -> None:
-        self.lab, self.todo, self.history, self.progress = lab, todo, history, progress
+        self.deployment, self.todo, self.history, self.progress = deployment, todo, history, progress
         self.parallel = side_by_side(len(clusters))
         self.slots = _Slots(self.parallel)
         self.undone = {one.number: one for one in todo.trials}
@@ -130,12 +130,12 @@ class _Campaign:
     def is_over(self) -> bool:
         """Whether no further trial is to start."""
         late = self.end is not None and time.monotonic() >= self.end
-        late |= self.lab.topology.on_servers and not is_in_window(self.lab.topology, datetime.now(UTC))
+        late |= self.deployment.topology.on_servers and not is_in_window(self.deployment.topology, datetime.now(UTC))
         return late or (self.failed and self.todo.stop_on_failure)
 
     def left(self) -> str:
         """Say how much is left."""
-        predicted = predicted_s(self.lab.topology, CATALOGUE, self.undone.values())
+        predicted = predicted_s(self.deployment.topology, CATALOGUE, self.undone.values())
         seconds = left_s(self.undone.values(), predicted, durations(self.history.events), parallel=self.parallel)
         if self.end is not None:
             seconds = min(seconds, max(0.0, self.end - time.monotonic()))
@@ -149,8 +149,8 @@ class _Campaign:
             await self._healthy(cluster, number)
             trial = await self._arrange(cluster, planned, fault)
             note(f"{fault.name} on {trial.target.name}; {self.left()}")
-            healthy = await run_trial(self.lab, trial, self.history, self.progress)
-            verdicts = judge(self.history.events[begin:], self.lab.stack_of(cluster).journal_rules)
+            healthy = await run_trial(self.deployment, trial, self.history, self.progress)
+            verdicts = judge(self.history.events[begin:], self.deployment.stack_of(cluster).journal_rules)
             (verdict,) = [one for one in verdicts if one.subject.trial == number]
             if not verdict.recovered:
                 self.failed = True
@@ -167,22 +167,26 @@ class _Campaign:
         return self.todo.trials[-1].number
 
     async def _arrange(self, cluster: Cluster, planned: Planned, fault: Fault) -> Trial:
-        lab, instance = self.lab, cluster.instance(planned.instance)
-        copies = await lab.stack_of(cluster).roles(lab, cluster, instance)
+        deployment, instance = self.deployment, cluster.instance(planned.instance)
+        copies = await deployment.stack_of(cluster).roles(deployment, cluster, instance)
         draw = dice(self.todo.options.seed, planned)
-        name = resolve(fault, lab.topology, cluster, instance.name, planned.target, copies, draw)
+        name = resolve(fault, deployment.topology, cluster, instance.name, planned.target, copies, draw)
         target: Spot
-        if isinstance(lab, Lab):
-            target = make_target(lab, cluster, instance, fault, name, primary_of(copies))
+        if isinstance(deployment, Lab):
+            target = make_target(deployment, cluster, instance, fault, name, primary_of(copies))
         else:
-            hit_ones = map(lab.machine, machines_of(lab.topology, cluster, fault.scope, name))
-            target = Spot(lab, name, tuple(hit_ones), cluster, instance, primary_of(copies))
+            hit_ones = map(deployment.machine, machines_of(deployment.topology, cluster, fault.scope, name))
+            target = Spot(deployment, name, tuple(hit_ones), cluster, instance, primary_of(copies))
         target = replace(target, record=self.history.add, trial=planned.number)
         hit = {copies.get(machine.name, "witness") for machine in target.machines}
         neither = "service" if fault.scope == "service" else "witness"
         role = next((one for one in ("primary", "standby") if one in hit), neither)
-        prediction = fault.predicts and lab.stack_of(cluster).predict(lab.topology, cluster, fault.predicts)
-        failover = lab.stack_of(cluster).predict(lab.topology, cluster, "failover") or Prediction("failover", ())
+        prediction = fault.predicts and deployment.stack_of(cluster).predict(
+            deployment.topology, cluster, fault.predicts
+        )
+        failover = deployment.stack_of(cluster).predict(deployment.topology, cluster, "failover") or Prediction(
+            "failover", ()
+        )
         options = self.todo.options
         load = options.load
         return Trial(
@@ -191,41 +195,45 @@ class _Campaign:
 
     async def _healthy(self, cluster: Cluster, number: int) -> None:
         """Bring the cluster up; where that fails, once more from its snapshot. Servers have to be healthy."""
-        if not isinstance(self.lab, Lab):
-            if wrong := problems(await self.lab.stack_of(cluster).observe(self.lab, cluster, thorough=True), cluster):
-                raise LabError(
+        if not isinstance(self.deployment, Lab):
+            if wrong := problems(
+                await self.deployment.stack_of(cluster).observe(self.deployment, cluster, thorough=True), cluster
+            ):
+                raise DeploymentError(
                     wrong[0], where=cluster.name, hint="a drill needs a healthy cluster: see 'tuchanka status'"
                 )
             return
         try:
-            await bring_up(self.lab, cluster, self.progress)
+            await bring_up(self.deployment, cluster, self.progress)
         except TuchankaError:
             await self._keep(cluster, number)
             await self._roll_back(cluster, number)
 
     async def _keep(self, cluster: Cluster, number: int) -> None:
         with self.progress.step("evidence", cluster.name):
-            kept = await keep_evidence(self.lab, cluster, self.history.folder, number)
+            kept = await keep_evidence(self.deployment, cluster, self.history.folder, number)
         self.history.add(EvidenceKept(time.monotonic(), number, kept))
 
     async def _roll_back(self, cluster: Cluster, number: int) -> None:
         """Go back to the cluster as it was set up, and start it.
 
         Raises:
-            LabError: there is no way back: it is on servers, or has other nodes or instances by now.
+            DeploymentError: there is no way back: it is on servers, or has other nodes or instances by now.
         """
-        then = topology_at(self.lab.folder, START)
-        if not isinstance(self.lab, Lab) or (
-            then and _members(then, cluster.name) != _members(self.lab.topology, cluster.name)
+        then = topology_at(self.deployment.folder, START)
+        if not isinstance(self.deployment, Lab) or (
+            then and _members(then, cluster.name) != _members(self.deployment.topology, cluster.name)
         ):
-            raise LabError(f"isn't healthy after trial {number}", where=cluster.name, hint="see 'tuchanka status'")
+            raise DeploymentError(
+                f"isn't healthy after trial {number}", where=cluster.name, hint="see 'tuchanka status'"
+            )
         nodes = [node.name for node in cluster.nodes]
         with contextlib.suppress(TuchankaError):  # a machine that answers nothing any more is healed afterwards
-            await heal_all(self.lab, nodes)
-        await pipeline.roll_back(self.lab, dict.fromkeys(nodes, START), self.progress)
-        await heal_all(self.lab, nodes)
+            await heal_all(self.deployment, nodes)
+        await pipeline.roll_back(self.deployment, dict.fromkeys(nodes, START), self.progress)
+        await heal_all(self.deployment, nodes)
         self.history.add(RolledBack(time.monotonic(), number, cluster.name, START))
-        await bring_up(self.lab, cluster, self.progress)
+        await bring_up(self.deployment, cluster, self.progress)
 
 
 def _members(topology: Topology, name: str) -> set[tuple[str, str]]:

@@ -22,7 +22,7 @@ JUDGE_S = 180.0
 
 @asynccontextmanager
 async def transacting(
-    lab: Deployment,
+    deployment: Deployment,
     cluster: Cluster,
     instance: Instance,
     wanted: Wanted | None,
@@ -35,7 +35,7 @@ async def transacting(
     if wanted is None:
         yield
         return
-    password = lab.secrets().services[PASSWORD]
+    password = deployment.secrets().services[PASSWORD]
 
     def conninfo(address: object, **more: str) -> str:
         return make_conninfo(
@@ -58,7 +58,7 @@ async def transacting(
     primary = conninfo(instance.primary_vip.address)
     config = to_json(Config(primary, reads, str(wanted), str(path), trial, instance.name, keeps_all))
     async with running(
-        lab, "tuchanka.measure.transactions", config, history.add, what="the workload", end_s=JUDGE_S
+        deployment, "tuchanka.measure.transactions", config, history.add, what="the workload", end_s=JUDGE_S
     ) as process:
         await wait_until(truth(lambda: last.exists() or process.done()), deadline_s=BEGIN_S, what="the workload")
         yield

@@ -102,7 +102,7 @@ class _TrialState:
     clocks: defaultdict[str, list[ClocksCompared]] = field(default_factory=lambda: defaultdict(list))
 
 
-async def run_trial(lab: Deployment, trial: Trial, history: History, progress: Progress) -> bool:
+async def run_trial(deployment: Deployment, trial: Trial, history: History, progress: Progress) -> bool:
     """Run the trial on its healthy cluster and return whether the cluster was healthy at the end.
 
     Whatever keeps the trial from its end is its result, and the fault is healed all the same, also when it is
@@ -123,12 +123,12 @@ async def run_trial(lab: Deployment, trial: Trial, history: History, progress: P
             predicted={phase.name: phase.seconds for phase in predicted},
             instances=instances_of(trial.cluster),
             broken=broken,
-            promises=_promises(lab, trial),
+            promises=_promises(deployment, trial),
             planned=trial.fault.family == "operations",
         )
     )
     try:
-        await _break_and_repair(lab, trial, state, history, progress)
+        await _break_and_repair(deployment, trial, state, history, progress)
     except TuchankaError as error:
         state.problems.append(str(error))
     except (asyncio.CancelledError, KeyboardInterrupt):
@@ -137,25 +137,29 @@ async def run_trial(lab: Deployment, trial: Trial, history: History, progress: P
     finally:
         if not state.healed:
             await _heal_at_any_rate(trial, state, progress)
-        await _keep_journals(lab, trial, began, state, history)
+        await _keep_journals(deployment, trial, began, state, history)
         history.add(TrialEnded(time.monotonic(), trial.number, "; ".join(state.problems), state.interrupted))
     return state.healthy
 
 
-def _promises(lab: Deployment, trial: Trial) -> dict[str, str]:
+def _promises(deployment: Deployment, trial: Trial) -> dict[str, str]:
     promised = promises(
         trial.cluster,
         trial.instance,
         trial.fault,
         broken=[machine.name for machine in trial.target.machines],
         primary=trial.target.primary,
-        services=registry.promises(lab.topology, trial.cluster, trial.instance),
+        services=registry.promises(deployment.topology, trial.cluster, trial.instance),
     ) | (ISOLATED if trial.workload else {})
-    return {name: words for name, words in promised.items() if not (lab.topology.on_servers and name in OF_LABS)}
+    return {
+        name: words for name, words in promised.items() if not (deployment.topology.on_servers and name in OF_LABS)
+    }
 
 
-async def _keep_journals(lab: Deployment, trial: Trial, since: float, state: _TrialState, history: History) -> None:
-    nodes = lab.nodes(trial.cluster)
+async def _keep_journals(
+    deployment: Deployment, trial: Trial, since: float, state: _TrialState, history: History
+) -> None:
+    nodes = deployment.nodes(trial.cluster)
     found = await together(*(read_journal(node, since, state.clocks[node.name]) for node in nodes))
     for event in sorted(chain(*(chain(*both) for both in found)), key=lambda one: one.t):
         history.add(event)
@@ -170,48 +174,48 @@ async def _heal_at_any_rate(trial: Trial, state: _TrialState, progress: Progress
 
 
 async def _break_and_repair(
-    lab: Deployment, trial: Trial, state: _TrialState, history: History, progress: Progress
+    deployment: Deployment, trial: Trial, state: _TrialState, history: History, progress: Progress
 ) -> None:
     number, cluster = trial.number, trial.cluster
-    await _compare_clocks(lab.nodes(cluster), state)
-    audit = await lab.stack_of(cluster).begin_audit(lab, cluster)
-    await alarms_closed(lab, cluster, number, history.add)
+    await _compare_clocks(deployment.nodes(cluster), state)
+    audit = await deployment.stack_of(cluster).begin_audit(deployment, cluster)
+    await alarms_closed(deployment, cluster, number, history.add)
     watches = [
         ServiceWatch(instance.name, tuple(vip.name for vip in instance.standby_vips))
         for instance in cluster.instances
     ]
     history.watchers += [watch.feed for watch in watches]
-    config = configure(lab, [(cluster, instance) for instance in cluster.instances])
-    keeps_all = "commits" in _promises(lab, trial)
+    config = configure(deployment, [(cluster, instance) for instance in cluster.instances])
+    keeps_all = "commits" in _promises(deployment, trial)
     try:
         async with (
-            loaded(lab, cluster, trial.instance, trial.load, number, history.add, progress),
-            transacting(lab, cluster, trial.instance, trial.workload, number, history, keeps_all=keeps_all),
-            recording(lab, config, history.add),
-            waiting_log_sampled(lab, cluster, history.add),
+            loaded(deployment, cluster, trial.instance, trial.load, number, history.add, progress),
+            transacting(deployment, cluster, trial.instance, trial.workload, number, history, keeps_all=keeps_all),
+            recording(deployment, config, history.add),
+            waiting_log_sampled(deployment, cluster, history.add),
         ):
             with progress.step("heartbeat", cluster.name):
                 await wait_until(truth(lambda: steady(watches)), deadline_s=STEADY_S, what="a steady heartbeat")
             with progress.step(trial.fault.name, trial.target.name) as note:
-                returned = await _break(lab, trial, state, watches, history, note)
+                returned = await _break(deployment, trial, state, watches, history, note)
                 if returned:
                     try:
-                        await _count(lab, trial, trial.instance, history, config.run, watches)
+                        await _count(deployment, trial, trial.instance, history, config.run, watches)
                     except DeadlineExceeded as error:  # open sessions are served, and nobody else
                         state.problems.append(f"new clients got no connection while it lasted: {error}")
                 if OwnClock in trial.fault.needs:
                     await _compare_clocks(trial.target.machines, state)
-                await alarms_raised(lab, cluster, number, history.add)
+                await alarms_raised(deployment, cluster, number, history.add)
             with progress.step("heal", trial.target.name):
                 await within(HEAL_S, take_back(trial.fault, trial.target), what="the healing")
                 state.healed = True
                 history.add(FaultHealed(time.monotonic(), number, trial.fault.name, trial.target.name))
             history.add(RestoreStarted(time.monotonic(), number, trial.target.name))
-            repair = within(REPAIR_S, bring_up(lab, cluster, progress), what=f"a repaired {cluster.name}")
+            repair = within(REPAIR_S, bring_up(deployment, cluster, progress), what=f"a repaired {cluster.name}")
             service = [] if returned else [_service_returns(number, watches, history, lambda _: None)]
             await together(repair, *service)
             history.add(Healthy(time.monotonic(), number, cluster.name))
-            await alarms_closed(lab, cluster, number, history.add)
+            await alarms_closed(deployment, cluster, number, history.add)
             settled = time.monotonic() + AFTERMATH_S
             await wait_until(truth(lambda: time.monotonic() >= settled), deadline_s=2 * AFTERMATH_S, what="the end")
     finally:
@@ -219,7 +223,7 @@ async def _break_and_repair(
             history.watchers.remove(watch.feed)
     # The writer has ended, so this count covers every beat.
     for instance in cluster.instances:
-        await _count(lab, trial, instance, history, config.run, watches)
+        await _count(deployment, trial, instance, history, config.run, watches)
     for event in await audit(number, unsettled):
         history.add(event)
     state.healthy = True
@@ -232,7 +236,12 @@ async def _compare_clocks(machines: Sequence[Node], state: _TrialState) -> None:
 
 
 async def _break(
-    lab: Deployment, trial: Trial, state: _TrialState, watches: Sequence[ServiceWatch], history: History, note: Note
+    deployment: Deployment,
+    trial: Trial,
+    state: _TrialState,
+    watches: Sequence[ServiceWatch],
+    history: History,
+    note: Note,
 ) -> bool:
     """Inject the fault; return whether the service came back while it lasted."""
     number, fault, target = trial.number, trial.fault, trial.target
@@ -255,7 +264,7 @@ async def _break(
     except DeadlineExceeded as error:
         state.problems.append(str(error))
         # Healing will wipe out what can be seen now.
-        kept = await keep_evidence(lab, trial.cluster, history.folder, number, "unhealed")
+        kept = await keep_evidence(deployment, trial.cluster, history.folder, number, "unhealed")
         history.add(EvidenceKept(time.monotonic(), number, kept))
         return False
     return True
@@ -279,14 +288,19 @@ async def _service_returns(
 
 
 async def _count(
-    lab: Deployment, trial: Trial, instance: Instance, history: History, run: str, watches: Sequence[ServiceWatch]
+    deployment: Deployment,
+    trial: Trial,
+    instance: Instance,
+    history: History,
+    run: str,
+    watches: Sequence[ServiceWatch],
 ) -> None:
     """Count on the primary the beats up to the last whose outcome is known."""
     up_to = next(watch.resolved_up_to for watch in watches if watch.instance == instance.name)
 
     async def counted(primary: str) -> CommitsCounted:
         return await count_commits(
-            lab, trial.cluster, instance, primary=primary, run=run, trial=trial.number, up_to=up_to
+            deployment, trial.cluster, instance, primary=primary, run=run, trial=trial.number, up_to=up_to
         )
 
-    history.add(await ask_primary(lab, trial.cluster, instance, counted, what="to count commits on"))
+    history.add(await ask_primary(deployment, trial.cluster, instance, counted, what="to count commits on"))

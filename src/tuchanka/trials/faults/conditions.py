@@ -75,7 +75,7 @@ def survives(target: Target) -> bool:
         return True
     gone = {machine.name for machine in target.machines}
     left = [node.name for node in target.cluster.nodes if node.name not in gone]
-    witness = target.lab.topology.witness
+    witness = target.deployment.topology.witness
     return serves(target.cluster, target.instance, left, witness=witness is not None and witness.name not in gone)
 
 

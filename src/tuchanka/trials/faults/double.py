@@ -22,12 +22,12 @@ LOST_S = 90.0
 async def lose_standby(target: Target, cluster: Cluster) -> tuple[str, str]:
     """Cut the first standby's power, and wait until it is fenced; returns its name and the primary's."""
     instance = target.instance or cluster.instances[0]
-    roles = await target.lab.stack_of(cluster).roles(target.lab, cluster, instance)
+    roles = await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance)
     standby, primary = pair_of(cluster, instance, roles)
-    await target.lab.machine(standby).power_off()
+    await target.deployment.machine(standby).power_off()
 
     async def has_settled() -> bool:
-        return await target.lab.stack_of(cluster).is_lost(target.lab, cluster, standby)
+        return await target.deployment.stack_of(cluster).is_lost(target.deployment, cluster, standby)
 
     hint = "'tuchanka status' shows the whole"
     await wait_until(has_settled, deadline_s=LOST_S, interval_s=0.3, what=f"the end of {standby}", hint=hint)
@@ -51,14 +51,14 @@ async def primary_during_restore(target: Target) -> float:
     """Lose a standby, begin to restore it, and cut the primary's power meanwhile; returns when that went."""
     (cluster,) = target.clusters
     standby, primary = await lose_standby(target, cluster)
-    plan = await plan_restore(target.lab, RestoreWish(cluster, standby), Silent())
-    work = asyncio.create_task(restore(target.lab, plan, Silent()))
+    plan = await plan_restore(target.deployment, RestoreWish(cluster, standby), Silent())
+    work = asyncio.create_task(restore(target.deployment, plan, Silent()))
     try:
         # Where the restore fails before that, its reason is the trial's.
         await asyncio.wait({work}, timeout=INTO_RESTORE_S)
         if work.done():
             work.result()
-        return await target.lab.machine(primary).power_off()
+        return await target.deployment.machine(primary).power_off()
     finally:
         # It fails as it must: what it was just doing to the primary, or asking of it, has come to nothing.
         work.cancel()
@@ -70,7 +70,7 @@ async def standby_then_primary(target: Target) -> float:
     """Cut a standby's power, wait until the cluster has settled, and cut the primary's; returns when that went."""
     (cluster,) = target.clusters
     _, primary = await lose_standby(target, cluster)
-    return await target.lab.machine(primary).power_off()
+    return await target.deployment.machine(primary).power_off()
 
 
 FAULTS = (

@@ -24,13 +24,14 @@ async def _others(target: Target) -> list[Machine]:
     """Return the machines of the members, those with a primary last."""
     found: list[Machine] = []
     for cluster in _of_patroni(target):
-        voters = [member.name for member in members(target.lab.topology, cluster)]
+        voters = [member.name for member in members(target.deployment.topology, cluster)]
         roles = [
-            await target.lab.stack_of(cluster).roles(target.lab, cluster, instance) for instance in cluster.instances
+            await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance)
+            for instance in cluster.instances
         ]
         primaries = {primary_of(copies) for copies in roles}
         voters.sort(key=lambda name: name in primaries)
-        found += [target.lab.machine(name) for name in voters]
+        found += [target.deployment.machine(name) for name in voters]
     return found
 
 
@@ -45,8 +46,8 @@ async def freeze_most(target: Target) -> float:
 async def wake_all(target: Target) -> None:
     """Wake etcd everywhere."""
     for cluster in _of_patroni(target):
-        for member in members(target.lab.topology, cluster):
-            machine = target.lab.machine(member.name)
+        for member in members(target.deployment.topology, cluster):
+            machine = target.deployment.machine(member.name)
             if await machine.power_state() == "on":
                 await signal(machine, "wake", ETCD(target))
 

@@ -68,7 +68,7 @@ class Spot:
     out itself, for the history of the trial of this number.
     """
 
-    lab: Deployment
+    deployment: Deployment
     name: str
     machines: tuple[Node, ...]
     cluster: Cluster | None = None
@@ -89,7 +89,7 @@ class Spot:
             return (self.cluster,)
         mine = set(self.machine_names)
         return tuple(
-            cluster for cluster in self.lab.topology.clusters if mine & {node.name for node in cluster.nodes}
+            cluster for cluster in self.deployment.topology.clusters if mine & {node.name for node in cluster.nodes}
         )
 
 
@@ -97,7 +97,7 @@ class Spot:
 class Target(Spot):
     """A spot in a lab, whose machines can do more than servers."""
 
-    lab: Lab
+    deployment: Lab
     machines: tuple[Machine, ...]
 
 

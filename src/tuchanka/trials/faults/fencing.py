@@ -72,7 +72,7 @@ def from_the_other_side(cluster: Cluster, name: str) -> tuple[Cut, ...]:
 
 def taken_for(target: Target, name: str) -> str:
     """Return the node that a node's BMC switches: the standby that commits wait for first, or the next one."""
-    cluster = target.cluster or target.lab.topology.cluster_of(name)
+    cluster = target.cluster or target.deployment.topology.cluster_of(name)
     instance = target.instance or next(instance for instance in cluster.instances if len(instance.nodes) > 1)
     primary = target.primary or instance.home
     order = [*standbys_in_order(cluster, instance, primary), cluster.node(primary)]

@@ -24,7 +24,7 @@ async def inject(fault: Fault, target: Spot) -> float:
     """Let the fault happen; return when it took effect, in seconds of CLOCK_MONOTONIC."""
     if not isinstance(target, Target):
         return await drills.DRILLS[fault.name](target)
-    mark(target.lab, INJECTED, _name(fault, target))
+    mark(target.deployment, INJECTED, _name(fault, target))
     return await fault.apply(target)
 
 
@@ -34,7 +34,7 @@ async def take_back(fault: Fault, target: Spot) -> None:
         await drills.undo(target)
         return
     await heal_by(fault.heal, target)
-    unmark(target.lab, INJECTED, _name(fault, target))
+    unmark(target.deployment, INJECTED, _name(fault, target))
 
 
 def _name(fault: Fault, target: Target) -> str:

@@ -10,38 +10,38 @@ from pathlib import Path
 from tuchanka.cluster.deployment.model import Deployment
 
 
-def _folder(lab: Deployment) -> Path:
-    return lab.path / "begun"
+def _folder(deployment: Deployment) -> Path:
+    return deployment.path / "begun"
 
 
-def mark(lab: Deployment, operation: str, target: str) -> None:
+def mark(deployment: Deployment, operation: str, target: str) -> None:
     """Note that the operation is about to begin."""
-    file = _folder(lab) / f"{operation}.{target}"
+    file = _folder(deployment) / f"{operation}.{target}"
     file.parent.mkdir(exist_ok=True)
     file.touch()
 
 
-def unmark(lab: Deployment, operation: str, target: str) -> None:
+def unmark(deployment: Deployment, operation: str, target: str) -> None:
     """Note that nothing of the operation is left; safe to repeat."""
-    (_folder(lab) / f"{operation}.{target}").unlink(missing_ok=True)
+    (_folder(deployment) / f"{operation}.{target}").unlink(missing_ok=True)
 
 
-def has_mark(lab: Deployment, operation: str, target: str) -> bool:
+def has_mark(deployment: Deployment, operation: str, target: str) -> bool:
     """Say whether the operation was begun on the target, and not taken back."""
-    return (_folder(lab) / f"{operation}.{target}").exists()
+    return (_folder(deployment) / f"{operation}.{target}").exists()
 
 
-def has_any_mark(lab: Deployment, operation: str) -> bool:
+def has_any_mark(deployment: Deployment, operation: str) -> bool:
     """Say whether the operation was begun on any target, and not taken back."""
-    return any(_folder(lab).glob(f"{operation}.*"))
+    return any(_folder(deployment).glob(f"{operation}.*"))
 
 
-def unmark_all(lab: Deployment, operation: str) -> None:
+def unmark_all(deployment: Deployment, operation: str) -> None:
     """Note that nothing of the operation is left on any target."""
-    for file in _folder(lab).glob(f"{operation}.*"):
+    for file in _folder(deployment).glob(f"{operation}.*"):
         file.unlink(missing_ok=True)
 
 
-def forget(lab: Deployment) -> None:
+def forget(deployment: Deployment) -> None:
     """Note that nothing is left of any operation: the disks are those of before."""
-    shutil.rmtree(_folder(lab), ignore_errors=True)
+    shutil.rmtree(_folder(deployment), ignore_errors=True)

@@ -9,7 +9,7 @@ from typing import Literal
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeadlineExceeded, LabError
+from tuchanka.errors import DeadlineExceeded, DeploymentError
 from tuchanka.machines.base import Power, Runner
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves import statements as sql
@@ -60,9 +60,9 @@ def both(target: Target) -> tuple[Cluster, Instance, Instance]:
 async def create_database(target: Target) -> tuple[str, str]:
     """Make the database; return the name of its move, and the instance that is to get it."""
     cluster, source, other = both(target)
-    lab = target.lab
-    mark(lab, MARK, cluster.name)
-    side = await side_of(lab, source.name)
+    deployment = target.deployment
+    mark(deployment, MARK, cluster.name)
+    side = await side_of(deployment, source.name)
     await psql(side.machine, side.port, f"create database {DATABASE};\n")
     await psql(side.machine, side.port, CONTENTS, database=DATABASE)
     return f"{source.name}.{DATABASE}", other.name
@@ -72,12 +72,12 @@ async def wait_for_middle(lab: Lab, name: str, copying: asyncio.Task[Move]) -> N
     """Wait until some of the database is there, and some isn't.
 
     Raises:
-        LabError: all is there already.
+        DeploymentError: all is there already.
     """
 
     async def middle() -> bool:
         if copying.done():
-            raise LabError("was copied before the fault could come", where=copying.result().name)
+            raise DeploymentError("was copied before the fault could come", where=copying.result().name)
         if (move := record.known(lab.path, name)) is None:
             return False
         seen = await engine.standing(lab, move)
@@ -99,35 +99,35 @@ def record_move(target: Target, move: Move, found: Handed) -> None:
 
 
 async def _cut_over(target: Target, move: Move, budget_s: float) -> None:
-    done = await moving.cut_over(target.lab, move.name, budget_s, Silent())
+    done = await moving.cut_over(target.deployment, move.name, budget_s, Silent())
     if done.handed is not None:
         record_move(target, done.move, done.handed)
 
 
 async def remove_database(target: Target) -> None:
     """Remove the database, and all that its move has made; what has no primary now is left for the next healing."""
-    lab = target.lab
+    deployment = target.deployment
     for cluster in target.clusters:
-        if not has_mark(lab, MARK, cluster.name):
+        if not has_mark(deployment, MARK, cluster.name):
             continue
         names = [instance.name for instance in cluster.instances]
         try:
-            sides = [await side_of(lab, name) for name in names]
-        except LabError:
+            sides = [await side_of(deployment, name) for name in names]
+        except DeploymentError:
             continue
-        for move in record.read_all(lab.path):
+        for move in record.read_all(deployment.path):
             if move.databases == (DATABASE,) and move.source in names:
-                await moving.finish(lab, move, Silent())
+                await moving.finish(deployment, move, Silent())
         for side in sides:
             await remove(side, (DATABASE,))
-        unmark(lab, MARK, cluster.name)
+        unmark(deployment, MARK, cluster.name)
 
 
 async def refuse_cut(target: Target) -> float:
     """Stop what the target applies, and cut over within a second; afterwards let it go on, and compare."""
-    lab = target.lab
-    move = await moving.start(lab, *await create_database(target), Silent())
-    side = await side_of(lab, move.target)
+    deployment = target.deployment
+    move = await moving.start(deployment, *await create_database(target), Silent())
+    side = await side_of(deployment, move.target)
 
     async def apply(verb: str) -> None:
         statement = f"{sql.OURS}alter subscription {sql.NAME} {verb};\n"
@@ -140,8 +140,8 @@ async def refuse_cut(target: Target) -> float:
     except DeadlineExceeded:
         gap_s = time.monotonic() - began
         await apply("enable")
-        move = record.find(lab.path, move.name)
-        found = Handed(gap_s, *await engine.compare_served(lab, move, Silent()))
+        move = record.find(deployment.path, move.name)
+        found = Handed(gap_s, *await engine.compare_served(deployment, move, Silent()))
         record_move(target, move, found)
     return began
 
@@ -149,9 +149,9 @@ async def refuse_cut(target: Target) -> float:
 async def lose_source(target: Target) -> float:
     """Cut the power of the primary that a database is copied from, and bring the move to its end."""
     name, to = await create_database(target)
-    copying = asyncio.create_task(moving.start(target.lab, name, to, Silent()))
+    copying = asyncio.create_task(moving.start(target.deployment, name, to, Silent()))
     try:
-        await wait_for_middle(target.lab, name, copying)
+        await wait_for_middle(target.deployment, name, copying)
         lost = min(await together(*(machine.power_off() for machine in target.machines)))
         move = await copying
     finally:
@@ -165,8 +165,11 @@ async def lose_source(target: Target) -> float:
 async def lose_target(target: Target) -> float:
     """Cut the power of the primary that a database is copied to, and bring the move to its end."""
     cluster, _, other = both(target)
-    if primary_of(await target.lab.stack_of(cluster).roles(target.lab, cluster, other)) not in target.machine_names:
-        await switch_over(target.lab, cluster, other, Silent(), measure=False)
+    if (
+        primary_of(await target.deployment.stack_of(cluster).roles(target.deployment, cluster, other))
+        not in target.machine_names
+    ):
+        await switch_over(target.deployment, cluster, other, Silent(), measure=False)
     return await lose_source(target)
 
 

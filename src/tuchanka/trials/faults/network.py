@@ -48,15 +48,15 @@ def is_of(name: str, target: Target) -> bool:
     _, hit, owner = name.split(".", 2)
     if target.cluster is not None and owner not in {target.cluster.name, WHOLE_LAB}:
         return False
-    cluster = None if owner == WHOLE_LAB else target.lab.topology.cluster(owner)
-    return not set(target.machine_names).isdisjoint(machines_of(target.lab.topology, cluster, "node", hit))
+    cluster = None if owner == WHOLE_LAB else target.deployment.topology.cluster(owner)
+    return not set(target.machine_names).isdisjoint(machines_of(target.deployment.topology, cluster, "node", hit))
 
 
 def block_with(name: str, cuts: Cuts) -> Apply:
     """Return what puts these cuts in force, under the fault's name."""
 
     async def block(target: Target) -> float:
-        return await target.lab.provider.network.block(label(name, target), tuple(cuts(target)))
+        return await target.deployment.provider.network.block(label(name, target), tuple(cuts(target)))
 
     return block
 
@@ -68,7 +68,7 @@ async def set_link(target: Target, *, up: bool) -> float:
 
 async def reconnect(target: Target) -> None:
     """Put every cable back, and take back the cuts and delays that were injected on the target."""
-    network = target.lab.provider.network
+    network = target.deployment.provider.network
     for name in await network.blocked():
         if is_of(name, target):
             await network.unblock(name)
@@ -97,7 +97,9 @@ def bmcs(topology: Topology, machines: Collection[str]) -> list[str]:
 
 def others(target: Target) -> list[str]:
     """Return the machines of the lab that aren't the target's."""
-    return [machine.name for machine in target.lab.topology.machines if machine.name not in target.machine_names]
+    return [
+        machine.name for machine in target.deployment.topology.machines if machine.name not in target.machine_names
+    ]
 
 
 def outside(target: Target) -> list[str]:
@@ -105,7 +107,7 @@ def outside(target: Target) -> list[str]:
 
     A machine's BMC has a cable of its own, so it is outside, too.
     """
-    topology = target.lab.topology
+    topology = target.deployment.topology
     return [*others(target), *bmcs(topology, [machine.name for machine in topology.machines]), CLIENT]
 
 
@@ -126,7 +128,7 @@ def packet_loss(percent: int) -> Cuts:
 
 def around_site(target: Target) -> tuple[Cut, ...]:
     """Cut what stands in the site, the BMCs too, off from what stands elsewhere, and from the clients."""
-    topology, rest = target.lab.topology, others(target)
+    topology, rest = target.deployment.topology, others(target)
     inside = [*target.machine_names, *bmcs(topology, target.machine_names)]
     return both_ways(inside, [*rest, *bmcs(topology, rest), CLIENT])
 
@@ -153,7 +155,7 @@ def from_one_other(cluster: Cluster, name: str) -> tuple[Cut, ...]:
 
 def from_witness(target: Target) -> tuple[Cut, ...]:
     """Cut the witness off from the machines of the target."""
-    witness = target.lab.topology.witness
+    witness = target.deployment.topology.witness
     return both_ways([witness.name] if witness else [], target.machine_names)
 
 
@@ -240,7 +242,9 @@ async def flap(target: Target) -> float:
 
 async def delay(target: Target) -> float:
     """Delay everything that the machines of the target hear."""
-    return min([await target.lab.provider.network.delay(machine.name, DELAY_MS) for machine in target.machines])
+    return min(
+        [await target.deployment.provider.network.delay(machine.name, DELAY_MS) for machine in target.machines]
+    )
 
 
 # An address that two machines have
@@ -263,7 +267,7 @@ def addresses(target: Target) -> list[str]:
     clusters = (
         [target.cluster]
         if target.cluster
-        else [cluster for cluster in target.lab.topology.clusters if cluster.witness]
+        else [cluster for cluster in target.deployment.topology.clusters if cluster.witness]
     )
     instances = (
         [target.instance] if target.instance else [instance for cluster in clusters for instance in cluster.instances]
@@ -274,7 +278,7 @@ def addresses(target: Target) -> list[str]:
 async def take_addresses(target: Target) -> float:
     """Give the witness the addresses, and have it announce them; returns when it has them."""
     (witness,) = target.machines
-    await witness.run(["sh", "-ec", TAKE, "take", str(target.lab.topology.network.subnet), *addresses(target)])
+    await witness.run(["sh", "-ec", TAKE, "take", str(target.deployment.topology.network.subnet), *addresses(target)])
     took = time.monotonic()
     await run_inside(witness, "announce", *addresses(target))
     return took
@@ -282,13 +286,13 @@ async def take_addresses(target: Target) -> float:
 
 async def give_addresses_back(target: Target) -> None:
     """Take the addresses away from the witness; then their holders announce them, so that clients find those."""
-    topology = target.lab.topology
+    topology = target.deployment.topology
     for machine in target.machines:
         if topology.witness is None or machine.name != topology.witness.name or await machine.power_state() == "off":
             continue
         await machine.wait_ready()
         found = (await machine.run(["sh", "-c", GIVE_BACK, "give", *addresses(target)])).stdout.split()
-        for node in [node for cluster in topology.clusters if found for node in target.lab.nodes(cluster)]:
+        for node in [node for cluster in topology.clusters if found for node in target.deployment.nodes(cluster)]:
             if await node.power_state() == "on":
                 await run_inside(node, "announce", *found)
 

@@ -39,7 +39,7 @@ async def reset(target: Target) -> float:
 
 async def lose_bmcs(target: Target) -> None:
     """Take the power of the BMCs of the target's machines, too, where the topology gives them one."""
-    have = target.lab.topology.bmcs
+    have = target.deployment.topology.bmcs
     await together(*(machine.set_bmc("off") for machine in target.machines if machine.name in have))
 
 

@@ -53,7 +53,7 @@ def of_instances(title: str = "") -> Callable[[Spot], tuple[Processes, ...]]:
     """
 
     def choose(target: Spot) -> tuple[Processes, ...]:
-        topology = target.lab.topology
+        topology = target.deployment.topology
         every = [instance for cluster in topology.clusters for instance in cluster.instances]
         all_paths = [one.paths for one in ([target.instance] if target.instance else every)]
         return tuple(

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Machine, Power, Runner, make_ready
 from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target
 from tuchanka.waiting import together
@@ -70,13 +70,13 @@ def fill(disk: str) -> Apply:
     """Return the function that fills a disk of every machine of a target, and says when the first one was full."""
 
     async def act(target: Target) -> float:
-        host = os.statvfs(target.lab.path)
+        host = os.statvfs(target.deployment.path)
 
         async def on_machine(machine: Machine) -> float:
             size = await machine.run(["stat", "--file-system", "--format=%b %S", DISKS[disk]])
             blocks, block_size = (int(number) for number in size.stdout.split())
             if blocks * block_size == host.f_blocks * host.f_frsize:
-                raise LabError(
+                raise DeploymentError(
                     f"its {disk} disk has no limit of its own: filling it would fill this host's",
                     where=machine.name,
                     hint="make the lab again with 'tuchanka destroy' and 'tuchanka up'",
@@ -208,7 +208,7 @@ FAULTS = (
         # Up to what the topology gives a machine.
         apply=start(
             lambda target: Unit(
-                UNITS[1], (), ("sh", "-c", EAT_MEMORY, "eat", str(target.lab.topology.limits.memory_bytes))
+                UNITS[1], (), ("sh", "-c", EAT_MEMORY, "eat", str(target.deployment.topology.limits.memory_bytes))
             )
         ),
         heal=heal,

@@ -2,7 +2,7 @@
 
 import time
 
-from tuchanka.errors import LabError, MachineError
+from tuchanka.errors import DeploymentError, MachineError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import DiskFaults, DiskHang, Machine, Power, Runner
 from tuchanka.postgres.psql import psql
@@ -32,7 +32,7 @@ WRITES = 'touch "$1"/.written && rm "$1"/.written'
 
 def copies(target: Target, machine: Machine) -> tuple[tuple[Instance, InstancePaths], ...]:
     """Return the instances that are meant on a machine, with their folders: the target's, or all that it keeps."""
-    topology = target.lab.topology
+    topology = target.deployment.topology
     if target.instance is not None:
         kept: tuple[Instance, ...] = (target.instance,)
     else:
@@ -67,22 +67,22 @@ async def primary_machine(target: Target, machine: Machine, instance: Instance) 
     """Return the machine with the primary.
 
     Raises:
-        LabError: there is none.
+        DeploymentError: there is none.
     """
-    nodes = target.lab.nodes(target.lab.topology.cluster_of(machine.name))
+    nodes = target.deployment.nodes(target.deployment.topology.cluster_of(machine.name))
     for node in nodes:
         if node.name in instance.nodes and await node.power_state() == "on":
             status, text = await ask(node, instance, "SELECT pg_is_in_recovery()", check=False)
             if status == 0 and text == "f":
                 return node
-    raise LabError(f"{instance.name} has no primary", where=machine.name, hint="see 'tuchanka status'")
+    raise DeploymentError(f"{instance.name} has no primary", where=machine.name, hint="see 'tuchanka status'")
 
 
 async def heal(target: Target) -> None:
     """Let data directories be written again, and drop the damaged table. Data that is lost is the restore's."""
 
     async def on_machine(machine: Machine) -> None:
-        if not target.lab.topology.is_node(machine.name):
+        if not target.deployment.topology.is_node(machine.name):
             return
         if await machine.power_state() == "off":
             return
@@ -91,7 +91,7 @@ async def heal(target: Target) -> None:
             await machine.run(["sh", "-c", WRITABLE, "writable", paths.data])
             try:
                 primary = await primary_machine(target, machine, instance)
-            except LabError:
+            except DeploymentError:
                 continue  # nobody can read the table either
             await ask(primary, instance, DROP_TABLE)
 
@@ -157,7 +157,7 @@ async def corrupt(target: Target) -> float:
     """Make a table, overwrite one of its pages on the disk, and see that reading it says so; return when.
 
     Raises:
-        LabError: the instance has no primary, so no table can be made.
+        DeploymentError: the instance has no primary, so no table can be made.
         MachineError: the damage isn't noticed (checksums are off).
     """
     moments: list[float] = []

@@ -5,7 +5,7 @@ from random import Random
 from typing import Literal
 
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import InputError, LabError, UnknownName
+from tuchanka.errors import DeploymentError, InputError, UnknownName
 from tuchanka.services import registry
 from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.trials.faults.fault import Fault, Scope, Target
@@ -96,7 +96,7 @@ def resolve(
 
     Raises:
         UnknownName: there is nothing of that name in the cluster.
-        LabError: no node has the role.
+        DeploymentError: no node has the role.
     """
     if fault.scope == "cluster":
         return cluster.name
@@ -122,7 +122,7 @@ def _node(cluster: Cluster, instance: str, wanted: str, roles: Mapping[str, str]
         return wanted
     kept = [name for name in cluster.instance(instance).nodes if wanted in {"random", roles.get(name)}]
     if not kept:
-        raise LabError(f"{instance} has no {wanted}", where=cluster.name, hint="see 'tuchanka status'")
+        raise DeploymentError(f"{instance} has no {wanted}", where=cluster.name, hint="see 'tuchanka status'")
     return random.choice(kept)
 
 
@@ -160,7 +160,7 @@ def make_target(
     Machines of the topology that the lab doesn't have are left out.
 
     Raises:
-        LabError: it has none of them.
+        DeploymentError: it has none of them.
     """
     if cluster is None:
         match kind_of(lab.topology, name):
@@ -176,5 +176,5 @@ def make_target(
         if lab.made(machine)
     ]
     if not names:
-        raise LabError("is not made yet", where=name, hint="make it with 'tuchanka up'")
+        raise DeploymentError("is not made yet", where=name, hint="make it with 'tuchanka up'")
     return Target(lab, name, tuple(lab.machine(name) for name in names), cluster, instance, primary)

@@ -44,9 +44,9 @@ def execute(
     words = _words(command)
     if not words:
         raise InputError("there is no command after --", hint="tuchanka exec NODE -- COMMAND…")
-    lab = open_deployment(context)
+    deployment = open_deployment(context)
     environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
-    inside = run(lab.machine(node).command(words))
+    inside = run(deployment.machine(node).command(words))
     raise typer.Exit(_status(subprocess.run(inside, env=environment, check=False).returncode))
 
 

@@ -15,7 +15,7 @@ from tuchanka.cluster.deployment.disk_sizes import record_sizes
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.watchdogs import factors_of, record_applied, record_begun
-from tuchanka.manage.apply.apply import Outcome, apply_to_lab, settle
+from tuchanka.manage.apply.apply import Outcome, apply_topology, settle
 from tuchanka.manage.apply.changes import successor, unfinished, unfinished_topologies
 from tuchanka.manage.apply.course import course_of
 from tuchanka.manage.apply.model import Plan
@@ -89,43 +89,45 @@ def apply(
 
 
 def _apply_once(
-    context: typer.Context, lab: Lab | Servers, topology: Topology, request: Request
+    context: typer.Context, deployment: Lab | Servers, topology: Topology, request: Request
 ) -> tuple[Survey, Work, Outcome | None]:
     """Show the plan, get consent, and make one change."""
-    found, work = _agree(context, lab, topology, request)
+    found, work = _agree(context, deployment, topology, request)
     with TerminalProgress() as progress:
-        run(rehearse(course_of(lab, found.topology), found.plan, work, progress))
+        run(rehearse(course_of(deployment, found.topology), found.plan, work, progress))
     if request.dry_run:
         return found, work, None
     if found.measurable and _wants_measurement(found.measurable, request):
         for node in found.measurable:
             with TerminalProgress() as progress:
-                measurement = run(measure_server(lab.at(found.topology), node, progress))
+                measurement = run(measure_server(deployment.at(found.topology), node, progress))
             sys.stderr.write(f"{node}: {measurement.identity}: {measurement.summary}\n")
         measured = replace(request, agreed=(*request.agreed, *work.clusters), measure_watchdogs=False)
-        found, work = _agree(context, lab, topology, measured)
+        found, work = _agree(context, deployment, topology, measured)
     topology, plan = found.topology, found.plan
-    if not (work.steps or plan.keys or unfinished(lab.path)):
-        if isinstance(lab, Servers) and not (plan.silent or plan.unseen):  # it has these timeouts already
-            record_applied(lab.path, factors_of(topology))
+    if not (work.steps or plan.keys or unfinished(deployment.path)):
+        if isinstance(deployment, Servers) and not (plan.silent or plan.unseen):  # it has these timeouts already
+            record_applied(deployment.path, factors_of(topology))
         return found, work, None
-    if isinstance(lab, Servers):
-        if not lab.is_deployed:
-            lab.begin_with(request.text, settings(context).topology_folder, profile_timeouts(topology))
-            record_applied(lab.path, factors_of(topology))
-        record_begun(lab.path, request.text, topology)
-        record_sizes(lab.path, topology)
+    if isinstance(deployment, Servers):
+        if not deployment.is_deployed:
+            deployment.begin_with(request.text, settings(context).topology_folder, profile_timeouts(topology))
+            record_applied(deployment.path, factors_of(topology))
+        record_begun(deployment.path, request.text, topology)
+        record_sizes(deployment.path, topology)
     with TerminalProgress() as progress:
-        return found, work, run(apply_to_lab(lab, topology, request.text, plan, work, progress))
+        return found, work, run(apply_topology(deployment, topology, request.text, plan, work, progress))
 
 
-def _agree(context: typer.Context, lab: Lab | Servers, topology: Topology, request: Request) -> tuple[Survey, Work]:
+def _agree(
+    context: typer.Context, deployment: Lab | Servers, topology: Topology, request: Request
+) -> tuple[Survey, Work]:
     """Show the plan and ask for consent, until the plan is the same before and after the question."""
 
     def look() -> Survey:
         with TerminalProgress() as progress, progress.step("compare", topology.name):
             postpone, measure = bool(request.renew), request.measure_watchdogs
-            return run(survey(lab, topology, postpone=postpone, take_over=request.take_over, measure=measure))
+            return run(survey(deployment, topology, postpone=postpone, take_over=request.take_over, measure=measure))
 
     found = look()
     while True:
@@ -134,9 +136,9 @@ def _agree(context: typer.Context, lab: Lab | Servers, topology: Topology, reque
                 show_plan(found.plan, (), found.topology)
             work = decide(
                 found.plan,
-                lab.topology,
+                deployment.topology,
                 found.topology,
-                unfinished_topologies(lab),
+                unfinished_topologies(deployment),
                 take_over=request.take_over,
                 prune=request.prune,
                 renew=request.renew,

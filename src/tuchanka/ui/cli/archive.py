@@ -41,8 +41,10 @@ def add_to(app: typer.Typer) -> None:
 @archive_app.command("status")
 def archive_status(context: typer.Context, instance: AnyInstance = None) -> None:
     """Show what the archive has, what waits for it, and its gaps; exit status 1 if it isn't whole."""
-    lab = open_made(context)
-    seen, failed = run(apart(*(archive.read_status(lab, *pair) for pair in archived_instances(lab, instance))))
+    deployment = open_made(context)
+    seen, failed = run(
+        apart(*(archive.read_status(deployment, *pair) for pair in archived_instances(deployment, instance)))
+    )
     _print(context, seen, failed)
 
 
@@ -101,15 +103,15 @@ def archive_backup(
 ) -> None:
     """Make a backup now: [bold]tuchanka archive backup krogan2 --full[/]."""
     # The lab isn't held: a backup may take hours, and a node may have to be repaired meanwhile.
-    lab = open_made(context)
-    cluster, kept = archived_instances(lab, instance)[0]
-    node = run(primary_node(lab, cluster, kept))
+    deployment = open_made(context)
+    cluster, kept = archived_instances(deployment, instance)[0]
+    node = run(primary_node(deployment, cluster, kept))
     kind: pgbackrest.Kind = "full" if full else "diff"
     if dry_run:
         show(f"would make a {kind} backup of {instance}, by {node}")
         return
     with TerminalProgress() as progress:
-        made = run(archive.back_up(lab, kept, node, kind, progress))
+        made = run(archive.back_up(deployment, kept, node, kind, progress))
     if settings(context).json:
         show_json({"instance": instance, "by": node, **asdict(made)})
     else:
@@ -120,9 +122,9 @@ def archive_backup(
 @archive_app.command("verify")
 def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None:
     """Read everything that the archive has, compare it with its hashes, and look for gaps; exit status 1 if any."""
-    lab = open_made(context)
+    deployment = open_made(context)
     with TerminalProgress() as progress:
-        found = run(archive.verify(lab, instance, progress))
+        found = run(archive.verify(deployment, instance, progress))
     seen, damaged, failed = found.seen, found.damaged, found.failed
     if not settings(context).json:
         for name, lines in damaged.items():
@@ -159,16 +161,16 @@ def archive_restore(
     With --aside the service goes on, and a server beside it has that state. Without it, the whole instance goes back.
     """
     # Beside the cluster, the lab isn't held: the copy may take hours, and a node may have to be repaired meanwhile.
-    with held_deployment(context) if aside is None else nullcontext(open_made(context)) as lab:
-        zone = lab.topology.timezone
+    with held_deployment(context) if aside is None else nullcontext(open_made(context)) as deployment:
+        zone = deployment.topology.timezone
         target = make_target(at=at, position=lsn, latest=latest, timezone=zone, timeline=timeline)
-        cluster, kept = archived_instances(lab, instance)[0]
+        cluster, kept = archived_instances(deployment, instance)[0]
         if aside is not None:
             place = _aside(cluster, kept, aside)
-            with lab.folder.part_locked(f"{place.unit}-{place.node}", f"archive restore {instance} --aside"):
-                _restore_aside(context, lab, kept, target, place, dry_run=dry_run)
+            with deployment.folder.part_locked(f"{place.unit}-{place.node}", f"archive restore {instance} --aside"):
+                _restore_aside(context, deployment, kept, target, place, dry_run=dry_run)
         else:
-            _restore_all(context, lab, cluster, kept, target, dry_run=dry_run, yes=yes)
+            _restore_all(context, deployment, cluster, kept, target, dry_run=dry_run, yes=yes)
 
 
 def _aside(cluster: Cluster, instance: Instance, words: str) -> Aside:
@@ -182,7 +184,7 @@ def _aside(cluster: Cluster, instance: Instance, words: str) -> Aside:
 
 def _restore_aside(
     context: typer.Context,
-    lab: Deployment,
+    deployment: Deployment,
     instance: Instance,
     target: Target,
     aside: Aside,
@@ -191,11 +193,11 @@ def _restore_aside(
 ) -> None:
     began = time.monotonic()
     if dry_run:
-        run(archive.check_aside(lab, instance, target, aside))
+        run(archive.check_aside(deployment, instance, target, aside))
         show(f"would restore {instance.name} up to {target} beside the cluster, on {aside.node}, port {aside.port}")
         return
     with TerminalProgress() as progress:
-        position, last = run(archive.restore_aside(lab, instance, target, aside, progress))
+        position, last = run(archive.restore_aside(deployment, instance, target, aside, progress))
     took = time.monotonic() - began
     if settings(context).json:
         show_json({**asdict(aside), "position": position, "last_commit": last, "seconds": round(took, 2)})
@@ -208,7 +210,7 @@ def _restore_aside(
 
 def _restore_all(
     context: typer.Context,
-    lab: Deployment,
+    deployment: Deployment,
     cluster: Cluster,
     instance: Instance,
     target: Target,
@@ -216,7 +218,7 @@ def _restore_all(
     dry_run: bool,
     yes: bool,
 ) -> None:
-    plan = run(archive.plan_point_in_time(lab, cluster, instance, target))
+    plan = run(archive.plan_point_in_time(deployment, cluster, instance, target))
     steps = plan.steps
     for line in plan.outside:
         typer.echo(f"{instance.name}: {line}", err=True)
@@ -226,7 +228,7 @@ def _restore_all(
         return
     sure(f"{steps[0].text} and set {instance.name} back to {target}; this gives up {plan.discards}", yes=yes)
     with TerminalProgress() as progress:
-        remarks = run(archive.recover(lab, plan, progress))
+        remarks = run(archive.recover(deployment, plan, progress))
     for line in remarks:
         typer.echo(f"{instance.name}: {line}", err=True)
     if settings(context).json:
@@ -240,12 +242,12 @@ def archive_discard(
     node: Annotated[str, typer.Argument(help="The node where it stands.")],
 ) -> None:
     """Delete a server that was restored with --aside: [bold]tuchanka archive discard krogan2 tuchanka2b[/]."""
-    with held_deployment(context) as lab:
-        cluster = lab.topology.cluster_with_instance(instance)
+    with held_deployment(context) as deployment:
+        cluster = deployment.topology.cluster_with_instance(instance)
         cluster.node(node)
         kept = cluster.instance(instance)
         with TerminalProgress() as progress:
-            there = run(archive.discard_aside(lab, kept, node, progress))
+            there = run(archive.discard_aside(deployment, kept, node, progress))
     if settings(context).json:
         show_json({"instance": instance, "node": node, "discarded": there})
     elif not there:

@@ -31,37 +31,37 @@ def restore(
     ] = False,
 ) -> None:
     """Bring a failed node back as a standby: [bold]tuchanka restore tuchanka2a --dry-run[/] says how."""
-    with held_deployment(context) as lab:
-        whole = any(cluster.name == node for cluster in lab.topology.clusters)
-        cluster = lab.topology.cluster(node) if whole else lab.topology.cluster_of(node)
+    with held_deployment(context) as deployment:
+        whole = any(cluster.name == node for cluster in deployment.topology.clusters)
+        cluster = deployment.topology.cluster(node) if whole else deployment.topology.cluster_of(node)
         if whole and instance is not None:
             raise InputError(f"{node} is a cluster, so no instance can follow", hint="tuchanka restore NODE INSTANCE")
         if from_archive and not whole:
             raise InputError(f"{node} is a node; --from-archive is for clusters", hint=f"say {cluster.name}")
         wish = RestoreWish(cluster, None if whole else node, instance, force)
         if from_archive:
-            _from_archive(context, lab, wish, dry_run=dry_run, yes=yes)
+            _from_archive(context, deployment, wish, dry_run=dry_run, yes=yes)
         elif dry_run:
             with TerminalProgress() as progress:
-                steps = run(restoring.preview(lab, wish, progress))
+                steps = run(restoring.preview(deployment, wish, progress))
             _print_steps(context, node, steps, dry_run=True)
         else:
-            _restore(context, lab, wish, yes=yes)
+            _restore(context, deployment, wish, yes=yes)
 
 
-def _restore(context: typer.Context, lab: Deployment, wish: RestoreWish, *, yes: bool) -> None:
+def _restore(context: typer.Context, deployment: Deployment, wish: RestoreWish, *, yes: bool) -> None:
     name = wish.node or wish.cluster.name
     with TerminalProgress() as progress:
-        plan = run(restoring.plan_restore(lab, wish, progress))
+        plan = run(restoring.plan_restore(deployment, wish, progress))
     _agree(wish.cluster, plan.cold, yes=yes)
     all_from_nothing = plan.cold is not None and wish.node is None
     # Where work is done without steps, "nothing to do" would be wrong.
-    tells = settings(context).json or (lab.stack_of(wish.cluster).plans_restores and not all_from_nothing)
+    tells = settings(context).json or (deployment.stack_of(wish.cluster).plans_restores and not all_from_nothing)
     known = plan.of_node.steps if plan.of_node else ()
     if known:
         _print_steps(context, name, known, dry_run=False)
     with TerminalProgress() as progress:
-        steps = run(restoring.restore(lab, plan, progress))
+        steps = run(restoring.restore(deployment, plan, progress))
     if all_from_nothing:
         _name_absent(wish.cluster, plan.cold)
     if tells and not known:
@@ -90,15 +90,17 @@ def _print_steps(context: typer.Context, name: str, steps: Sequence[PlannedStep]
             show(f"{number}. {step.text}")
 
 
-def _from_archive(context: typer.Context, lab: Deployment, wish: RestoreWish, *, dry_run: bool, yes: bool) -> None:
+def _from_archive(
+    context: typer.Context, deployment: Deployment, wish: RestoreWish, *, dry_run: bool, yes: bool
+) -> None:
     """Bring a cluster back of which nothing is left."""
     name = wish.cluster.name
     with TerminalProgress() as progress:
-        plan = run(archive.plan_total_loss(lab, wish.cluster, progress, force=wish.force))
+        plan = run(archive.plan_total_loss(deployment, wish.cluster, progress, force=wish.force))
     if not dry_run:
         sure(f"restore {name} from its archive; this gives up {plan.discards}", yes=yes)
         with TerminalProgress() as progress:
-            run(archive.recover(lab, plan, progress))
+            run(archive.recover(deployment, plan, progress))
     _print_steps(context, name, plan.steps, dry_run=dry_run)
 
 
@@ -118,13 +120,13 @@ def cluster_start(
     yes: Annotated[bool, typer.Option("--yes", help="Don't ask, where newer data may be missing.")] = False,
 ) -> None:
     """Switch a cluster's machines on, start it on every node, and wait until it is healthy."""
-    with held_deployment(context) as lab:
-        chosen = lab.topology.cluster(cluster)
+    with held_deployment(context) as deployment:
+        chosen = deployment.topology.cluster(cluster)
         with TerminalProgress() as progress:
-            cold = run(up.plan_start(lab, chosen, progress))
+            cold = run(up.plan_start(deployment, chosen, progress))
         _agree(chosen, cold, yes=yes)
         with TerminalProgress() as progress:
-            run(up.start(lab, chosen, cold, progress))
+            run(up.start(deployment, chosen, cold, progress))
         _name_absent(chosen, cold)
     if settings(context).json:
         show_json({"cluster": cluster, "running": True})
@@ -133,9 +135,9 @@ def cluster_start(
 @cluster_app.command("stop")
 def cluster_stop(context: typer.Context, cluster: Annotated[str, typer.Argument(help="A cluster.")]) -> None:
     """Stop a cluster on every node, resources first; the machines stay on."""
-    with held_deployment(context) as lab:
-        chosen = lab.topology.cluster(cluster)
+    with held_deployment(context) as deployment:
+        chosen = deployment.topology.cluster(cluster)
         with TerminalProgress() as progress:
-            run(up.stop(lab, chosen, progress))
+            run(up.stop(deployment, chosen, progress))
     if settings(context).json:
         show_json({"cluster": cluster, "running": False})

@@ -64,10 +64,10 @@ def psql(
     ] = None,
 ) -> None:
     """Open psql on an instance's primary, as its superuser: [bold]tuchanka psql krogan2 -- -c 'select now()'[/]."""
-    lab = open_made(context)
-    cluster = lab.topology.cluster_with_instance(instance)
+    deployment = open_made(context)
+    cluster = deployment.topology.cluster_with_instance(instance)
     found = cluster.instance(instance)
-    node = lab.machine(run(primary_node(lab, cluster, found)))
+    node = deployment.machine(run(primary_node(deployment, cluster, found)))
     words = (arguments or [])[1:] if (arguments or [])[:1] == ["--"] else arguments or []
     there = [
         *AS_POSTGRES.split(),

@@ -17,7 +17,7 @@ import typer
 from tuchanka import logbook
 from tuchanka.cluster.contract.blueprint import profile_timeouts, read_timeouts, watchdog_s
 from tuchanka.cluster.deployment.causes import log_causes
-from tuchanka.cluster.deployment.folder import LabFolder, labs_root
+from tuchanka.cluster.deployment.folder import StateFolder, labs_root
 from tuchanka.cluster.deployment.hold import Hold
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.recorded import as_applied
@@ -25,7 +25,7 @@ from tuchanka.cluster.deployment.revision import read_stamp, refuse_newer
 from tuchanka.cluster.deployment.secrets import hide_secrets
 from tuchanka.cluster.deployment.servers import Servers, folder_of
 from tuchanka.cluster.deployment.shared_state import fetch_state, node_names, reach_like, server_of
-from tuchanka.errors import DeadlineExceeded, HostError, LabError, MachineError, TopologyError, TuchankaError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, HostError, MachineError, TopologyError, TuchankaError
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.paths import folders_of
 from tuchanka.manage.install.borrowed_files import borrow_missing
@@ -64,8 +64,8 @@ def lab_path(context: typer.Context) -> Path:
 def lab_paths(context: typer.Context) -> tuple[Path, ...]:
     """Return every path of the lab's state folder under which something of it may run; see ``folders_of``."""
     ours = settings(context)
-    if ours.lab is not None:
-        return folders_of(ours.lab)
+    if ours.deployment is not None:
+        return folders_of(ours.deployment)
     try:
         topology = _named(ours)
     except TopologyError:
@@ -81,7 +81,7 @@ def read_topology(context: typer.Context) -> tuple[Topology, str]:
     ours = settings(context)
     if ours.topology is not None:
         return _asked(context), ours.text or ""
-    folder = LabFolder(lab_path(context))
+    folder = StateFolder(lab_path(context))
     if folder.topology_file.exists():
         found = _of(folder)
         _warn(context, found)
@@ -103,7 +103,7 @@ def _asked(context: typer.Context) -> Topology:
 
 def is_built_from(context: typer.Context, topology: Topology) -> bool:
     """Say whether there is a lab, and it was built from this topology."""
-    folder = LabFolder(lab_path(context))
+    folder = StateFolder(lab_path(context))
     return folder.exists and folder.topology_file.exists() and not differences(built_from(folder), topology)
 
 
@@ -118,17 +118,17 @@ def _warn(context: typer.Context, topology: Topology) -> None:
         )
 
 
-def built_from(folder: LabFolder) -> Topology:
+def built_from(folder: StateFolder) -> Topology:
     """Return the topology that the lab was built from: its own copy of the file.
 
     Raises:
-        LabError: there is no lab.
+        DeploymentError: there is no lab.
     """
     folder.read_marker()
     return _of(folder)
 
 
-def _of(folder: LabFolder) -> Topology:
+def _of(folder: StateFolder) -> Topology:
     return as_applied(folder, _load(folder.topology_file, folder.topology_folder, existing=True))
 
 
@@ -149,14 +149,14 @@ def refuse_servers(ours: Globals, topology: Topology) -> None:
     """Go on only with a lab's topology.
 
     Raises:
-        LabError: it is one of servers.
+        DeploymentError: it is one of servers.
     """
     if topology.adopted:
         what = f"'{ours.command}' needs a lab: servers without a [network] are adopted, and only read"
-        raise LabError(what, where=topology.source, hint="docs/how-to/servers.md says what works there")
+        raise DeploymentError(what, where=topology.source, hint="docs/how-to/servers.md says what works there")
     if topology.on_servers:
         what = f"'{ours.command}' needs a lab, not servers"
-        raise LabError(what, where=topology.source, hint="docs/how-to/deploy.md says what works there")
+        raise DeploymentError(what, where=topology.source, hint="docs/how-to/deploy.md says what works there")
 
 
 def _load(path: Path | None, relative_to: Path | None = None, *, existing: bool = False) -> Topology:
@@ -186,7 +186,7 @@ def tell(failed: Sequence[TuchankaError]) -> None:
     if len(failed) == 1:
         raise failed[0]
     if failed:
-        raise LabError("; ".join(map(str, failed)))
+        raise DeploymentError("; ".join(map(str, failed)))
 
 
 def open_deployment(context: typer.Context) -> Lab | Servers:
@@ -212,7 +212,9 @@ def held_deployment(context: typer.Context) -> Iterator[Lab | Servers]:
 def _must_be_deployed(servers: Servers, wanted: Topology) -> Servers:
     """A cluster can be repaired also while a change waits, so the file only says where the servers are."""
     if not servers.is_deployed:
-        raise LabError("nothing is deployed on these servers", where=wanted.source, hint="'tuchanka apply' does that")
+        raise DeploymentError(
+            "nothing is deployed on these servers", where=wanted.source, hint="'tuchanka apply' does that"
+        )
     if differing := differences(servers.topology, replace(wanted, ssh=servers.topology.ssh)):
         sys.stderr.write(f"tuchanka: warning: {wanted.source} waits for 'apply': {in_short(differing)}\n")
     return servers
@@ -223,7 +225,7 @@ def open_servers(context: typer.Context, hold: Hold | None = None) -> Servers:
 
     Raises:
         MachineError: no node answers.
-        LabError: they are another deployment's.
+        DeploymentError: they are another deployment's.
     """
     wanted, _ = read_topology(context)
     if hold:
@@ -239,7 +241,7 @@ def open_servers(context: typer.Context, hold: Hold | None = None) -> Servers:
     kept = built_from(folder)
     if kept.name != wanted.name:
         what = f"these servers were deployed as {kept.name!r}"
-        raise LabError(what, where=f"{wanted.source}: name", hint="write that name, or name other servers")
+        raise DeploymentError(what, where=f"{wanted.source}: name", hint="write that name, or name other servers")
     servers = servers.at(reach_like(kept, wanted))
     if missing_files(servers.topology):
         run(borrow_missing(replace(servers, hold=None)))
@@ -279,21 +281,21 @@ def open_lab(context: typer.Context, *, make: bool = False) -> Lab:
     """Return the lab; with ``make`` a new one, if there is none.
 
     Raises:
-        LabError: there is no lab, or it was built from another topology.
+        DeploymentError: there is no lab, or it was built from another topology.
         TopologyError: the topology's provider can't do what it asks for.
         HostError: the user isn't root.
     """
     topology, text = read_topology(context)
     refuse_servers(settings(context), topology)
     need_root(topology.provider, "touching a lab's machines")
-    folder = LabFolder(lab_path(context))
+    folder = StateFolder(lab_path(context))
     registry.refuse_impossible(topology)
     if make:
         folder.found(text, topology.provider, settings(context).topology_folder, profile_timeouts(topology))
     kept = built_from(folder)
     differing = differences(kept, topology)
     if differing:
-        raise LabError(
+        raise DeploymentError(
             f"the lab was built from another topology: {in_short(differing)}",
             where=topology.source,
             hint="'tuchanka plan' shows what differs, 'tuchanka apply' changes it; or leave --topology out",
@@ -310,7 +312,7 @@ def open_lab(context: typer.Context, *, make: bool = False) -> Lab:
 def held_lab(context: typer.Context, *, make: bool = False) -> Iterator[Lab]:
     """Open the lab for one command alone, and end what a killed one left running in its machines."""
     need_root(read_topology(context)[0].provider, "touching a lab's machines")
-    folder = LabFolder(lab_path(context))
+    folder = StateFolder(lab_path(context))
     # A folder that is no lab's isn't even locked.
     if make:
         folder.must_be_a_lab()

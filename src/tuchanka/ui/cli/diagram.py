@@ -54,11 +54,11 @@ def diagram(
         typer.echo(svg(pictures[0]), nl=False)
 
 
-async def _seen(lab: Deployment, chosen: tuple[Cluster, ...]) -> list[Picture]:
-    states = await together(*(lab.stack_of(cluster).observe(lab, cluster) for cluster in chosen))
+async def _seen(deployment: Deployment, chosen: tuple[Cluster, ...]) -> list[Picture]:
+    states = await together(*(deployment.stack_of(cluster).observe(deployment, cluster) for cluster in chosen))
     when = f"{datetime.now():%Y-%m-%d %H:%M:%S}"  # noqa: DTZ005 - local
     return [
-        seen(lab.topology, cluster, state, problems(state, cluster), when=when)
+        seen(deployment.topology, cluster, state, problems(state, cluster), when=when)
         for cluster, state in zip(chosen, states, strict=True)
     ]
 

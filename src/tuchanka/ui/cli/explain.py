@@ -85,24 +85,26 @@ def moment_of(text: str, now: float) -> float:
         raise InputError(f"{text!r} is not a time", where="--since", hint=hint) from None
 
 
-async def _find_losses(lab: Deployment, instance: str, since: float) -> list[Loss]:
-    cluster = lab.topology.cluster_with_instance(instance)
+async def _find_losses(deployment: Deployment, instance: str, since: float) -> list[Loss]:
+    cluster = deployment.topology.cluster_with_instance(instance)
     return await find_losses(
-        lab, await lab.stack_of(cluster).observe(lab, cluster), cluster.instance(instance), since
+        deployment, await deployment.stack_of(cluster).observe(deployment, cluster), cluster.instance(instance), since
     )
 
 
 def _explain_failovers(context: typer.Context, since: float) -> None:
-    lab = open_deployment(context)
-    clusters = made_clusters(lab, lab.topology.clusters)
+    deployment = open_deployment(context)
+    clusters = made_clusters(deployment, deployment.topology.clusters)
     data = []
-    for failovers, failed in run_to_end(together(*(read_failovers(lab, cluster, since) for cluster in clusters))):
+    for failovers, failed in run_to_end(
+        together(*(read_failovers(deployment, cluster, since) for cluster in clusters))
+    ):
         for error in failed:
             typer.echo(f"tuchanka: warning: a journal is missing: {error}", err=True)
         for instance, points in failovers.items():
             began = min((entry.t for entry in points.values()), default=None)
             told = _failover_story(instance, points, began or 0.0)
-            losses = run_to_end(_find_losses(lab, instance, began or since))
+            losses = run_to_end(_find_losses(deployment, instance, began or since))
             data.append({"instance": instance, "began": began, **asdict(told), "lost": [*map(asdict, losses)]})
             if not settings(context).json:
                 when = f"{datetime.fromtimestamp(began or since, UTC):%Y-%m-%d %H:%M:%S} UTC"

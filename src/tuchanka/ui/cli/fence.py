@@ -29,18 +29,18 @@ def fence(
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
 ) -> None:
     """Fence a node through Pacemaker, or try its device: [bold]tuchanka fence tuchanka2a --dry-run[/]."""
-    with held_deployment(context) as lab:
-        lab.topology.cluster_of(node)
-        holds = _try(context, lab, node) if dry_run else _fence(context, lab, node, yes=yes)
+    with held_deployment(context) as deployment:
+        deployment.topology.cluster_of(node)
+        holds = _try(context, deployment, node) if dry_run else _fence(context, deployment, node, yes=yes)
     if not holds:
         raise typer.Exit(1)
 
 
-def _try(context: typer.Context, lab: Deployment, node: str) -> bool:
+def _try(context: typer.Context, deployment: Deployment, node: str) -> bool:
     """Ask the device, and say whether at least one node reaches it and each is told what is true."""
-    cluster = lab.topology.cluster_of(node)
+    cluster = deployment.topology.cluster_of(node)
     with TerminalProgress() as progress:
-        test = run(fencing.try_device(lab, cluster, node, progress))
+        test = run(fencing.try_device(deployment, cluster, node, progress))
     agent, answers, true, told, holds = test.agent, test.answers, test.true, test.states, test.holds
     if settings(context).json:
         show_json({"node": node, "true": true, "holds": holds, "asked": [asdict(answer) for answer in answers]})
@@ -60,13 +60,13 @@ def _table(answers: tuple[DeviceAnswer, ...], true: str) -> Table:
     return table
 
 
-def _fence(context: typer.Context, lab: Deployment, node: str, *, yes: bool) -> bool:
+def _fence(context: typer.Context, deployment: Deployment, node: str, *, yes: bool) -> bool:
     """Fence the node, and say whether it was off or reset for certain."""
-    cluster = lab.topology.cluster_of(node)
-    plan = run(fencing.plan_fencing(lab, cluster, node))
-    sure(f"fence {node}{_cost(lab, plan.primaries, node)}", yes=yes)
+    cluster = deployment.topology.cluster_of(node)
+    plan = run(fencing.plan_fencing(deployment, cluster, node))
+    sure(f"fence {node}{_cost(deployment, plan.primaries, node)}", yes=yes)
     with TerminalProgress() as progress:
-        seen, stopped = run(fencing.fence(lab, cluster, node, plan, progress))
+        seen, stopped = run(fencing.fence(deployment, cluster, node, plan, progress))
     if settings(context).json:
         show_json({"node": node, "by": plan.by, "stopped": stopped, "fencing": _as_data(seen)})
     else:
@@ -75,11 +75,11 @@ def _fence(context: typer.Context, lab: Deployment, node: str, *, yes: bool) -> 
     return stopped is None or bool(stopped)
 
 
-def _cost(lab: Deployment, primaries: tuple[str, ...], node: str) -> str:
+def _cost(deployment: Deployment, primaries: tuple[str, ...], node: str) -> str:
     if not primaries:
         return ""
-    cluster = lab.topology.cluster_of(node)
-    predicted = lab.stack_of(cluster).predict(lab.topology, cluster, "failover")
+    cluster = deployment.topology.cluster_of(node)
+    predicted = deployment.stack_of(cluster).predict(deployment.topology, cluster, "failover")
     about = f", a write outage of about {predicted.seconds:.0f} s" if predicted else ""
     return f", which has the primary of {', '.join(primaries)}{about}"
 

@@ -23,8 +23,8 @@ def forget(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list it.")] = False,
 ) -> None:
     """Delete the data that [bold]apply[/] has kept aside, and a lab's machines that have left."""
-    with held_deployment(context) as lab:
-        found = run(kept.find(lab))
+    with held_deployment(context) as deployment:
+        found = run(kept.find(deployment))
         if settings(context).json:
             copies = [{"machine": one.machine, "folder": one.folder, "bytes": one.size_bytes} for one in found.copies]
             show_json({"copies": copies, "machines": found.machines, "not_asked": [*map(str, found.silent)]})
@@ -37,4 +37,4 @@ def forget(
             if found.copies or found.machines:
                 sure("delete that for good", yes=yes)
             with TerminalProgress() as progress:
-                run(kept.delete(lab, found, progress))
+                run(kept.delete(deployment, found, progress))

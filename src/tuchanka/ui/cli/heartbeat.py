@@ -25,7 +25,7 @@ from tuchanka.ui.tui.heartbeat import Beats, heartbeat_view
 REDRAW_S = 0.25
 
 
-async def watch_heartbeat(lab: Deployment, config: Config, count: Callable[[Event], None]) -> None:
+async def watch_heartbeat(deployment: Deployment, config: Config, count: Callable[[Event], None]) -> None:
     """Record until the config's duration is over; ``count`` gets every event, too."""
     beats = Beats(config)
     console = Console()
@@ -36,7 +36,7 @@ async def watch_heartbeat(lab: Deployment, config: Config, count: Callable[[Even
 
     # Drawn by us, not by Live's own thread, which would read figures that are just being changed.
     with Live(console=console, auto_refresh=False, vertical_overflow="ellipsis") as live:
-        async with recording(lab, config, take) as ended:
+        async with recording(deployment, config, take) as ended:
             while not ended.done():
                 live.update(heartbeat_view(beats, width=console.width), refresh=True)
                 with contextlib.suppress(TimeoutError):
@@ -92,21 +92,21 @@ def heartbeat(
 ) -> None:
     """Write and read through the VIPs and show the answers; --json prints every event."""
     duration_s = None if duration is None else seconds_of(duration)
-    lab = open_made(context)
-    every = [instance.name for cluster in lab.topology.clusters for instance in cluster.instances]
+    deployment = open_made(context)
+    every = [instance.name for cluster in deployment.topology.clusters for instance in cluster.instances]
     names = list(dict.fromkeys(instances or every))
-    pairs = [(lab.topology.cluster_with_instance(name), name) for name in names]
-    config = configure(lab, [(c, c.instance(name)) for c, name in pairs], rate=rate, duration_s=duration_s)
+    pairs = [(deployment.topology.cluster_with_instance(name), name) for name in names]
+    config = configure(deployment, [(c, c.instance(name)) for c, name in pairs], rate=rate, duration_s=duration_s)
     tally = _Tally(names)
 
     async def record() -> None:
         sink = (lambda event: typer.echo(to_json(event))) if settings(context).json else tally.feed
-        async with recording(lab, config, sink) as ended:
+        async with recording(deployment, config, sink) as ended:
             await ended
 
     live = sys.stdout.isatty() and not settings(context).json
     try:
-        run(watch_heartbeat(lab, config, tally.count) if live else record())
+        run(watch_heartbeat(deployment, config, tally.count) if live else record())
     except KeyboardInterrupt:
         if duration is not None:
             raise

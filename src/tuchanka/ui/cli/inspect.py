@@ -13,7 +13,7 @@ from rich.text import Text
 
 from tuchanka import __version__
 from tuchanka.cluster.contract.blueprint import blueprint_of, clusters_by_stack
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.recorded import with_recorded_factors
 from tuchanka.errors import Finding, InputError, TopologyError
 from tuchanka.machines.doctor import console as doctor_console
@@ -38,7 +38,7 @@ from tuchanka.ui.cli.output import show, show_json, write_files
 def timing(context: typer.Context) -> None:
     """Print every timeout, the rules they keep, and the reactions to faults that follow from them."""
     read = with_recorded_factors(read_topology(context)[0])
-    folder = LabFolder(lab_path(context))
+    folder = StateFolder(lab_path(context))
     if settings(context).topology is None and folder.exists and folder.profile_was is None:
         sys.stderr.write(
             f"tuchanka: warning: {folder.path}: an earlier version made the lab, maybe with other timeouts than "
@@ -194,7 +194,7 @@ def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tup
 
 def _differ(context: typer.Context, read: Topology) -> None:
     """Print a line for every key that differs from the lab's copy; exit status 1 if one does."""
-    lines = differences(built_from(LabFolder(lab_path(context))), read)
+    lines = differences(built_from(StateFolder(lab_path(context))), read)
     if settings(context).json:
         show_json(lines)
     else:

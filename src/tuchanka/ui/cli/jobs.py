@@ -10,7 +10,7 @@ from rich.text import Text
 
 from tuchanka.cluster.contract.stack import primary_node
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.postgres.jobs import JobStatus
 from tuchanka.postgres.jobs import jobs as look
 from tuchanka.services.extensions import CRON
@@ -31,12 +31,12 @@ def jobs(
     instance: Annotated[str | None, typer.Argument(help="An instance.", show_default="all with pg_cron")] = None,
 ) -> None:
     """Show the jobs of the last 24 hours; exit status 1 if one failed, or was due and did not run."""
-    lab = open_made(context)
-    chosen = _chosen(lab, instance)
+    deployment = open_made(context)
+    chosen = _chosen(deployment, instance)
 
     async def one(cluster: Cluster, kept: Instance) -> tuple[JobStatus, ...]:
-        primary = lab.machine(await primary_node(lab, cluster, kept))
-        return await look(primary, kept.port, kept.name, ZoneInfo(lab.topology.timezone))
+        primary = deployment.machine(await primary_node(deployment, cluster, kept))
+        return await look(primary, kept.port, kept.name, ZoneInfo(deployment.topology.timezone))
 
     answers, failed = run(apart(*(one(*which) for which in chosen)))
     found = [job for answer in answers for job in answer]
@@ -49,8 +49,8 @@ def jobs(
         raise typer.Exit(1)
 
 
-def _chosen(lab: Deployment, name: str | None) -> list[tuple[Cluster, Instance]]:
-    clusters = lab.topology.clusters if name is None else (lab.topology.cluster_with_instance(name),)
+def _chosen(deployment: Deployment, name: str | None) -> list[tuple[Cluster, Instance]]:
+    clusters = deployment.topology.clusters if name is None else (deployment.topology.cluster_with_instance(name),)
     every = [
         (cluster, one)
         for cluster in clusters
@@ -58,8 +58,10 @@ def _chosen(lab: Deployment, name: str | None) -> list[tuple[Cluster, Instance]]
         if CRON in one.extensions and name in {None, one.name}
     ]
     if not every:
-        raise LabError("has no pg_cron", where=name or lab.topology.source, hint='write extensions = ["pg_cron"]')
-    return [(cluster, one) for cluster, one in every if any(lab.made(node.name) for node in cluster.nodes)]
+        raise DeploymentError(
+            "has no pg_cron", where=name or deployment.topology.source, hint='write extensions = ["pg_cron"]'
+        )
+    return [(cluster, one) for cluster, one in every if any(deployment.made(node.name) for node in cluster.nodes)]
 
 
 def _show(found: list[JobStatus]) -> None:

@@ -9,10 +9,10 @@ from typing import Annotated, Any, Literal
 import typer
 
 from tuchanka.cluster.contract.blueprint import watchdog_s, with_topology
-from tuchanka.cluster.deployment.folder import STAGES, LabFolder, recall_topology, topology_at
+from tuchanka.cluster.deployment.folder import STAGES, StateFolder, recall_topology, topology_at
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import HostError, InputError, LabError
+from tuchanka.errors import DeploymentError, HostError, InputError
 from tuchanka.machines.base import Machine
 from tuchanka.machines.doctor import require_host
 from tuchanka.machines.providers import images, registry
@@ -188,7 +188,7 @@ def _lab_at(lab: Lab, snapshot: str) -> tuple[Lab, list[str]]:
     """Return the lab with the machines that it had at a snapshot, and those that have come since.
 
     Raises:
-        LabError: one that has left since is gone for good.
+        DeploymentError: one that has left since is gone for good.
     """
     topology = topology_at(lab.folder, snapshot)
     now, had = ({machine.name for machine in one.machines} for one in (lab.topology, topology or lab.topology))
@@ -196,7 +196,7 @@ def _lab_at(lab: Lab, snapshot: str) -> tuple[Lab, list[str]]:
         return lab, []
     for name in sorted(had - now):
         if topology.is_node(name) and not lab.made(name) and snapshot not in STAGES:
-            raise LabError(
+            raise DeploymentError(
                 f"{name} was forgotten since {snapshot!r}", where=str(lab.path), hint="go back to a later one"
             )
     return with_topology(lab, topology), sorted(name for name in now - had if lab.made(name))
@@ -217,7 +217,7 @@ def destroy(
 ) -> None:
     """Delete the lab: its machines, network, processes and folder. Images and reports stay."""
     known_as = lab_paths(context)
-    folder = LabFolder(known_as[0].resolve())
+    folder = StateFolder(known_as[0].resolve())
     need_root(folder.provider if folder.exists else read_topology(context)[0].provider, "destroying a lab")
     folder.must_be_a_lab()
     if not folder.path.exists() and not any(LabPaths(path).run.exists() for path in known_as):

@@ -40,9 +40,12 @@ def add_to(app: typer.Typer) -> None:
 
 
 def _watch(context: typer.Context, clusters: list[str] | None) -> ClusterWatch:
-    lab = open_deployment(context)
+    deployment = open_deployment(context)
     return ClusterWatch(
-        lab, choose(lab.topology, clusters) if clusters else made_clusters(lab, lab.topology.clusters)
+        deployment,
+        choose(deployment.topology, clusters)
+        if clusters
+        else made_clusters(deployment, deployment.topology.clusters),
     )
 
 
@@ -54,23 +57,23 @@ async def _figures(watching: ClusterWatch, *, once: bool = True) -> tuple[Figure
     try:
         seen = await (watching.look() if once else watching.look_twice())
         states = tuple(zip(watching.chosen, seen.states, strict=True))
-        return figures_of(states, seen.found, await stuck_jobs(watching.lab, states))
+        return figures_of(states, seen.found, await stuck_jobs(watching.deployment, states))
     except UNREADABLE as error:
         if len(watching.chosen) == 1:
             name = watching.chosen[0].name
             typer.echo(f"{name} can't be read: {str(error) or type(error).__name__}", err=True)
             return figures_of((), {}, {}, unread=[name])
-    each = [await _figures(ClusterWatch(watching.lab, (cluster,)), once=once) for cluster in watching.chosen]
+    each = [await _figures(ClusterWatch(watching.deployment, (cluster,)), once=once) for cluster in watching.chosen]
     return tuple(chain.from_iterable(each))
 
 
-async def stuck_jobs(lab: Deployment, seen: Iterable[tuple[Cluster, ClusterState]]) -> dict[str, int]:
+async def stuck_jobs(deployment: Deployment, seen: Iterable[tuple[Cluster, ClusterState]]) -> dict[str, int]:
     """Return instance → how many of its jobs are stuck, where there are jobs and a primary that knows of them."""
 
     async def one(instance: Instance, primary: str) -> tuple[str, int] | None:
-        zone = ZoneInfo(lab.topology.timezone)
+        zone = ZoneInfo(deployment.topology.timezone)
         try:
-            told = await jobs(lab.machine(primary), instance.port, instance.name, zone, timeout=JOBS_S)
+            told = await jobs(deployment.machine(primary), instance.port, instance.name, zone, timeout=JOBS_S)
         except (MachineError, DeadlineExceeded) as error:
             # Of a server that is lost the other figures tell.
             failed = isinstance(error, CommandFailed) and error.status != NOT_CONNECTED

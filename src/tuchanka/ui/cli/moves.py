@@ -9,9 +9,9 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import LabBusy
+from tuchanka.errors import DeploymentBusy
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.hand_over import Difference
@@ -51,8 +51,8 @@ def move_plan(
     context: typer.Context, what: What, to: Annotated[str, typer.Option(help="The instance that gets it.")]
 ) -> None:
     """Show what a move does, and what stands in its way: [bold]tuchanka move plan krogan2.shop --to krogan4[/]."""
-    lab = open_made(context)
-    asked = run(find_request(lab, what, to))
+    deployment = open_made(context)
+    asked = run(find_request(deployment, what, to))
     points = run(examine(asked))
     if settings(context).json:
         show_json([asdict(point) for point in points])
@@ -87,10 +87,10 @@ def _held_in_turn(context: typer.Context) -> Iterator[Deployment]:
             try:
                 held = stack.enter_context(held_deployment(context))
                 break
-            except LabBusy as busy:
+            except DeploymentBusy as busy:
                 if COPYING not in busy.what or read_topology(context)[0].on_servers:
                     raise
-                free = truth(LabFolder(lab_path(context)).free)
+                free = truth(StateFolder(lab_path(context)).free)
                 with TerminalProgress() as progress, progress.step("wait", busy.what):
                     run(wait_until(free, deadline_s=PATIENCE_S, interval_s=1.0, what="the end of another copy"))
         yield held
@@ -99,8 +99,8 @@ def _held_in_turn(context: typer.Context) -> Iterator[Deployment]:
 @move_app.command("status")
 def move_status(context: typer.Context) -> None:
     """Show the moves that are under way; exit status 1 if a copy has to start again."""
-    lab = open_made(context)
-    seen = [run(engine.standing(lab, move)) for move in record.read_all(lab.path)]
+    deployment = open_made(context)
+    seen = [run(engine.standing(deployment, move)) for move in record.read_all(deployment.path)]
     if settings(context).json:
         show_json([asdict(standing) for standing in seen])
     elif not seen:
@@ -153,8 +153,8 @@ def move_back(context: typer.Context, what: What, budget: Budget = 2.0) -> None:
 
 
 def _hand(context: typer.Context, what: str, budget: float, *, back: bool, take_vip: bool = False) -> None:
-    with held_deployment(context) as lab, TerminalProgress() as progress:
-        done = run(moving.cut_over(lab, what, budget, progress, back=back, take_vip=take_vip))
+    with held_deployment(context) as deployment, TerminalProgress() as progress:
+        done = run(moving.cut_over(deployment, what, budget, progress, back=back, take_vip=take_vip))
     if done.handed is None:
         _print(context, done.move, f"{what}: nothing to do, {done.move.serving} serves")
     else:
@@ -188,9 +188,9 @@ def show_comparison(rows: int, differences: Sequence[Difference]) -> None:
 def move_finish(context: typer.Context, what: What, yes: Yes = False) -> None:
     """End the move, and remove the copy that does not serve: [bold]tuchanka move finish krogan2.shop[/]."""
     with held_deployment(context) as held, TerminalProgress() as progress:
-        lab, move = run(moving.settle(held, record.find(held.path, what), progress))
+        deployment, move = run(moving.settle(held, record.find(held.path, what), progress))
         sure(f"remove {', '.join(move.databases)} from {move.following}; {move.serving} serves on", yes=yes)
-        run(moving.finish(lab, move, progress))
+        run(moving.finish(deployment, move, progress))
     _print(context, move, f"{what}: {move.serving} has it alone")
 
 

@@ -29,10 +29,10 @@ def switchover(
     to: Annotated[str | None, typer.Option(help="The new primary's node.", show_default="the best standby")] = None,
 ) -> None:
     """Move an instance's primary to a standby and measure the write outage: [bold]tuchanka switchover krogan2[/]."""
-    with held_deployment(context) as lab:
-        cluster = lab.topology.cluster_with_instance(instance)
+    with held_deployment(context) as deployment:
+        cluster = deployment.topology.cluster_with_instance(instance)
         with TerminalProgress() as progress:
-            done = run(switch_over(lab, cluster, cluster.instance(instance), progress, to=to))
+            done = run(switch_over(deployment, cluster, cluster.instance(instance), progress, to=to))
         switch, gap = done.result, done.gap
         if settings(context).json:
             show_json(
@@ -50,7 +50,7 @@ def switchover(
             show(f"{instance}: {switch.source} → {switch.target}, {words(gap) if gap else 'not measured'}")
         # What was measured is told before, for the old primary may not come back.
         with TerminalProgress() as progress:
-            run(wait_healthy(lab, cluster, progress))
+            run(wait_healthy(deployment, cluster, progress))
         # The service came back, or this would not be reached; what is lost, is a finding.
         if gap is not None and gap.lost:
             raise typer.Exit(1)
@@ -67,10 +67,10 @@ def words(gap: Gap) -> str:
 
 def standby(context: typer.Context, node: Node) -> None:
     """Move everything off a node, and wait until that is done: [bold]tuchanka standby tuchanka2a[/]."""
-    with held_deployment(context) as lab:
-        cluster = lab.topology.cluster_of(node)
+    with held_deployment(context) as deployment:
+        cluster = deployment.topology.cluster_of(node)
         with TerminalProgress() as progress:
-            state = run(put_in_standby(lab, cluster, node, progress))
+            state = run(put_in_standby(deployment, cluster, node, progress))
     primaries = {instance.name: instance.primary for instance in state.instances}
     if settings(context).json:
         show_json({"node": node, "standby": True, "primaries": primaries})
@@ -81,10 +81,10 @@ def standby(context: typer.Context, node: Node) -> None:
 
 def unstandby(context: typer.Context, node: Node) -> None:
     """End a node's standby, and wait until it is back: [bold]tuchanka unstandby tuchanka2a[/]."""
-    with held_deployment(context) as lab:
-        cluster = lab.topology.cluster_of(node)
+    with held_deployment(context) as deployment:
+        cluster = deployment.topology.cluster_of(node)
         with TerminalProgress() as progress:
-            state = run(take_out_of_standby(lab, cluster, node, progress))
+            state = run(take_out_of_standby(deployment, cluster, node, progress))
     if settings(context).json:
         show_json(
             {
@@ -103,10 +103,10 @@ def maintenance(
     cluster: Annotated[str, typer.Argument(help="A cluster.")],
 ) -> None:
     """Switch a cluster's maintenance mode on or off: [bold]tuchanka maintenance on tuchanka2[/]."""
-    with held_deployment(context) as lab:
-        chosen = lab.topology.cluster(cluster)
+    with held_deployment(context) as deployment:
+        chosen = deployment.topology.cluster(cluster)
         with TerminalProgress() as progress:
-            run(set_maintenance(lab, chosen, mode, progress))
+            run(set_maintenance(deployment, chosen, mode, progress))
     if settings(context).json:
         show_json({"cluster": cluster, "maintenance": mode == "on"})
     elif mode == "on":

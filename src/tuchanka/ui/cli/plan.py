@@ -7,8 +7,8 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
-from tuchanka.cluster.deployment.folder import LabFolder
-from tuchanka.errors import LabError
+from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply import words
 from tuchanka.manage.apply.adopted import plan_adopted
 from tuchanka.manage.apply.changes import read_changes, successor, unfinished_topologies
@@ -67,7 +67,7 @@ def plan(
     steps: tuple[Step, ...] = ()
     try:
         steps, refusal = decide(found, lab.topology, topology, unfinished_topologies(lab), prune=True).steps, ""
-    except LabError as error:
+    except DeploymentError as error:
         refusal = str(error)
     _report(context, found, topology, steps, refusal)
 
@@ -89,7 +89,7 @@ def turn_to_deployment(context: typer.Context, topology: Topology) -> None:
     """Go on as without ``--topology``: the lab opens as it was last applied, also for commands that hints suggest.
 
     Raises:
-        LabError: there is no lab.
+        DeploymentError: there is no lab.
         TopologyError: the topology is a new one, and ``check`` finds an error.
     """
     if topology.on_servers:  # the file is the only way to them
@@ -98,10 +98,10 @@ def turn_to_deployment(context: typer.Context, topology: Topology) -> None:
         return
     ours, path = settings(context), lab_path(context)
     need_root(topology.provider, "touching a lab's machines")
-    if differences(built_from(LabFolder(path)), topology):
+    if differences(built_from(StateFolder(path)), topology):
         refuse_errors(topology, existing=False)
     if ours.topology is not None:
-        ours.lab, ours.topology, ours.text = path, None, None
+        ours.deployment, ours.topology, ours.text = path, None, None
 
 
 def plan_data(found: Plan, steps: tuple[Step, ...], topology: Topology) -> dict[str, Any]:
@@ -152,7 +152,7 @@ def _show_log(context: typer.Context) -> None:
     if topology.on_servers:
         changes = [] if topology.adopted else read_changes(open_servers(context).path)
     else:
-        folder = LabFolder(lab_path(context))
+        folder = StateFolder(lab_path(context))
         folder.read_marker()
         changes = read_changes(folder.path)
     if settings(context).json:

@@ -7,7 +7,7 @@ import typer
 
 from tuchanka.cluster.contract.stack import primary_node
 from tuchanka.cluster.deployment import secrets
-from tuchanka.errors import InputError, LabError
+from tuchanka.errors import DeploymentError, InputError
 from tuchanka.files import write_atomically
 from tuchanka.postgres.accounts.sync import DRY_RUN, YES
 from tuchanka.services.accounts.names import ROLES_PROGRAM
@@ -34,11 +34,13 @@ def sync(
     yes: Annotated[bool, typer.Option("--yes", help="Go on even if many people lose their login at once.")] = False,
 ) -> None:
     """Synchronise an instance's roles with the directory: [bold]tuchanka roles sync krogan2 --dry-run[/]."""
-    lab = open_made(context)
-    cluster = lab.topology.cluster_with_instance(instance)
-    if not lab.topology.accounts.directory:
-        raise LabError("there is no directory", where=lab.topology.source, hint="see docs/how-to/accounts.md")
-    primary = lab.machine(run(primary_node(lab, cluster, cluster.instance(instance))))
+    deployment = open_made(context)
+    cluster = deployment.topology.cluster_with_instance(instance)
+    if not deployment.topology.accounts.directory:
+        raise DeploymentError(
+            "there is no directory", where=deployment.topology.source, hint="see docs/how-to/accounts.md"
+        )
+    primary = deployment.machine(run(primary_node(deployment, cluster, cluster.instance(instance))))
     command = [
         "python3",
         "-I",
@@ -55,7 +57,7 @@ def sync(
     else:
         show("\n".join(lines) or ("" if done.status else "every role is as the directory wants it"))
     if done.status:
-        raise LabError(done.stderr.strip() or f"ended with status {done.status}", where=primary.name)
+        raise DeploymentError(done.stderr.strip() or f"ended with status {done.status}", where=primary.name)
 
 
 @commands.command()
@@ -67,8 +69,8 @@ def certificate(
     """Write the certificate and the key with which a service logs in: [bold]tuchanka roles certificate app[/]."""
     if not ROLE.fullmatch(role):
         raise InputError("isn't a role", where=repr(role), hint="write lower-case letters, digits and underscores")
-    lab = open_made(context)
-    made, key = secrets.role_certificate(lab.folder, lab.topology, role)
+    deployment = open_made(context)
+    made, key = secrets.role_certificate(deployment.folder, deployment.topology, role)
     try:
         write_atomically(into / f"{role}.key", key, mode=0o600)
         write_atomically(into / f"{role}.pem", made)

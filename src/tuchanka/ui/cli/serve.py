@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from tuchanka.cluster.deployment.folder import LabFolder
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import HostError, InputError
 from tuchanka.machines.providers import registry
@@ -83,21 +83,21 @@ def serve(
         asyncio.run(server.serve(page, listener, place, token, certificate, key, tell))
 
 
-def _deployment(context: typer.Context, names: list[str] | None) -> tuple[LabFolder, Callable[[], Opened]]:
+def _deployment(context: typer.Context, names: list[str] | None) -> tuple[StateFolder, Callable[[], Opened]]:
     """Return the state folder, and what opens the deployment; a lab need not be there yet."""
     topology, _ = read_topology(context)
     chosen = choose(topology, names)
     if topology.on_servers:
         servers = open_deployment(context)
         servers.machines_of(chosen)  # without ssh or its configuration there is nothing to wait for
-        return LabFolder(servers.path), lambda: (servers, chosen, 1.0)
-    folder = LabFolder(lab_path(context))
+        return StateFolder(servers.path), lambda: (servers, chosen, 1.0)
+    folder = StateFolder(lab_path(context))
     if folder.exists:
         open_lab(context)  # where that needs root, sudo is asked now
     return folder, partial(_open, context, folder, names)
 
 
-def _open(context: typer.Context, folder: LabFolder, names: list[str] | None) -> Opened:
+def _open(context: typer.Context, folder: StateFolder, names: list[str] | None) -> Opened:
     """Return what is in the folder now, the clusters to watch, and the machines' pace."""
     folder.read_marker()
     if os.geteuid() != 0 and registry.needs_root(folder.provider):

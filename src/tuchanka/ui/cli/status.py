@@ -46,9 +46,9 @@ class ClusterWatch:
     ``say`` words the reasons why something isn't as it should be.
     """
 
-    def __init__(self, lab: Deployment, chosen: tuple[Cluster, ...], say: Callable[[str], str] = str) -> None:
-        self.lab, self.chosen, self.say = lab, chosen, say
-        self.here: Callable[[str], str] = by_hand if lab.topology.adopted else str
+    def __init__(self, deployment: Deployment, chosen: tuple[Cluster, ...], say: Callable[[str], str] = str) -> None:
+        self.deployment, self.chosen, self.say = deployment, chosen, say
+        self.here: Callable[[str], str] = by_hand if deployment.topology.adopted else str
         self._problems: dict[str, tuple[str, ...]] = {}
         self._services: tuple[MachineHealth, ...] = ()
         self._looked = -math.inf
@@ -58,12 +58,14 @@ class ClusterWatch:
     async def look(self) -> Seen:
         """Return what there is to see now, and why it isn't as it should be."""
         thorough = time.monotonic() - self._looked >= THOROUGH_S
-        looks = together(*(self.lab.stack_of(one).observe(self.lab, one, thorough=thorough) for one in self.chosen))
+        looks = together(
+            *(self.deployment.stack_of(one).observe(self.deployment, one, thorough=thorough) for one in self.chosen)
+        )
         if thorough:
-            names = [name for cluster in self.chosen for name in service_health.around(self.lab, cluster)]
-            states, self._problems = await both(looks, service_health.problems(self.lab, names))
-            states = await together(*map(partial(with_losses, self.lab), self.chosen, states))
-            self._services = await service_health.machines(self.lab, self._problems)
+            names = [name for cluster in self.chosen for name in service_health.around(self.deployment, cluster)]
+            states, self._problems = await both(looks, service_health.problems(self.deployment, names))
+            states = await together(*map(partial(with_losses, self.deployment), self.chosen, states))
+            self._services = await service_health.machines(self.deployment, self._problems)
             self._states = {state.name: state for state in states}
             self._looked = time.monotonic()
         else:
@@ -71,7 +73,7 @@ class ClusterWatch:
         self.reasons = {
             cluster.name: (
                 *(self.say(self.here(line)) for line in problems(state, cluster)),
-                *(line for name in service_health.around(self.lab, cluster) for line in self._problems[name]),
+                *(line for name in service_health.around(self.deployment, cluster) for line in self._problems[name]),
             )
             for cluster, state in zip(self.chosen, states, strict=True)
         }
@@ -88,20 +90,22 @@ class ClusterWatch:
         return seen
 
 
-def made_clusters(lab: Deployment, chosen: tuple[Cluster, ...]) -> tuple[Cluster, ...]:
+def made_clusters(deployment: Deployment, chosen: tuple[Cluster, ...]) -> tuple[Cluster, ...]:
     """Leave out the clusters of which nothing is made, unless that leaves none."""
-    if not isinstance(lab, Lab):
+    if not isinstance(deployment, Lab):
         return chosen
-    made = tuple(c for c in chosen if any(lab.made(node.name) for node in c.nodes))
+    made = tuple(c for c in chosen if any(deployment.made(node.name) for node in c.nodes))
     return made or chosen
 
 
 def status(context: typer.Context, clusters: Clusters = None) -> None:
     """Show the live clusters, and whether they are healthy or why not; exit status 1 if one isn't."""
-    lab = open_deployment(context)
-    chosen = choose(lab.topology, clusters) if clusters else made_clusters(lab, lab.topology.clusters)
+    deployment = open_deployment(context)
+    chosen = (
+        choose(deployment.topology, clusters) if clusters else made_clusters(deployment, deployment.topology.clusters)
+    )
     ours = settings(context)
-    watching = ClusterWatch(lab, chosen, str if ours.json else partial(worded, ours))
+    watching = ClusterWatch(deployment, chosen, str if ours.json else partial(worded, ours))
     seen = run(watching.look_twice())
     if ours.json:
         services = [asdict(machine) for machine in seen.services]
@@ -139,10 +143,12 @@ def status(context: typer.Context, clusters: Clusters = None) -> None:
 
 def mon(context: typer.Context, clusters: Clusters = None) -> None:
     """Watch the clusters live, and what changes; without a terminal, or with --json, a line for each change."""
-    lab = open_deployment(context)
-    chosen = choose(lab.topology, clusters) if clusters else made_clusters(lab, lab.topology.clusters)
+    deployment = open_deployment(context)
+    chosen = (
+        choose(deployment.topology, clusters) if clusters else made_clusters(deployment, deployment.topology.clusters)
+    )
     ours = settings(context)
-    watching = ClusterWatch(lab, chosen, str if ours.json else partial(worded, ours))
+    watching = ClusterWatch(deployment, chosen, str if ours.json else partial(worded, ours))
     watch(watching.look, [cluster.name for cluster in chosen], as_json=ours.json)
 
 

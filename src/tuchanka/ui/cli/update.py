@@ -32,20 +32,20 @@ def update(
     witness: Annotated[bool, typer.Option("--witness", help="Update the witness, too, as the last one.")] = False,
 ) -> None:
     """Upgrade the packages of a cluster, node by node, the primary last: [bold]tuchanka update tuchanka2[/]."""
-    with held_deployment(context) as lab, TerminalProgress() as progress:
-        chosen = lab.topology.cluster(cluster)
-        voters = [lab.topology.witness.name] if chosen.witness and lab.topology.witness else []
+    with held_deployment(context) as deployment, TerminalProgress() as progress:
+        chosen = deployment.topology.cluster(cluster)
+        voters = [deployment.topology.witness.name] if chosen.witness and deployment.topology.witness else []
         included, skipped = (voters, []) if witness else ([], voters)
         gaps: dict[str, Gap] = {}
-        nodes = run(rolling_update.plan_update(lab, chosen, progress, reboot=reboot))
-        due = run(rolling_update.find_reboots_due(lab, included)) if reboot else []
-        others = {name: run(rolling_update.plan_witness(lab, name, progress)) for name in included}
+        nodes = run(rolling_update.plan_update(deployment, chosen, progress, reboot=reboot))
+        due = run(rolling_update.find_reboots_due(deployment, included)) if reboot else []
+        others = {name: run(rolling_update.plan_witness(deployment, name, progress)) for name in included}
         others = {name: changes for name, changes in others.items() if changes or name in due}
         if nodes and not dry_run:
-            gaps = run(rolling_update.update(lab, chosen, nodes, progress, reboot=reboot))
+            gaps = run(rolling_update.update(deployment, chosen, nodes, progress, reboot=reboot))
         for name in () if dry_run else others:
-            run(rolling_update.update_witness(lab, name, progress, reboot=reboot))
-        due = run(rolling_update.find_reboots_due(lab, [*(node.name for node in chosen.nodes), *included]))
+            run(rolling_update.update_witness(deployment, name, progress, reboot=reboot))
+        due = run(rolling_update.find_reboots_due(deployment, [*(node.name for node in chosen.nodes), *included]))
     planned = nodes | others
     if settings(context).json:
         show_json(
@@ -89,20 +89,20 @@ def reboot(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that the cluster can spare it.")] = False,
 ) -> None:
     """Reboot a node while the others serve, and bring it back: [bold]tuchanka reboot tuchanka2a[/]."""
-    with held_deployment(context) as lab, TerminalProgress() as progress:
-        topology, gaps = lab.topology, dict[str, Gap]()
+    with held_deployment(context) as deployment, TerminalProgress() as progress:
+        topology, gaps = deployment.topology, dict[str, Gap]()
         if topology.is_node(node):
             cluster = topology.cluster_of(node)
             if dry_run:
-                run(lab.stack_of(cluster).plan_absence(lab, cluster, node))
+                run(deployment.stack_of(cluster).plan_absence(deployment, cluster, node))
             else:
-                gaps = run(rolling_update.reboot_node(lab, cluster, node, progress))
+                gaps = run(rolling_update.reboot_node(deployment, cluster, node, progress))
         elif topology.machine(node) != topology.witness:
             raise InputError("is neither a node nor the witness", where=node, hint="use 'shut-down' and 'power-on'")
         elif dry_run:
-            run(refuse_without_spare_vote(lab, node))
+            run(refuse_without_spare_vote(deployment, node))
         else:
-            run(rolling_update.reboot_witness(lab, node, progress))
+            run(rolling_update.reboot_witness(deployment, node, progress))
     if settings(context).json:
         instances = {name: asdict(gap) for name, gap in gaps.items()}
         show_json({"node": node, "rebooted": not dry_run, "instances": instances})

@@ -46,43 +46,43 @@ def upgrade(
     yes: Annotated[bool, typer.Option("--yes", help="Don't ask.")] = False,
 ) -> None:
     """Upgrade an instance to a newer major version: [bold]tuchanka upgrade shop1 --to 17[/]."""
-    with held_deployment(context) as lab:
-        cluster = lab.topology.cluster_with_instance(instance)
+    with held_deployment(context) as deployment:
+        cluster = deployment.topology.cluster_with_instance(instance)
         wish = UpgradeWish(cluster, cluster.instance(instance), to, method, budget)
         if not settings(context).json:
-            by_hand = run(upgrading.find_set_by_hand(lab, wish))
+            by_hand = run(upgrading.find_set_by_hand(deployment, wish))
             for line in by_hand.kept:
                 show(f"set by hand, and kept: {line}")
             for line in by_hand.left:
                 show(Text(f"set by hand, and not taken along: {line}", "yellow"))
         if method == "link":
-            _by_link(context, lab, wish, dry_run=dry_run, yes=yes)
+            _by_link(context, deployment, wish, dry_run=dry_run, yes=yes)
         elif dry_run:
             with TerminalProgress() as progress:
-                run(upgrading.check_online(lab, wish, progress))
+                run(upgrading.check_online(deployment, wish, progress))
             show(f"{instance} can be upgraded to {to} while it serves")
         else:
-            _online(context, lab, wish)
+            _online(context, deployment, wish)
 
 
-def _by_link(context: typer.Context, lab: Deployment, wish: UpgradeWish, *, dry_run: bool, yes: bool) -> None:
+def _by_link(context: typer.Context, deployment: Deployment, wish: UpgradeWish, *, dry_run: bool, yes: bool) -> None:
     began = time.monotonic()
     with TerminalProgress() as progress:
-        plan = run(upgrading.plan_link(lab, wish, progress))
+        plan = run(upgrading.plan_link(deployment, wish, progress))
     name, old, to = wish.instance.name, plan.upgrade.old, wish.to
     if plan.lost and not settings(context).json:
         show(f"pg_upgrade doesn't bring along from {old}: {', '.join(plan.lost)}")
     if dry_run:
-        run(upgrading.drop_link(lab, plan))
+        run(upgrading.drop_link(deployment, plan))
         show(f"{name} can be upgraded from {old} to {to}, on {plan.upgrade.node}")
         return
     try:
         sure(NO_WAY_BACK.format(name=name, old=old, new=to), yes=yes or plan.upgrade.begun)
     except BaseException:
-        run(upgrading.drop_link(lab, plan))
+        run(upgrading.drop_link(deployment, plan))
         raise
     with TerminalProgress() as progress:
-        gap = run(upgrading.upgrade_by_link(lab, plan, progress))
+        gap = run(upgrading.upgrade_by_link(deployment, plan, progress))
     took = round(time.monotonic() - began, 1)
     if settings(context).json:
         show_json({"instance": name, "from": old, "to": to, "seconds": took, **(asdict(gap) if gap else {})})
@@ -93,10 +93,10 @@ def _by_link(context: typer.Context, lab: Deployment, wish: UpgradeWish, *, dry_
         raise typer.Exit(1)
 
 
-def _online(context: typer.Context, lab: Deployment, wish: UpgradeWish) -> None:
+def _online(context: typer.Context, deployment: Deployment, wish: UpgradeWish) -> None:
     began, name = time.monotonic(), wish.instance.name
     with TerminalProgress() as progress:
-        done = run(upgrading.upgrade_online(lab, wish, progress))
+        done = run(upgrading.upgrade_online(deployment, wish, progress))
     (_, handed), gap = done.result, done.gap
     took = round(time.monotonic() - began, 1)
     if settings(context).json:

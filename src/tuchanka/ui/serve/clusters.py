@@ -73,17 +73,17 @@ class Watch:
     """Keeps the ``findings`` of one cluster up to date, and calls ``on_news`` when it has looked."""
 
     def __init__(
-        self, lab: Deployment, cluster: Cluster, past: Past, stuck_jobs: StuckJobs, on_news: Callable[[], None]
+        self, deployment: Deployment, cluster: Cluster, past: Past, stuck_jobs: StuckJobs, on_news: Callable[[], None]
     ) -> None:
         self.findings = Findings(cluster.name, "unknown", "the nodes are being asked")
         self.looked: float | None = None
         self._cluster, self._past, self._stuck_jobs, self._on_news = cluster, past, stuck_jobs, on_news
-        pattern = wanted_lines(lab.stack_of(cluster).journal_rules)
+        pattern = wanted_lines(deployment.stack_of(cluster).journal_rules)
         self._pulses = {
             machine.name: Pulse(machine, pattern, self._take_sign, self._take_line)
-            for machine in lab.machines_of((cluster,))
+            for machine in deployment.machines_of((cluster,))
         }
-        self._lab = cast("Deployment", _WithoutSilent(lab, self._pulses))
+        self._deployment = cast("Deployment", _WithoutSilent(deployment, self._pulses))
         self._state: ClusterState | None = None
         self._services: Mapping[str, Sequence[str]] = {}
         self._jobs: Mapping[str, int] = {}
@@ -132,21 +132,21 @@ class Watch:
                     await self._due.wait()
 
     async def _look(self) -> None:
-        lab, cluster, now = self._lab, self._cluster, time.monotonic()
+        deployment, cluster, now = self._deployment, self._cluster, time.monotonic()
         # What a thorough look has found goes away only with the next one. None is made in the middle of a failover.
         every_s = THOROUGH_S if self.findings.level == "good" else CALM_S
         thorough = self._state is None or (now - self._examined >= every_s and now - self._changed >= OFTEN_S)
         if thorough:
             self._examined = now
-        state = await lab.stack_of(cluster).observe(lab, cluster, thorough=thorough)
+        state = await deployment.stack_of(cluster).observe(deployment, cluster, thorough=thorough)
         self._state = state if thorough else with_findings_of(self._state, state)
         self.looked = time.time()
         self._judge()
         if thorough:
             away = {node.name for node in state.nodes if not node.stack_running}
-            asked = (name for name in service_health.around(lab, cluster) if name not in away)
-            self._services = await service_health.problems(lab, asked)
-            self._jobs = await self._stuck_jobs(lab, [(cluster, state)])
+            asked = (name for name in service_health.around(deployment, cluster) if name not in away)
+            self._services = await service_health.problems(deployment, asked)
+            self._jobs = await self._stuck_jobs(deployment, [(cluster, state)])
             self._judge()
 
     def _judge(self) -> None:
@@ -160,7 +160,9 @@ class Watch:
             if name not in nodes and sign in {"off", "silent"}
         }
         state = with_signs(self._state, signs)
-        self._show(findings(self._lab.topology, self._cluster, state, {**self._services, **others}, self._jobs))
+        self._show(
+            findings(self._deployment.topology, self._cluster, state, {**self._services, **others}, self._jobs)
+        )
 
     def _show(self, found: Findings) -> None:
         if self._past.note(time.time(), self.findings, found):
@@ -190,14 +192,14 @@ class _SilentServer(_Silent):
 class _WithoutSilent:
     """The deployment for a look: a machine without a pulse fails at once."""
 
-    def __init__(self, lab: Deployment, pulses: Mapping[str, Pulse]) -> None:
-        self._lab, self._pulses = lab, pulses
+    def __init__(self, deployment: Deployment, pulses: Mapping[str, Pulse]) -> None:
+        self._deployment, self._pulses = deployment, pulses
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._lab, name)
+        return getattr(self._deployment, name)
 
     def machine(self, name: str) -> Node | _Silent:
-        machine, pulse = self._lab.machine(name), self._pulses.get(name)
+        machine, pulse = self._deployment.machine(name), self._pulses.get(name)
         if pulse is None or pulse.sign != "silent":
             return machine
         return (_SilentServer if isinstance(machine, Login) else _Silent)(name, pulse.error)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from tuchanka.cluster.deployment.folder import LabFolder, lock_file
+from tuchanka.cluster.deployment.folder import StateFolder, lock_file
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import TuchankaError
 from tuchanka.manage.moves import record
@@ -22,7 +22,7 @@ EVERY_S = 1.0
 class Source:
     """``open`` returns the deployment, the clusters to watch and its pace, or raises ``TuchankaError``."""
 
-    folder: LabFolder
+    folder: StateFolder
     open: Callable[[], tuple[Deployment, tuple[Cluster, ...], float]]
     stuck_jobs: StuckJobs
 
@@ -56,11 +56,13 @@ class Clusters:
 
     def _open(self, source: Source) -> float:
         try:
-            lab, clusters, pace = source.open()
+            deployment, clusters, pace = source.open()
         except (TuchankaError, OSError) as error:
             self.watches, self.why_none = [], str(error)
             return 1.0
-        self.watches = [Watch(lab, cluster, self.past, source.stuck_jobs, self._on_news) for cluster in clusters]
+        self.watches = [
+            Watch(deployment, cluster, self.past, source.stuck_jobs, self._on_news) for cluster in clusters
+        ]
         return pace
 
     def _note_work(self, folder: Path, lock: Path) -> None:

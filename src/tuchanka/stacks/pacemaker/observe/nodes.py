@@ -4,7 +4,7 @@ import shlex
 
 from tuchanka.cluster.deployment.asking import ask, why_silent
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Node, Power, Watchdog, WatchdogState
 from tuchanka.sections import limited, side_by_side
 from tuchanka.stacks.common import copies
@@ -81,16 +81,16 @@ async def watchdog_of(machine: Node) -> WatchdogState:
     return await machine.watchdog() if isinstance(machine, Watchdog) else "unknown"
 
 
-async def observe(lab: Deployment, cluster: Cluster, *, thorough: bool = False) -> PacemakerState:
+async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PacemakerState:
     """Look at every node of the cluster at once and join what they show.
 
     ``thorough``: find out as well whether each copy would take over, which costs the nodes some time.
 
     Raises:
-        LabError: another stack keeps the cluster, so what asked for this can't be done with it.
+        DeploymentError: another stack keeps the cluster, so what asked for this can't be done with it.
     """
     if cluster.stack != "pacemaker":
         what = f"can't be done with a cluster that {cluster.stack.capitalize()} keeps"
-        raise LabError(what, where=cluster.name, hint="docs/reference/patroni.md says what can")
-    looks = await together(*(ask_node(machine, cluster, thorough=thorough) for machine in lab.nodes(cluster)))
+        raise DeploymentError(what, where=cluster.name, hint="docs/reference/patroni.md says what can")
+    looks = await together(*(ask_node(machine, cluster, thorough=thorough) for machine in deployment.nodes(cluster)))
     return join_reports(cluster, dict(zip((node.name for node in cluster.nodes), looks, strict=True)))

@@ -9,7 +9,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError, SwitchoverRefused, TuchankaError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, TuchankaError
 from tuchanka.instance_paths import START_AGREED
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.stacks.pacemaker.observe.nodes import observe
@@ -75,7 +75,7 @@ async def _stop_service(node: Node, service: str) -> None:
             raise
 
 
-async def switch_on(lab: Deployment, cluster: Cluster) -> tuple[str, ...]:
+async def switch_on(deployment: Deployment, cluster: Cluster) -> tuple[str, ...]:
     """Switch the cluster's machines on, and return the nodes that don't come up.
 
     Raises:
@@ -92,26 +92,28 @@ async def switch_on(lab: Deployment, cluster: Cluster) -> tuple[str, ...]:
             failed[machine.name] = error
 
     nodes = [node.name for node in cluster.nodes]
-    await together(*map(on_machine, lab.machines_of((cluster,))))
+    await together(*map(on_machine, deployment.machines_of((cluster,))))
     if len(failed) == len(nodes):
         raise failed[nodes[0]]
     return tuple(failed)
 
 
-async def start(lab: Deployment, cluster: Cluster) -> None:
+async def start(deployment: Deployment, cluster: Cluster) -> None:
     """Switch the machines on and start the cluster stack on every node at once."""
-    await together(*map(make_ready, lab.machines_of((cluster,))))
-    await together(*(start_node(cluster, node) for node in lab.nodes(cluster)))
+    await together(*map(make_ready, deployment.machines_of((cluster,))))
+    await together(*(start_node(cluster, node) for node in deployment.nodes(cluster)))
 
 
-async def stop(lab: Deployment, cluster: Cluster) -> None:
+async def stop(deployment: Deployment, cluster: Cluster) -> None:
     """Stop the cluster stack on every node that is on, all at once."""
-    on = [node for node in lab.nodes(cluster) if not isinstance(node, Power) or await node.power_state() == "on"]
+    on = [
+        node for node in deployment.nodes(cluster) if not isinstance(node, Power) or await node.power_state() == "on"
+    ]
     await stop_nodes(cluster, on)
 
 
 async def wait_healthy(
-    lab: Deployment,
+    deployment: Deployment,
     cluster: Cluster,
     *,
     note: Note = lambda _: None,
@@ -131,7 +133,7 @@ async def wait_healthy(
 
     async def healthy() -> PacemakerState | None:
         nonlocal last, reached, backlog
-        state = await observe(lab, cluster)
+        state = await observe(deployment, cluster)
         last, reached, backlog = problems(state, cluster), state.reached, state.backlog
         with contextlib.suppress(IndexError):
             note(last[0])
@@ -160,29 +162,29 @@ class Contact:
     state: PacemakerState
 
 
-async def find_contact(lab: Deployment, cluster: Cluster) -> Contact:
+async def find_contact(deployment: Deployment, cluster: Cluster) -> Contact:
     """Find such a node.
 
     Raises:
-        LabError: the cluster runs nowhere.
+        DeploymentError: the cluster runs nowhere.
     """
-    state = await observe(lab, cluster, thorough=True)
+    state = await observe(deployment, cluster, thorough=True)
     for node in sorted(state.nodes, key=lambda one: one.name != state.coordinator):
         if node.stack_running and node.online:
-            return Contact(lab.machine(node.name), state)
-    raise LabError(
+            return Contact(deployment.machine(node.name), state)
+    raise DeploymentError(
         "the cluster is not running on any node", where=cluster.name, hint=f"'tuchanka cluster start {cluster.name}'"
     )
 
 
-async def contact_for_standby(lab: Deployment, cluster: Cluster, node: str) -> Contact:
+async def contact_for_standby(deployment: Deployment, cluster: Cluster, node: str) -> Contact:
     """Find such a node, if ``node`` may go into standby, or is there already.
 
     Raises:
         SwitchoverRefused: nobody could take over what it has.
-        LabError: the cluster runs nowhere.
+        DeploymentError: the cluster runs nowhere.
     """
-    found = await find_contact(lab, cluster)
+    found = await find_contact(deployment, cluster)
     why = "" if found.state.node(node).standby else standby_refusal(found.state, node, cluster.instances)
     if why:
         hint = f"'tuchanka exec {found.machine.name} -- pcs node standby {node}' does it all the same"
@@ -190,37 +192,43 @@ async def contact_for_standby(lab: Deployment, cluster: Cluster, node: str) -> C
     return found
 
 
-async def put_in_standby(lab: Deployment, cluster: Cluster, node: str, by: Contact, note: Note) -> PacemakerState:
+async def put_in_standby(
+    deployment: Deployment, cluster: Cluster, node: str, by: Contact, note: Note
+) -> PacemakerState:
     """Have the node give everything away, and wait until it has, and all that it had is served elsewhere.
 
     Raises:
         DeadlineExceeded: it wasn't so in time.
     """
     if not by.state.node(node).standby:
-        await catch_up_without(lab, cluster, [node], note)
+        await catch_up_without(deployment, cluster, [node], note)
         await by.machine.run(["pcs", "node", "standby", node])
-    return await _until(lab, cluster, lambda seen: left_on(seen, node), f"{node} in standby", note)
+    return await _until(deployment, cluster, lambda seen: left_on(seen, node), f"{node} in standby", note)
 
 
 async def take_out_of_standby(
-    lab: Deployment, cluster: Cluster, node: str, by: Contact, note: Note
+    deployment: Deployment, cluster: Cluster, node: str, by: Contact, note: Note
 ) -> PacemakerState:
     """Let the node take part again, and wait until it does and all is healthy."""
     if by.state.node(node).standby:
         await by.machine.run(["pcs", "node", "unstandby", node])
-    return await wait_healthy(lab, cluster, note=note, deadline_s=DEADLINE_S)
+    return await wait_healthy(deployment, cluster, note=note, deadline_s=DEADLINE_S)
 
 
 async def set_maintenance(
-    lab: Deployment, cluster: Cluster, wanted: Literal["on", "off"], by: Contact, note: Note
+    deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"], by: Contact, note: Note
 ) -> PacemakerState:
     """Have Pacemaker leave everything as it is (it monitors nothing then), or take it up again, and wait for that."""
     if by.state.maintenance != (wanted == "on"):
         await by.machine.run(["pcs", "property", "set", f"maintenance-mode={str(wanted == 'on').lower()}"])
     if wanted == "off":
-        return await wait_healthy(lab, cluster, note=note, deadline_s=DEADLINE_S)
+        return await wait_healthy(deployment, cluster, note=note, deadline_s=DEADLINE_S)
     return await _until(
-        lab, cluster, lambda seen: "" if seen.maintenance else "not yet", f"{cluster.name} in maintenance", note
+        deployment,
+        cluster,
+        lambda seen: "" if seen.maintenance else "not yet",
+        f"{cluster.name} in maintenance",
+        note,
     )
 
 
@@ -244,14 +252,14 @@ def left_on(state: PacemakerState, node: str) -> str:
 
 
 async def _until(
-    lab: Deployment, cluster: Cluster, missing: Callable[[PacemakerState], str], what: str, note: Note
+    deployment: Deployment, cluster: Cluster, missing: Callable[[PacemakerState], str], what: str, note: Note
 ) -> PacemakerState:
     last = "not looked at yet"
     reached: Hashable = None
 
     async def holds() -> PacemakerState | None:
         nonlocal last, reached
-        state = await observe(lab, cluster)
+        state = await observe(deployment, cluster)
         last, reached = missing(state), state.reached
         note(last)
         return None if last else state

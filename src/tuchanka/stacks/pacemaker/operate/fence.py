@@ -10,7 +10,7 @@ from tuchanka.cluster.contract.stack import DeviceAnswer, FencingPlan
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError, SwitchoverRefused
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused
 from tuchanka.machines.base import Node
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.stacks.pacemaker.observe.nodes import observe
@@ -30,12 +30,14 @@ def plan(state: ClusterState, cluster: Cluster, node: str) -> FencingPlan:
     """Return how the node would be fenced. Pure.
 
     Raises:
-        LabError: the cluster doesn't run, or has no quorum: it fences nobody.
+        DeploymentError: the cluster doesn't run, or has no quorum: it fences nobody.
         SwitchoverRefused: nobody could take over what the node has.
     """
     others = [peer.name for peer in state.nodes if peer.name != node and peer.stack_running and peer.online]
     if not others:
-        raise LabError("no other node runs the cluster", where=node, hint=f"'tuchanka cluster start {cluster.name}'")
+        raise DeploymentError(
+            "no other node runs the cluster", where=node, hint=f"'tuchanka cluster start {cluster.name}'"
+        )
     why = standby_refusal(state, node, cluster.instances)
     if not why and state.node(node).online and not state.quorum.spares(1):
         why = "the others would have no quorum without it"
@@ -45,18 +47,20 @@ def plan(state: ClusterState, cluster: Cluster, node: str) -> FencingPlan:
     return FencingPlan(state.coordinator if state.coordinator in others else others[0], primaries)
 
 
-async def ask_device(lab: Deployment, cluster: Cluster, device: FencingDevice) -> tuple[DeviceAnswer, ...]:
+async def ask_device(deployment: Deployment, cluster: Cluster, device: FencingDevice) -> tuple[DeviceAnswer, ...]:
     """Ask the node's device for its state from every other node that is there, as Pacemaker would.
 
     Raises:
-        LabError: no other node could ask.
+        DeploymentError: no other node could ask.
     """
     node = device.node
-    told = agent_input(device, cluster, timing_of(lab.topology, cluster), "status")
-    state = await observe(lab, cluster)
-    others = [lab.machine(peer.name) for peer in state.nodes if peer.name != node and peer.power == "on"]
+    told = agent_input(device, cluster, timing_of(deployment.topology, cluster), "status")
+    state = await observe(deployment, cluster)
+    others = [deployment.machine(peer.name) for peer in state.nodes if peer.name != node and peer.power == "on"]
     if not others:
-        raise LabError("no other node could ask the device", where=node, hint="switch one on: 'tuchanka power-on'")
+        raise DeploymentError(
+            "no other node could ask the device", where=node, hint="switch one on: 'tuchanka power-on'"
+        )
     return tuple(await together(*(_ask(machine, device.agent, told) for machine in others)))
 
 
@@ -73,22 +77,22 @@ async def _ask(machine: Node, agent: str, told: str) -> DeviceAnswer:
 
 
 async def fence(
-    lab: Deployment, cluster: Cluster, node: str, by: str, note: Note, known: tuple[Fencing, ...] = ()
+    deployment: Deployment, cluster: Cluster, node: str, by: str, note: Note, known: tuple[Fencing, ...] = ()
 ) -> Fencing | None:
     """Have Pacemaker fence the node, and return what the journals say of it; ``None`` where they say nothing.
 
     ``known`` are the fencings of before: what they tell isn't about this one.
 
     Raises:
-        LabError: Pacemaker could not.
+        DeploymentError: Pacemaker could not.
     """
     note(f"{by} asks for it")
     command = ["stonith_admin", "--reboot", node, "--timeout", str(FENCED_S)]
-    done = await lab.machine(by).run(command, timeout=FENCED_S + ANSWER_S, check=False)
+    done = await deployment.machine(by).run(command, timeout=FENCED_S + ANSWER_S, check=False)
     if done.status != 0:
         words = " ".join((done.stderr or done.stdout).split()) or f"stonith_admin ended with status {done.status}"
-        raise LabError(f"was not fenced: {words}", where=node, hint=f"see 'tuchanka logs {by}'")
-    return latest((await observe(lab, cluster)).fenced, node, known)
+        raise DeploymentError(f"was not fenced: {words}", where=node, hint=f"see 'tuchanka logs {by}'")
+    return latest((await observe(deployment, cluster)).fenced, node, known)
 
 
 def latest(fenced: tuple[Fencing, ...], node: str, known: tuple[Fencing, ...]) -> Fencing | None:

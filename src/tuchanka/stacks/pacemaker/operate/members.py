@@ -62,30 +62,32 @@ def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
     return None
 
 
-async def make_instance(lab: Deployment, instance: Instance) -> None:
+async def make_instance(deployment: Deployment, instance: Instance) -> None:
     """Make it as in a new cluster."""
-    await together(*(forget_identifier(lab.machine(node), instance.name) for node in instance.nodes))
-    await instances.setup(lab, instance)
+    await together(*(forget_identifier(deployment.machine(node), instance.name) for node in instance.nodes))
+    await instances.setup(deployment, instance)
 
 
-async def release(lab: Deployment, instance: Instance, node: str) -> None:
+async def release(deployment: Deployment, instance: Instance, node: str) -> None:
     """Forget the copy's system identifier; the CIB has stopped its server already."""
-    await forget_identifier(lab.machine(node), instance.name)
+    await forget_identifier(deployment.machine(node), instance.name)
 
 
-async def admit(lab: Deployment, cluster: Cluster, machine: str) -> None:
+async def admit(deployment: Deployment, cluster: Cluster, machine: str) -> None:
     """Give the nodes the certificate that they lack; a new witness has another authority than they have run with."""
-    if cluster.witness and lab.topology.witness:
-        await enroll_strangers(lab.machine(lab.topology.witness.name), lab.nodes(cluster), cluster)
-        for node in lab.nodes(cluster) if machine == lab.topology.witness.name else ():
+    if cluster.witness and deployment.topology.witness:
+        await enroll_strangers(
+            deployment.machine(deployment.topology.witness.name), deployment.nodes(cluster), cluster
+        )
+        for node in deployment.nodes(cluster) if machine == deployment.topology.witness.name else ():
             await node.run(["systemctl", "try-restart", QDEVICE], timeout=START_S)
 
 
-async def regroup(lab: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
+async def regroup(deployment: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
     """Have all nodes reload Corosync together; a quorum device comes or goes after that. Safe to repeat."""
-    staying = [node for node in lab.nodes(cluster) if node.name not in coming]
-    await together(*map(make_ready, lab.machines_of((cluster,))))
-    await admit(lab, cluster, "")
+    staying = [node for node in deployment.nodes(cluster) if node.name not in coming]
+    await together(*map(make_ready, deployment.machines_of((cluster,))))
+    await admit(deployment, cluster, "")
     by = staying[0]
     await by.run(RELOAD.split())
     script = f"systemctl start {QDEVICE}" if cluster.witness else f"systemctl stop {QDEVICE}; rm -rf {CLIENT}/nssdb"
@@ -94,10 +96,10 @@ async def regroup(lab: Deployment, cluster: Cluster, coming: Sequence[str], goin
     for name in coming:
         # Of a node that was to go.
         await by.run(["crm_attribute", "--node", name, "--name", "standby", "--delete"], check=False)
-        await start_node(cluster, lab.machine(name))
+        await start_node(cluster, deployment.machine(name))
 
     async def have_joined() -> bool:
-        state = await observe(lab, cluster)
+        state = await observe(deployment, cluster)
         return all(state.node(name).online for name in coming)
 
     await wait_until(have_joined, deadline_s=START_S, interval_s=0.5, what=f"{' and '.join(coming)} in the cluster")

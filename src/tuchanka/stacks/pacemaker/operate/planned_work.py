@@ -3,7 +3,7 @@
 from tuchanka.cluster.contract.stack import Absence, Unfinished
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control, switchover
 from tuchanka.topology.types import Cluster, Instance
@@ -12,18 +12,18 @@ from tuchanka.topology.types import Cluster, Instance
 RESTART_S = 120
 
 
-async def restart(lab: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
+async def restart(deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
     """Have Pacemaker restart the instance, on one node or on all; wait until it has."""
-    by = await control.find_contact(lab, cluster)
+    by = await control.find_contact(deployment, cluster)
     words = ["pcs", "resource", "restart", f"{instance.name}-clone", *([node] if node else []), f"--wait={RESTART_S}"]
     await by.machine.run(words, timeout=RESTART_S + 30)
 
 
-async def take_back(lab: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
+async def take_back(deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
     """Take back what the work has left in Pacemaker's configuration; false if the cluster runs nowhere."""
     try:
-        by = (await control.find_contact(lab, cluster)).machine
-    except LabError:
+        by = (await control.find_contact(deployment, cluster)).machine
+    except DeploymentError:
         return False
     match work:
         case "standby":
@@ -38,39 +38,41 @@ async def take_back(lab: Deployment, cluster: Cluster, work: Unfinished, node: s
     return True
 
 
-async def plan_absence(lab: Deployment, cluster: Cluster, node: str) -> Absence:
+async def plan_absence(deployment: Deployment, cluster: Cluster, node: str) -> Absence:
     """Return how the node goes into standby and out of the cluster, and back.
 
     Raises:
         SwitchoverRefused: nobody could take over what it has.
     """
-    before = await control.contact_for_standby(lab, cluster, node)
+    before = await control.contact_for_standby(deployment, cluster, node)
 
     async def leave(progress: Progress) -> None:
         by = before
         if not by.state.node(node).standby:
-            await _hand_over(lab, cluster, node, by.state, progress)
-            by = await control.contact_for_standby(lab, cluster, node)
+            await _hand_over(deployment, cluster, node, by.state, progress)
+            by = await control.contact_for_standby(deployment, cluster, node)
         with progress.step("standby", node) as note:
-            await control.put_in_standby(lab, cluster, node, by, note)
-            await control.stop_node(cluster, lab.machine(node))
+            await control.put_in_standby(deployment, cluster, node, by, note)
+            await control.stop_node(cluster, deployment.machine(node))
 
     async def rejoin(note: Note) -> PacemakerState:
         # Before it joins: a node that has just been started isn't known to be in standby yet.
-        await (await control.find_contact(lab, cluster)).machine.run(["pcs", "node", "unstandby", node])
-        await control.start_node(cluster, lab.machine(node))
-        return await control.wait_healthy(lab, cluster, note=note)
+        await (await control.find_contact(deployment, cluster)).machine.run(["pcs", "node", "unstandby", node])
+        await control.start_node(cluster, deployment.machine(node))
+        return await control.wait_healthy(deployment, cluster, note=note)
 
     return Absence(leave, rejoin)
 
 
-async def _hand_over(lab: Deployment, cluster: Cluster, name: str, state: PacemakerState, progress: Progress) -> None:
+async def _hand_over(
+    deployment: Deployment, cluster: Cluster, name: str, state: PacemakerState, progress: Progress
+) -> None:
     """Move the primaries away in the way that costs the least: a standby that is fit, after a checkpoint."""
     for instance in cluster.instances:
         if state.instance(instance.name).primary != name or instance.failback == "automatic":
             continue
-        switch = await switchover.plan(lab, cluster, instance, None)
+        switch = await switchover.plan(deployment, cluster, instance, None)
         with progress.step("switchover", f"→ {switch.target}") as note:
-            await switchover.make_ready(lab, cluster, instance, switch, note)
-            await switchover.move(lab, cluster, switch, note)
-            await control.wait_healthy(lab, cluster, note=note)
+            await switchover.make_ready(deployment, cluster, instance, switch, note)
+            await switchover.move(deployment, cluster, switch, note)
+            await control.wait_healthy(deployment, cluster, note=note)

@@ -15,7 +15,7 @@ AGENT = "/usr/lib/ocf/resource.d/heartbeat/IPaddr2"
 ELSEWHERE = "vips-elsewhere.service"
 
 
-async def adopt_version(lab: Deployment, cluster: Cluster, upgraded: Instance) -> None:
+async def adopt_version(deployment: Deployment, cluster: Cluster, upgraded: Instance) -> None:
     """Tell Pacemaker where the instance is now, and have it look at what runs there.
 
     Measured with Pacemaker 3.0.0 and PAF 2.3.0, on a cluster of two nodes: a resource whose parameters change is
@@ -24,7 +24,7 @@ async def adopt_version(lab: Deployment, cluster: Cluster, upgraded: Instance) -
     parameters with that. After the maintenance only the monitors began again; the servers had the same process IDs,
     and no VIP moved.
     """
-    by = (await find_contact(lab, cluster)).machine
+    by = (await find_contact(deployment, cluster)).machine
     paths = upgraded.paths
     resource = f"--resource={upgraded.name}"
     for name, value in {"bindir": paths.programs, "pgdata": paths.config, "datadir": paths.data}.items():
@@ -34,10 +34,10 @@ async def adopt_version(lab: Deployment, cluster: Cluster, upgraded: Instance) -
     await by.run(["crm_resource", "--wait", f"--timeout={SETTLE_S}s"], timeout=SETTLE_S + 10)
 
 
-async def adopt_vips(lab: Deployment, was: Cluster, now: Cluster) -> None:
+async def adopt_vips(deployment: Deployment, was: Cluster, now: Cluster) -> None:
     """Give the resources of the VIPs their new names and addresses; nothing that runs is touched in maintenance."""
-    by = (await find_contact(lab, was)).machine
-    await together(*(node.run(["systemctl", "try-restart", ELSEWHERE]) for node in lab.nodes(was)))
+    by = (await find_contact(deployment, was)).machine
+    await together(*(node.run(["systemctl", "try-restart", ELSEWHERE]) for node in deployment.nodes(was)))
     query = ["cibadmin", "--query", "--scope=configuration"]
     configuration = (await by.run(query)).stdout
     wanted = configuration

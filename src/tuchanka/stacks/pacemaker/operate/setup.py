@@ -99,24 +99,28 @@ SCRIPT_S = 120.0
 WORK = "/root/pcs"
 
 
-async def set_up_cluster(lab: Lab | Bare, cluster: Cluster) -> None:
+async def set_up_cluster(deployment: Lab | Bare, cluster: Cluster) -> None:
     """Make the cluster ready to be started."""
-    nodes = lab.nodes(cluster)
-    witness = lab.machine(lab.topology.witness.name) if cluster.witness and lab.topology.witness else None
+    nodes = deployment.nodes(cluster)
+    witness = (
+        deployment.machine(deployment.topology.witness.name)
+        if cluster.witness and deployment.topology.witness
+        else None
+    )
     machines = (*nodes, witness) if witness else nodes
     await together(*map(make_ready, machines))
     certificates = [enroll_nodes(witness, nodes, cluster)] if witness else []
     await together(
-        write_configuration(lab, cluster, nodes),
+        write_configuration(deployment, cluster, nodes),
         *certificates,
-        *(instances.setup(lab, instance) for instance in cluster.instances),
+        *(instances.setup(deployment, instance) for instance in cluster.instances),
     )
 
 
-async def write_configuration(lab: Lab | Bare, cluster: Cluster, nodes: Sequence[Node]) -> None:
+async def write_configuration(deployment: Lab | Bare, cluster: Cluster, nodes: Sequence[Node]) -> None:
     """Run the pcs scripts on a file on one node, and make that file every node's configuration."""
     by = nodes[-1]  # the first ones are making databases meanwhile
-    rendered = scripts(lab.topology, cluster)
+    rendered = scripts(deployment.topology, cluster)
     runner = f"{WORK}/pcs_scripts.py"
     await by.put(
         {

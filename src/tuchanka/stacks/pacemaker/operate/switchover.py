@@ -15,7 +15,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError, SwitchoverRefused, UnknownName
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, UnknownName
 from tuchanka.files import write_atomically
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.controldata import lsn
@@ -174,7 +174,7 @@ select application_name from stuck where pg_terminate_backend(pid);
 """
 
 
-async def plan(lab: Deployment, cluster: Cluster, instance: Instance, to: str | None) -> Switch:
+async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None) -> Switch:
     """Look at the cluster and choose; goes on with a switchover that was killed a short time ago.
 
     Raises:
@@ -184,38 +184,40 @@ async def plan(lab: Deployment, cluster: Cluster, instance: Instance, to: str | 
 
     async def has_primary() -> bool:
         nonlocal state
-        state = await observe(lab, cluster, thorough=True)
+        state = await observe(deployment, cluster, thorough=True)
         # Without the cluster or its quorum no primary will come: what is to be said is said at once.
         return state.instance(instance.name).primary is not None or not state.running or not state.quorum.quorate
 
     await wait_until(has_primary, deadline_s=PRIMARY_S, interval_s=0.5, what=f"a primary of {instance.name}")
     if state is None:
-        raise LabError("nothing was seen", where=cluster.name)
-    switch = choose_standby(state, instance, to or _recall(lab, instance))
+        raise DeploymentError("nothing was seen", where=cluster.name)
+    switch = choose_standby(state, instance, to or _recall(deployment, instance))
     if switch.done:
-        _memory(lab, instance.name).unlink(missing_ok=True)
+        _memory(deployment, instance.name).unlink(missing_ok=True)
     return switch
 
 
-async def make_ready(lab: Deployment, cluster: Cluster, instance: Instance, switch: Switch, note: Note) -> None:
+async def make_ready(
+    deployment: Deployment, cluster: Cluster, instance: Instance, switch: Switch, note: Note
+) -> None:
     """Wait until the target has what the primary has, and write out what the primary's stop would have to write.
 
     Raises:
         SwitchoverRefused: the target did not catch up.
     """
-    await _catch_up(lab, cluster, switch, note)
+    await _catch_up(deployment, cluster, switch, note)
     # The primary's shutdown checkpoint is part of the gap, and so is the standby's restart point.
     began, nodes = time.monotonic(), (switch.source, switch.target)
-    await together(*(checkpoint(lab.machine(node), instance.paths, instance.port) for node in nodes))
+    await together(*(checkpoint(deployment.machine(node), instance.paths, instance.port) for node in nodes))
     if time.monotonic() - began > BEGIN_S:  # the standby may have fallen behind meanwhile
-        await _catch_up(lab, cluster, switch, note)
+        await _catch_up(deployment, cluster, switch, note)
     ask = END_STUCK.format(nodes=",".join(instance.nodes), position=switch.position)
-    ended = (await psql(lab.machine(switch.source), instance.port, ask)).stdout.split("\n")
+    ended = (await psql(deployment.machine(switch.source), instance.port, ask)).stdout.split("\n")
     if names := ", ".join(filter(None, ended)):
         note(f"ended {names}: it did not confirm the WAL that it was sent")
 
 
-async def _catch_up(lab: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
+async def _catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
     """Wait as long as the target's lag falls.
 
     Raises:
@@ -225,7 +227,7 @@ async def _catch_up(lab: Deployment, cluster: Cluster, switch: Switch, note: Not
 
     async def has_caught_up() -> bool:
         nonlocal why, backlog
-        state = await observe(lab, cluster)
+        state = await observe(deployment, cluster)
         own = f" of {switch.instance} on {switch.target}"
         why, backlog = caught_up(state, switch), {part: n for part, n in state.backlog.items() if part.endswith(own)}
         note(why)
@@ -239,7 +241,7 @@ async def _catch_up(lab: Deployment, cluster: Cluster, switch: Switch, note: Not
         raise SwitchoverRefused(what, where=switch.instance, hint="see 'tuchanka status'") from error
 
 
-async def catch_up_without(lab: Deployment, cluster: Cluster, leaving: Collection[str], note: Note) -> None:
+async def catch_up_without(deployment: Deployment, cluster: Cluster, leaving: Collection[str], note: Note) -> None:
     """Before these nodes leave, wait until a standby that stays has what each of their primaries has.
 
     The agent would keep the commits anyway, but no client could write while the standby catches up.
@@ -247,7 +249,7 @@ async def catch_up_without(lab: Deployment, cluster: Cluster, leaving: Collectio
     Raises:
         SwitchoverRefused: the best standby does not catch up.
     """
-    state = await observe(lab, cluster)
+    state = await observe(deployment, cluster)
     for instance in cluster.instances:
         seen = state.instance(instance.name)
         source = seen.copy(seen.primary or "")
@@ -255,22 +257,22 @@ async def catch_up_without(lab: Deployment, cluster: Cluster, leaving: Collectio
         if source and source.lsn and source.node in leaving and staying:
             best = min(staying, key=lambda copy: copy.lag_bytes or 0)
             if (best.lag_bytes or 0) > CAUGHT_UP_BYTES:
-                await _catch_up(lab, cluster, Switch(instance.name, source.node, best.node, source.lsn), note)
+                await _catch_up(deployment, cluster, Switch(instance.name, source.node, best.node, source.lsn), note)
 
 
-async def move(lab: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
+async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
     """Move the primary's role, and wait until the target has it.
 
     Raises:
         SwitchoverRefused: Pacemaker and PAF would not have it; the old primary serves again.
         DeadlineExceeded: it didn't come to an end in time.
     """
-    memory = _memory(lab, switch.instance)
+    memory = _memory(deployment, switch.instance)
     write_atomically(memory, json.dumps({"to": switch.target}))
     try:
         for _ in range(TRIES):
-            await _set_score(lab, switch, SCORE)
-            if await _taken_over(lab, cluster, switch, note):
+            await _set_score(deployment, switch, SCORE)
+            if await _taken_over(deployment, cluster, switch, note):
                 return
         raise SwitchoverRefused(
             f"{switch.target} was not promoted in {TRIES} tries, {switch.source} serves again",
@@ -282,23 +284,23 @@ async def move(lab: Deployment, cluster: Cluster, switch: Switch, note: Note) ->
         memory.unlink(missing_ok=True)
 
 
-async def _set_score(lab: Deployment, switch: Switch, score: int) -> None:
+async def _set_score(deployment: Deployment, switch: Switch, score: int) -> None:
     words = ["sh", "-c", SET_SCORE, "sh", switch.target, f"master-{switch.instance}", str(score)]
-    await lab.machine(switch.source).run(words)
+    await deployment.machine(switch.source).run(words)
 
 
-async def _taken_over(lab: Deployment, cluster: Cluster, switch: Switch, note: Note) -> bool:
+async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> bool:
     """Wait for the target's promotion; false where the old primary serves on as if nothing had been asked."""
-    timing = timing_of(lab.topology, cluster)
+    timing = timing_of(deployment.topology, cluster)
     began = time.monotonic()
 
     async def decision() -> str | None:
         # To look at the whole cluster costs its nodes time that the promotion and the address need; this hardly any.
-        taken = await _accepts_writes(lab, cluster, switch)
-        serves = taken and await _has_address(lab, cluster, switch)
+        taken = await _accepts_writes(deployment, cluster, switch)
+        serves = taken and await _has_address(deployment, cluster, switch)
         if not serves and time.monotonic() - began < paced(BEGIN_S):
             return None
-        state = await observe(lab, cluster)
+        state = await observe(deployment, cluster)
         primary = state.instance(switch.instance).primary
         note(f"primary: {primary or 'none'}")
         if taken:  # Pacemaker may learn of it a moment later
@@ -314,14 +316,14 @@ async def _taken_over(lab: Deployment, cluster: Cluster, switch: Switch, note: N
         hint="'tuchanka status' shows where it is",
     )
     if result == "stayed":
-        await _set_score(lab, switch, 1000)  # as PAF's next monitor would
+        await _set_score(deployment, switch, 1000)  # as PAF's next monitor would
     return result == "moved"
 
 
-async def _accepts_writes(lab: Deployment, cluster: Cluster, switch: Switch) -> bool:
+async def _accepts_writes(deployment: Deployment, cluster: Cluster, switch: Switch) -> bool:
     """Ask the target's server; one that doesn't answer accepts none."""
     instance = cluster.instance(switch.instance)
-    machine, programs = lab.machine(switch.target), instance.paths.programs
+    machine, programs = deployment.machine(switch.target), instance.paths.programs
     question = "select pg_is_in_recovery();\n"
     try:
         answer = await psql(machine, instance.port, question, programs=programs, timeout=ANSWER_S)
@@ -330,23 +332,23 @@ async def _accepts_writes(lab: Deployment, cluster: Cluster, switch: Switch) -> 
     return answer.stdout.strip() == "f"
 
 
-async def _has_address(lab: Deployment, cluster: Cluster, switch: Switch) -> bool:
+async def _has_address(deployment: Deployment, cluster: Cluster, switch: Switch) -> bool:
     """Ask the target whether it has the primary's VIP."""
     vip = cluster.instance(switch.instance).primary_vip.address
     try:
-        answer = await lab.machine(switch.target).run(["ip", "-oneline", "address", "show", "to", str(vip)])
+        answer = await deployment.machine(switch.target).run(["ip", "-oneline", "address", "show", "to", str(vip)])
     except (MachineError, DeadlineExceeded):
         return False
     return bool(answer.stdout.strip())
 
 
-def _memory(lab: Deployment, instance: str) -> Path:
+def _memory(deployment: Deployment, instance: str) -> Path:
     """Return the file that says where a switchover goes to: a killed one is gone on with, not turned back."""
-    return lab.path / f"switchover-{instance}.json"
+    return deployment.path / f"switchover-{instance}.json"
 
 
-def _recall(lab: Deployment, instance: Instance) -> str | None:
-    memory = _memory(lab, instance.name)
+def _recall(deployment: Deployment, instance: Instance) -> str | None:
+    memory = _memory(deployment, instance.name)
     try:
         fresh = time.time() - memory.stat().st_mtime < REMEMBER_S
         to: str = json.loads(memory.read_text())["to"]

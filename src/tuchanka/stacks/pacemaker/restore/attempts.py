@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import get_args
 
-from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError
+from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError
 from tuchanka.instance_paths import PGPASS, InstancePaths
 from tuchanka.machines.base import Runner
 from tuchanka.postgres import pg_ctl, replicator, trial_start
@@ -44,20 +44,22 @@ async def must_log_in(machine: Runner, port: int, instance: str, source: Source)
     """Log in at the primary as a standby does.
 
     Raises:
-        LabError: it refuses; in its own words, with the remedy.
+        DeploymentError: it refuses; in its own words, with the remedy.
     """
     if said := await replicator.refusal(machine, source.address, port):
         hint = f"look at the way to {source.node}, and at its pg_hba.conf"
         if "password" in said:
             hint = f"set the password of 'replicator' there to the one in {PGPASS} of the nodes, or change it here"
-        raise LabError(f"{instance}: {source.node} does not let it log in: {said}", where=machine.name, hint=hint)
+        raise DeploymentError(
+            f"{instance}: {source.node} does not let it log in: {said}", where=machine.name, hint=hint
+        )
 
 
 async def must_be_known(machine: Runner, port: int, instance: str, others: Mapping[str, str]) -> None:
     """Find out whether no primary is seen because none lets this node log in; ``others`` maps nodes to addresses.
 
     Raises:
-        LabError: so it is.
+        DeploymentError: so it is.
     """
     for node, address in others.items():
         if re.search("password|pg_hba", await replicator.refusal(machine, address, port)):
@@ -68,23 +70,23 @@ async def must_start(machine: Runner, paths: InstancePaths) -> None:
     """Try the instance's configuration.
 
     Raises:
-        LabError: no server starts with it; in the server's own words.
+        DeploymentError: no server starts with it; in the server's own words.
     """
     if said := await trial_start.refusal(machine, paths):
         raise cannot_start(machine.name, paths.instance, said)
 
 
-def cannot_start(node: str, instance: str, said: str) -> LabError:
+def cannot_start(node: str, instance: str, said: str) -> DeploymentError:
     """Return the error for a server that ends with these words, which no copy of the data changes."""
     hint = "correct that there, then restore again; no copy of the data would change it"
-    return LabError(f"{instance} can't start: {said}", where=node, hint=hint)
+    return DeploymentError(f"{instance} can't start: {said}", where=node, hint=hint)
 
 
 async def must_be_readable(source: Runner, paths: InstancePaths) -> None:
     """Look for files of somebody else's in the primary's data.
 
     Raises:
-        LabError: there is one, which would end a base backup.
+        DeploymentError: there is one, which would end a base backup.
     """
     command = ["sh", "-c", UNREADABLE, "readable", paths.data]
     done = await run_long(source, command, user="postgres", what="the search for unreadable files", check=False)
@@ -92,9 +94,9 @@ async def must_be_readable(source: Runner, paths: InstancePaths) -> None:
         raise unreadable(source.name, paths.instance, done.stdout.splitlines()[0])
 
 
-def unreadable(node: str, instance: str, file: str) -> LabError:
+def unreadable(node: str, instance: str, file: str) -> DeploymentError:
     """Return the error for a primary's file that its server can't read."""
-    return LabError(
+    return DeploymentError(
         f"{instance}: its server can't read {file}, so its data can't be copied",
         where=node,
         hint="take that file out of the data directory, or give it to postgres",
@@ -168,7 +170,7 @@ async def carry_out_steps(
     ``last_words``: what an instance's server complained of when it ended.
 
     Raises:
-        LabError: a standby doesn't stream although its data was copied, or a copy wouldn't help.
+        DeploymentError: a standby doesn't stream although its data was copied, or a copy wouldn't help.
     """
     tried: dict[str, frozenset[Method]] = {}
     while failed := await _attempt(steps, do, streams):
@@ -177,7 +179,7 @@ async def carry_out_steps(
             if NOT_THE_DATA.search(said):
                 raise cannot_start(node, name, said)
             if method == "base-backup":
-                raise LabError(
+                raise DeploymentError(
                     f"{name} does not stream although its data was copied from the primary{said and f': {said}'}",
                     where=node,
                     hint=f"'journalctl -t postgres-{name}' there shows the whole",

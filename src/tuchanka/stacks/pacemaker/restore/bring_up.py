@@ -22,38 +22,38 @@ SETTLE_S = 60.0
 ATTEMPTS = 3
 
 
-async def bring_up(lab: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
+async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
     """Switch everything on, start what is stopped, restore what can't simply be started, and wait until healthy.
 
     Raises:
         RestoreRefused: two copies were primaries, or one may be the only copy of something.
     """
-    await together(*map(make_ready, lab.machines_of((cluster,))))
-    state = await observe(lab, cluster)
+    await together(*map(make_ready, deployment.machines_of((cluster,))))
+    state = await observe(deployment, cluster)
     if not problems(state, cluster):
         return state
     if need_of(state, "up") == "time":
-        state = await _settle_or_start_anew(lab, cluster, progress)
+        state = await _settle_or_start_anew(deployment, cluster, progress)
     else:
-        cold = await cold_start.plan(lab, cluster)
+        cold = await cold_start.plan(deployment, cluster)
         for name in cold.parted:
             raise RestoreRefused(
                 f"{name}: {cold.best[name]} has {cold.why[name]}, so either may have the only copy of something",
                 where=cluster.name,
                 hint=f"'tuchanka restore {cluster.name}' asks whether to start with the one named first",
             )
-        state = await start_from_nothing(lab, cluster, cold, progress)
+        state = await start_from_nothing(deployment, cluster, cold, progress)
     for attempt in range(1, ATTEMPTS + 1):
         if to_restore(state) or any(node.failures for node in state.nodes):
-            await restore_all(lab, cluster, state, progress)
-            await forget_failures(lab, cluster)
+            await restore_all(deployment, cluster, state, progress)
+            await forget_failures(deployment, cluster)
         with progress.step("healthy", cluster.name) as note:
             # A reaction may come late: a node that was fine is fenced, or fails, in the middle of it all.
             unless = _waits_for_us if attempt < ATTEMPTS else lambda _: False
-            state = await wait_healthy(lab, cluster, note=note, unless=unless)
+            state = await wait_healthy(deployment, cluster, note=note, unless=unless)
         if not _waits_for_us(state):
             break
-        state = await settle(lab, cluster, progress)
+        state = await settle(deployment, cluster, progress)
     return state
 
 
@@ -62,17 +62,17 @@ def _waits_for_us(state: PacemakerState) -> bool:
     return bool(nodes_down(state)) or any(node.lasting for node in state.nodes)
 
 
-async def forget_failures(lab: Deployment, cluster: Cluster) -> None:
+async def forget_failures(deployment: Deployment, cluster: Cluster) -> None:
     """Clean up the failures that Pacemaker still counts, of resources that run again."""
-    state = await observe(lab, cluster)
+    state = await observe(deployment, cluster)
     asked = next((node.name for node in state.nodes if node.online), None)
     failures = [(resource, node.name) for node in state.nodes for resource in node.failures]
     for resource, node in failures if asked else ():
         command = ["crm_resource", "--cleanup", "--resource", resource, "--node", node]
-        await lab.machine(str(asked)).run(command)
+        await deployment.machine(str(asked)).run(command)
 
 
-async def _settle_or_start_anew(lab: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
+async def _settle_or_start_anew(deployment: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
     """Wait until the cluster has settled; where nothing of it serves by then, cut its power, and start it cold.
 
     After a link that lost every third packet Pacemaker was seen to wait without end for a coordinator that had been
@@ -80,40 +80,42 @@ async def _settle_or_start_anew(lab: Deployment, cluster: Cluster, progress: Pro
     on a busy host a node that had started alone was seen to be without the cluster a minute later.
     """
     try:
-        return await settle(lab, cluster, progress)
+        return await settle(deployment, cluster, progress)
     except DeadlineExceeded:
-        if not _may_power_cycle(lab, cluster, await observe(lab, cluster)):
+        if not _may_power_cycle(deployment, cluster, await observe(deployment, cluster)):
             raise
-    return await _power_cycle(lab, cluster, progress)
+    return await _power_cycle(deployment, cluster, progress)
 
 
-def _may_power_cycle(lab: Deployment, cluster: Cluster, state: PacemakerState) -> bool:
-    return not serves(state) and all(isinstance(node, Power) for node in lab.nodes(cluster))
+def _may_power_cycle(deployment: Deployment, cluster: Cluster, state: PacemakerState) -> bool:
+    return not serves(state) and all(isinstance(node, Power) for node in deployment.nodes(cluster))
 
 
-async def _power_cycle(lab: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
-    nodes = lab.nodes(cluster)
+async def _power_cycle(deployment: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
+    nodes = deployment.nodes(cluster)
     with progress.step("power cycle", cluster.name):
         await together(*(node.power_off() for node in nodes if isinstance(node, Power)))
         await together(*map(make_ready, nodes))
-    await cold_start.carry_out(lab, cluster, await cold_start.plan(lab, cluster), progress)
-    return await settle(lab, cluster, progress)
+    await cold_start.carry_out(deployment, cluster, await cold_start.plan(deployment, cluster), progress)
+    return await settle(deployment, cluster, progress)
 
 
-async def start_from_nothing(lab: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress) -> PacemakerState:
+async def start_from_nothing(
+    deployment: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress
+) -> PacemakerState:
     """Bring the most advanced copies up first, and wait until they are primaries."""
     try:
-        await cold_start.carry_out(lab, cluster, cold, progress)
+        await cold_start.carry_out(deployment, cluster, cold, progress)
     except DeadlineExceeded:  # a cluster that is stuck doesn't stop either
-        state = await observe(lab, cluster)
-        if cold.away or not state.running or not _may_power_cycle(lab, cluster, state):
+        state = await observe(deployment, cluster)
+        if cold.away or not state.running or not _may_power_cycle(deployment, cluster, state):
             raise
-        return await _power_cycle(lab, cluster, progress)
-    return await _settle_or_start_anew(lab, cluster, progress)
+        return await _power_cycle(deployment, cluster, progress)
+    return await _settle_or_start_anew(deployment, cluster, progress)
 
 
 async def restore_all(
-    lab: Deployment,
+    deployment: Deployment,
     cluster: Cluster,
     state: PacemakerState,
     progress: Progress,
@@ -129,29 +131,29 @@ async def restore_all(
     done: dict[str, tuple[RestoreStep, ...]] = {}
 
     async def restore_node(name: str) -> None:
-        done[name] = await restore.plan(lab, cluster, name, None, force=force)
-        await restore.carry_out(lab, cluster, name, done[name], progress, force=force)
+        done[name] = await restore.plan(deployment, cluster, name, None, force=force)
+        await restore.carry_out(deployment, cluster, name, done[name], progress, force=force)
 
     await together(*(restore_node(name) for name in nodes_down(state) if name not in away))
-    for name in to_restore(await observe(lab, cluster)):
+    for name in to_restore(await observe(deployment, cluster)):
         if name not in {*done, *away}:
             await restore_node(name)
     return done
 
 
-async def settle(lab: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
+async def settle(deployment: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
     """Wait until the cluster has settled, and show how far it has come."""
     with progress.step("settle", cluster.name) as note:
-        return await _settle(lab, cluster, note)
+        return await _settle(deployment, cluster, note)
 
 
-async def _settle(lab: Deployment, cluster: Cluster, note: Note) -> PacemakerState:
+async def _settle(deployment: Deployment, cluster: Cluster, note: Note) -> PacemakerState:
     """Wait until every node that runs the stack has what it should have, or until that can't be expected any more."""
     last: PacemakerState | None = None
 
     async def settled() -> PacemakerState | None:
         nonlocal last
-        last = await observe(lab, cluster)
+        last = await observe(deployment, cluster)
         missing = problems(last, cluster)
         if missing:
             note(missing[0])

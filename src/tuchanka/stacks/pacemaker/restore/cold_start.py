@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Node
 from tuchanka.postgres.controldata import ControlData, lsn, position_text
 from tuchanka.postgres.identity import refuse_other_server
@@ -188,44 +188,44 @@ def _beside(one: Found, first: Found) -> str:
 
 
 async def plan(
-    lab: Deployment, cluster: Cluster, away: Collection[str] = (), held: Collection[tuple[str, str]] = ()
+    deployment: Deployment, cluster: Cluster, away: Collection[str] = (), held: Collection[tuple[str, str]] = ()
 ) -> ColdPlan:
     """Look at every copy of the cluster; its machines have to be on, but those that are ``away``.
 
     ``held``: see ``make_cold_plan``.
 
     Raises:
-        LabError: an instance has no data anywhere.
+        DeploymentError: an instance has no data anywhere.
     """
     found: dict[tuple[str, str], Found] = {}
-    await together(*(end_wait(cluster, node) for node in lab.nodes(cluster) if node.name not in away))
+    await together(*(end_wait(cluster, node) for node in deployment.nodes(cluster) if node.name not in away))
 
     async def one(instance: str, node: str) -> None:
         if node in away:
             found[instance, node] = Found(away=True)
             return
         kept = cluster.instance(instance)
-        await refuse_other_server(lab.machine(node), kept.paths, kept.port)
-        seen = await look_at_copy(lab.machine(node), kept.paths)
+        await refuse_other_server(deployment.machine(node), kept.paths, kept.port)
+        seen = await look_at_copy(deployment.machine(node), kept.paths)
         whole = Found(seen.data, seen.log, written=seen.written, stray=seen.stray)
         found[instance, node] = Found() if seen.half_rewound else whole
 
     keys = [(instance.name, node) for instance in cluster.instances for node in instance.nodes]
     await together(*(one(*key) for key in keys))
     for instance in cluster.instances:
-        await _compare(lab, instance, found)
+        await _compare(deployment, instance, found)
         if all(found[instance.name, node].data is None for node in instance.nodes):
-            raise LabError(
+            raise DeploymentError(
                 f"{instance.name} has no data that can be trusted on any node",
                 where=cluster.name,
                 hint=f"'tuchanka restore {cluster.name} --from-archive'"
-                if lab.topology.archive and instance.archive
+                if deployment.topology.archive and instance.archive
                 else "go back to a snapshot with 'tuchanka rollback'",
             )
     return make_cold_plan(cluster, {key: found[key] for key in keys}, held)
 
 
-async def _compare(lab: Deployment, instance: Instance, found: dict[tuple[str, str], Found]) -> None:
+async def _compare(deployment: Deployment, instance: Instance, found: dict[tuple[str, str], Found]) -> None:
     """Hash the log that the copies of the newest timeline should have in common."""
     newest = max(found[instance.name, node].reached[0] for node in instance.nodes)
     copies = {node: found[instance.name, node] for node in instance.nodes}
@@ -234,16 +234,16 @@ async def _compare(lab: Deployment, instance: Instance, found: dict[tuple[str, s
         end = min(one.reached[1] for one in same.values())
         for node, one in same.items():
             if one.data:
-                common = await hash_log(lab.machine(node), instance.paths, one.data, end)
+                common = await hash_log(deployment.machine(node), instance.paths, one.data, end)
                 found[instance.name, node] = replace(one, common=common)
 
 
-async def carry_out(lab: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress) -> None:
+async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress) -> None:
     """Stop what runs, recover what crashed, make the scores say what was chosen, and start the first nodes.
 
     May be repeated: nothing of it takes effect before the start, and the next look sees the same.
     """
-    nodes = [node for node in lab.nodes(cluster) if node.name not in cold.away]
+    nodes = [node for node in deployment.nodes(cluster) if node.name not in cold.away]
     running = [node for node in nodes if await runs(node, cluster)]
     if running:
         with progress.step("stop", cluster.name):
@@ -252,11 +252,13 @@ async def carry_out(lab: Deployment, cluster: Cluster, cold: ColdPlan, progress:
         with progress.step("restore", cold.best[name]) as note:
             note(f"{name}: goes first: {why}")
             # Chosen as the only one, it is the primary's data from now on.
-            await lab.machine(cold.best[name]).run(["rm", "-f", cluster.instance(name).paths.stray], user="postgres")
-            await lab.machine(cold.best[name]).run(["rm", "-f", f"{LAST_RECORDS}/{name}"])
+            await deployment.machine(cold.best[name]).run(
+                ["rm", "-f", cluster.instance(name).paths.stray], user="postgres"
+            )
+            await deployment.machine(cold.best[name]).run(["rm", "-f", f"{LAST_RECORDS}/{name}"])
             await together(
                 *(
-                    recover(lab.machine(node), cluster.instance(name).paths)
+                    recover(deployment.machine(node), cluster.instance(name).paths)
                     for instance, node in cold.recover
                     if instance == name
                 )
@@ -264,7 +266,7 @@ async def carry_out(lab: Deployment, cluster: Cluster, cold: ColdPlan, progress:
     with progress.step("start", cluster.name):
         copies = {instance.name: instance.nodes for instance in cluster.instances}
         await together(*(keep_scores(machine, copies, cold.best) for machine in nodes))
-        await together(*(start_node(cluster, lab.machine(name)) for name in cold.start))
+        await together(*(start_node(cluster, deployment.machine(name)) for name in cold.start))
 
 
 async def runs(node: Node, cluster: Cluster) -> bool:

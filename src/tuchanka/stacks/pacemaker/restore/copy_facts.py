@@ -88,7 +88,7 @@ async def look_at_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
     """Look at the files of a copy, whether or not its server runs.
 
     Raises:
-        LabError: its disk is not mounted; the copy would pass for lost, and an older one could be promoted.
+        DeploymentError: its disk is not mounted; the copy would pass for lost, and an older one could be promoted.
     """
     await storage.run_as_root(machine, "mount", paths.storage)
     done = await machine.run(["sh"], stdin=script(paths).encode(), timeout=LOOK_S, check=False)

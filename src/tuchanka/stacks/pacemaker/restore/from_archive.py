@@ -29,30 +29,32 @@ HOLD = """
 LET_GO = '[ "$(cat "$1" 2>/dev/null)" != held ] || rm "$1"'
 
 
-async def start_from(lab: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+async def start_from(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
     """Stop the cluster, fill the copies, and bring the cluster up with them; a run that was killed is repeated.
 
     Raises:
-        LabError: the log ends before the target.
+        DeploymentError: the log ends before the target.
     """
-    await together(*map(make_ready, lab.machines_of((cluster,))))
-    await _stop(lab, cluster, refills, progress)
+    await together(*map(make_ready, deployment.machines_of((cluster,))))
+    await _stop(deployment, cluster, refills, progress)
     for one in refills:
         instance = cluster.instance(one.instance)
         with progress.step("refill", one.node) as note:
             await one.fill(note)
-        await together(*(forget_identifier(lab.machine(node), one.instance) for node in instance.nodes))
+        await together(*(forget_identifier(deployment.machine(node), one.instance) for node in instance.nodes))
         if one.alone:
-            await put_others_aside(lab, instance, one.node, instance.paths)
+            await put_others_aside(deployment, instance, one.node, instance.paths)
     held = _held(cluster, refills)
-    await _mark(lab, cluster, held, HOLD)
-    state = await bring_up.start_from_nothing(lab, cluster, await cold_start.plan(lab, cluster, held=held), progress)
+    await _mark(deployment, cluster, held, HOLD)
+    state = await bring_up.start_from_nothing(
+        deployment, cluster, await cold_start.plan(deployment, cluster, held=held), progress
+    )
     for one in refills:  # the archive has those of its time
-        await set_passwords(lab, cluster.instance(one.instance), one.node)
-    await _mark(lab, cluster, held, LET_GO)
-    await bring_up.restore_all(lab, cluster, state, progress, force=True)
+        await set_passwords(deployment, cluster.instance(one.instance), one.node)
+    await _mark(deployment, cluster, held, LET_GO)
+    await bring_up.restore_all(deployment, cluster, state, progress, force=True)
     with progress.step("healthy", cluster.name) as note:
-        await control.wait_healthy(lab, cluster, note=note)
+        await control.wait_healthy(deployment, cluster, note=note)
 
 
 def _held(cluster: Cluster, refills: Sequence[Refill]) -> tuple[tuple[str, str], ...]:
@@ -62,18 +64,18 @@ def _held(cluster: Cluster, refills: Sequence[Refill]) -> tuple[tuple[str, str],
     )
 
 
-async def _mark(lab: Deployment, cluster: Cluster, held: Sequence[tuple[str, str]], script: str) -> None:
+async def _mark(deployment: Deployment, cluster: Cluster, held: Sequence[tuple[str, str]], script: str) -> None:
     """Run a script for each copy; its argument is the mark of data that is half changed."""
 
     async def mark(instance: str, node: str) -> None:
-        machine, paths = lab.machine(node), cluster.instance(instance).paths
+        machine, paths = deployment.machine(node), cluster.instance(instance).paths
         await storage.make_parents(machine, paths)
         await machine.run(["sh", "-ec", script, "hold", paths.rewinding], user="postgres")
 
     await together(*(mark(instance, node) for instance, node in held))
 
 
-async def _stop(lab: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+async def _stop(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
     """Stop the cluster; where nothing is left, by the machines' power.
 
     Pacemaker waits without end for the stop of a server whose data is gone, and there is nothing that could be lost.
@@ -83,13 +85,13 @@ async def _stop(lab: Deployment, cluster: Cluster, refills: Sequence[Refill], pr
     """
     if any(one.discards for one in refills):
         with progress.step("stop", cluster.name):
-            await control.stop(lab, cluster)
+            await control.stop(deployment, cluster)
         return
-    nodes = lab.nodes(cluster)
+    nodes = deployment.nodes(cluster)
     if switched := [node for node in nodes if isinstance(node, Power)]:
         with progress.step("power cycle", cluster.name):
             await together(*(node.power_off() for node in switched))
             await together(*map(make_ready, nodes))
-    elif running := [node.name for node in (await observe(lab, cluster)).nodes if node.stack_running]:
+    elif running := [node.name for node in (await observe(deployment, cluster)).nodes if node.stack_running]:
         what = "Pacemaker runs there, and can't stop a server whose data is gone"
         raise RestoreRefused(what, where=", ".join(running), hint="reset the machine, and run this again")

@@ -4,7 +4,7 @@ from typing import Literal
 
 from tuchanka.cluster.contract.stack import Purpose
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 
 Need = Literal["nothing", "time", "cold start"]
 
@@ -81,11 +81,11 @@ def refuse_forbidden(state: ClusterState) -> None:
     """Refuse to start a cluster anew, where nothing serves because a copy that runs may not be promoted.
 
     Raises:
-        LabError: a constraint forbids it, and how to take that away.
+        DeploymentError: a constraint forbids it, and how to take that away.
     """
     for instance in state.instances:
         for copy in instance.copies:
             for reason in copy.found if copy.role == "standby" else ():
                 if reason.kind == "constraint":
                     what = f"{instance.name} on {copy.node} {reason.says}"
-                    raise LabError(what, where=state.name, hint=f"{reason.todo}; then the cluster promotes it")
+                    raise DeploymentError(what, where=state.name, hint=f"{reason.todo}; then the cluster promotes it")

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
-from tuchanka.errors import CommandFailed, DeadlineExceeded, LabError, TuchankaError
+from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
 from tuchanka.machines.base import Runner
 from tuchanka.postgres import replicator, trial_start
 from tuchanka.postgres.recover import recover
@@ -71,7 +71,7 @@ async def plan(
     """Look at the node and the primaries and return the steps; nothing is changed.
 
     Raises:
-        RestoreRefused, LabError: see ``make_plan``.
+        RestoreRefused, DeploymentError: see ``make_plan``.
     """
     await replicator.has_password(machine)
     here = await look_here(machine, settings)
@@ -100,7 +100,7 @@ async def _must_be_able(
     """Find what no restart and no copy would change, as far as a node can.
 
     Raises:
-        LabError: the copy could not follow its primary, or not start.
+        DeploymentError: the copy could not follow its primary, or not start.
     """
     actions = {step.action for step in steps if step.instance == kept.name and step.action in METHODS}
     if not actions or seen.primary is None:
@@ -220,7 +220,7 @@ class Restore:
                 await self._copy(step.instance)
             case "drop-old":
                 if missing := await self._streams((step.instance,)):
-                    raise LabError(
+                    raise DeploymentError(
                         f"{missing[0]} does not stream",
                         where=self.settings.node,
                         hint="the old data stays where it is; restore again later",
@@ -249,7 +249,9 @@ class Restore:
         kept = self.settings.instance(name)
         primary = await find_primary(self.machine, self.settings, kept)
         if primary is None:
-            raise LabError(f"{name} has no primary any more", where=self.settings.cluster, hint="see 'mon' for why")
+            raise DeploymentError(
+                f"{name} has no primary any more", where=self.settings.cluster, hint="see 'mon' for why"
+            )
         try:
             await copy_data(self.machine, kept.paths, primary=kept.others[primary], port=kept.port)
         except CommandFailed as error:
@@ -280,7 +282,9 @@ class Join(Restore):
 
     async def _plan_again(self, tried: Tried) -> tuple[RestoreStep, ...]:
         names = ", ".join(tried)
-        raise LabError(f"{names} does not stream", where=self.settings.node, hint="'restore' here copies its data")
+        raise DeploymentError(
+            f"{names} does not stream", where=self.settings.node, hint="'restore' here copies its data"
+        )
 
 
 def _standby(here: Here, name: str) -> Standby:
@@ -315,7 +319,7 @@ def main(words: Sequence[str] | None = None, settings_file: str = SETTINGS) -> i
         read = arguments(settings, words)
         names = [settings.instance(name).name for name in read.instances]
         if os.geteuid() != 0:
-            raise LabError("restoring needs root", where=settings.node, hint="run it with sudo")
+            raise DeploymentError("restoring needs root", where=settings.node, hint="run it with sudo")
         machine = ThisMachine(settings.node)
         if read.on_boot:
             asyncio.run(start_after_boot(machine, settings, _say))
@@ -332,7 +336,9 @@ def _settings(path: str) -> NodeSettings:
     try:
         return read_settings(Path(path).read_text(encoding="utf-8"))
     except OSError as error:
-        raise LabError(f"{path} can't be read: {error.strerror}", hint="the install stage puts it there") from error
+        raise DeploymentError(
+            f"{path} can't be read: {error.strerror}", hint="the install stage puts it there"
+        ) from error
 
 
 def _say(text: str) -> None:

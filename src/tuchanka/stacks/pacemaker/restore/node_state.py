@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 from tuchanka.cluster.state import QuorumState
-from tuchanka.errors import DeadlineExceeded, LabError, UnknownName
+from tuchanka.errors import DeadlineExceeded, DeploymentError, UnknownName
 from tuchanka.instance_paths import PGPASS, InstancePaths
 from tuchanka.machines.base import Runner
 from tuchanka.postgres.controldata import parse_history
@@ -209,12 +209,12 @@ async def find_primary(machine: Runner, settings: NodeSettings, kept: KeptInstan
     """Return the node that takes writes, if there is one.
 
     Raises:
-        LabError: there are two.
+        DeploymentError: there are two.
     """
     answers = {node: await ask(machine, kept, node, "SHOW transaction_read_only") for node in kept.others}
     found = [node for node, answer in answers.items() if answer == "off"]
     if len(found) > 1:
-        raise LabError(
+        raise DeploymentError(
             f"{kept.name} has two primaries, {' and '.join(found)}",
             where=settings.cluster,
             hint="switch one of them off first",
@@ -226,11 +226,11 @@ async def look_at_primary(machine: Runner, kept: KeptInstance, primary: str) -> 
     """Ask the primary how far it is, and where it comes from.
 
     Raises:
-        LabError: it doesn't say.
+        DeploymentError: it doesn't say.
     """
     identity = (await ask(machine, kept, primary, "IDENTIFY_SYSTEM")).split("|")
     if len(identity) < 3:
-        raise LabError(
+        raise DeploymentError(
             f"the primary {primary} of {kept.name} does not say who it is",
             where=machine.name,
             hint="its pg_hba.conf has to let this node replicate",

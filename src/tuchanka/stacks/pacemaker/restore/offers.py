@@ -23,74 +23,76 @@ FAILOVER_S = 30.0
 
 
 async def plan_cold_start(
-    lab: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
+    deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
 ) -> ColdStart | None:
     """Return which copies to bring up first, if the cluster needs that; its machines are switched on then.
 
     Raises:
-        LabError: somebody has forbidden a promotion; nothing serves until that is taken back.
+        DeploymentError: somebody has forbidden a promotion; nothing serves until that is taken back.
     """
     if purpose == "start":
-        away = await control.switch_on(lab, cluster)
-        if need_of(await observe(lab, cluster), purpose) == "nothing":
+        away = await control.switch_on(deployment, cluster)
+        if need_of(await observe(deployment, cluster), purpose) == "nothing":
             return None
-    elif await _gets_primary(lab, cluster, purpose, progress):
+    elif await _gets_primary(deployment, cluster, purpose, progress):
         return None
     else:
-        away = await control.switch_on(lab, cluster)
-    cold = await cold_start.plan(lab, cluster, away)
+        away = await control.switch_on(deployment, cluster)
+    cold = await cold_start.plan(deployment, cluster, away)
     if purpose == "start" and not (cold.away or cold.behind):
         return None  # every copy can simply be started
     steps = _for_any_stack(cold_start.cold_steps(cold))
     if rest := [node.name for node in cluster.nodes if node.name not in cold.start]:
         steps += (PlannedStep("first", "", f"then restore {', '.join(rest)}"),)
     choice = "; ".join(f"{name} from {cold.best[name]} ({why})" for name, why in cold.why.items())
-    return ColdStart(steps, choice, cold.away, partial(bring_up.start_from_nothing, lab, cluster, cold))
+    return ColdStart(steps, choice, cold.away, partial(bring_up.start_from_nothing, deployment, cluster, cold))
 
 
-async def _gets_primary(lab: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress) -> bool:
+async def _gets_primary(deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress) -> bool:
     """Say whether the cluster has a primary, or elects one in the time that a failover takes."""
-    state = await observe(lab, cluster)
+    state = await observe(deployment, cluster)
     if need_of(state, purpose) != "nothing" and state.quorum.quorate:
-        state = await observe(lab, cluster, thorough=True)
+        state = await observe(deployment, cluster, thorough=True)
         refuse_forbidden(state)
     if (need := need_of(state, purpose)) != "time":
         return need == "nothing"
 
     async def has_primary() -> bool:
-        return has_primaries(await observe(lab, cluster))
+        return has_primaries(await observe(deployment, cluster))
 
     with suppress(DeadlineExceeded), progress.step("failover", cluster.name) as note:
         note("waiting whether the cluster elects a primary by itself")
-        seconds = max(FAILOVER_S, 2 * noticed_ms(timing_of(lab.topology, cluster)) / 1000)
+        seconds = max(FAILOVER_S, 2 * noticed_ms(timing_of(deployment.topology, cluster)) / 1000)
         await wait_until(has_primary, deadline_s=seconds, interval_s=0.5, what=f"a primary in {cluster.name}")
         return True
     return False
 
 
-async def plan_node(lab: Deployment, cluster: Cluster, node: str, instance: str | None, *, force: bool) -> Restore:
+async def plan_node(
+    deployment: Deployment, cluster: Cluster, node: str, instance: str | None, *, force: bool
+) -> Restore:
     """Plan the restore of one node; see ``repair.plan``."""
-    steps = await repair.plan(lab, cluster, node, instance, force=force)
+    steps = await repair.plan(deployment, cluster, node, instance, force=force)
 
     async def carry_out(progress: Progress) -> None:
         if steps:
-            await repair.carry_out(lab, cluster, node, steps, progress, instance=instance, force=force)
+            await repair.carry_out(deployment, cluster, node, steps, progress, instance=instance, force=force)
 
     return Restore(_for_any_stack(steps), carry_out)
 
 
-async def plan_all(lab: Deployment, cluster: Cluster, *, force: bool) -> tuple[PlannedStep, ...]:
+async def plan_all(deployment: Deployment, cluster: Cluster, *, force: bool) -> tuple[PlannedStep, ...]:
     """Return the steps for every node with a copy that doesn't stream."""
-    failed = to_restore(await observe(lab, cluster))
-    return _for_any_stack(*[await repair.plan(lab, cluster, node, None, force=force) for node in failed])
+    failed = to_restore(await observe(deployment, cluster))
+    return _for_any_stack(*[await repair.plan(deployment, cluster, node, None, force=force) for node in failed])
 
 
 async def restore_all(
-    lab: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Collection[str]
+    deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Collection[str]
 ) -> tuple[PlannedStep, ...]:
     """Let the cluster settle, restore what doesn't stream then, and return the steps."""
-    state = await bring_up.settle(lab, cluster, progress)
-    done = await bring_up.restore_all(lab, cluster, state, progress, force=force, away=away)
+    state = await bring_up.settle(deployment, cluster, progress)
+    done = await bring_up.restore_all(deployment, cluster, state, progress, force=force, away=away)
     return _for_any_stack(*done.values())
 
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Literal
 
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.instance_paths import START_AGREED
 from tuchanka.machines.base import Runner
 from tuchanka.postgres import pg_ctl
@@ -100,14 +100,14 @@ async def begin_together(machine: Runner, settings: NodeSettings, say: Callable[
     """Wait until every copy was seen, and begin with the best; say whether that was done, or why not.
 
     Raises:
-        LabError: a copy can't be trusted, or two of them were primaries.
+        DeploymentError: a copy can't be trusted, or two of them were primaries.
     """
     found = {kept.name: await look_at_copy(machine, kept.paths) for kept in settings.instances}
     mine = {name: reached for name, copy in found.items() if (reached := Reached.of(copy))}
     for kept in settings.instances:
         if kept.name not in mine:
             what = f"{kept.name} has no data here that a cluster could begin with"
-            raise LabError(
+            raise DeploymentError(
                 what, where=settings.node, hint=f"'tuchanka restore {settings.cluster}' looks at all nodes"
             )
         if not (await look_at_others(machine, kept)).runs:
@@ -152,13 +152,13 @@ async def _must_be_one(
     """Refuse copies of which no number says which is newer.
 
     Raises:
-        LabError: two were primaries at the same time.
+        DeploymentError: two were primaries at the same time.
     """
     for node in kept.others:
         other = await look_at_primary(machine, kept, node)
         parted = await has_other_log(machine, kept.paths, copy, other, kept.others[node], kept.port)
         if parted or copies[node].system != copies[settings.node].system:
-            raise LabError(
+            raise DeploymentError(
                 f"{kept.name} was a primary here and on {node}, so either may have the only copy of something",
                 where=settings.node,
                 hint=f"'tuchanka restore {settings.cluster}' asks with which to begin",

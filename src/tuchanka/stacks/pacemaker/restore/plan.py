@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from tuchanka.cluster.archive.contents import ArchiveSeen
-from tuchanka.errors import LabError, RestoreRefused
+from tuchanka.errors import DeploymentError, RestoreRefused
 from tuchanka.postgres.controldata import ControlData, lsn, position_text
 from tuchanka.postgres.discarded_wal import DiscardedWal
 from tuchanka.postgres.wal import NO_LOG, Log, Segment, common_redo, holds, newest_run, segment_name
@@ -323,7 +323,7 @@ def make_plan(
     ``mode``: why Pacemaker would start nothing on the node.
 
     Raises:
-        LabError: an instance has no primary to copy from, there is no room, no quorum to spare, or the node is in a
+        DeploymentError: an instance has no primary to copy from, there is no room, no quorum to spare, or the node is in a
             mode in which nothing is started there.
         RestoreRefused: the node holds the primary, or data that the primary's timeline doesn't explain; or the room
             can't be compared, beside a primary of another instance.
@@ -342,7 +342,7 @@ def make_plan(
         )
     left_over = tuple(drop_old(one) for one in seen if one.streaming and one.copy.kept)
     if mode and (broken or left_over):
-        raise LabError(
+        raise DeploymentError(
             f"it is in {mode}, so Pacemaker would start nothing there", where=node, hint=END_MODE[mode].format(node)
         )
     if not broken:
@@ -350,7 +350,7 @@ def make_plan(
     steps = []
     if not held and any(one.stack_running for one in seen):
         if not quorum_without:
-            raise LabError(
+            raise DeploymentError(
                 "the cluster can't be stopped there: the other nodes would lose their quorum",
                 where=node,
                 hint="restore the nodes first that are down",
@@ -404,7 +404,7 @@ def of_copy(one: Seen, choice: MethodChoice) -> tuple[list[RestoreStep], bool]:
     """Return the steps that make one copy's data right, and whether they leave the old data aside.
 
     Raises:
-        LabError: there is no room.
+        DeploymentError: there is no room.
     """
     name = one.instance
     steps: list[RestoreStep] = []
@@ -421,7 +421,7 @@ def of_copy(one: Seen, choice: MethodChoice) -> tuple[list[RestoreStep], bool]:
     tight = room.too_small_for_both if room.primary else None
     if tight and (small := room.too_small):
         there = f" in {small.location}" if small.location else ""
-        raise LabError(
+        raise DeploymentError(
             f"{name}: its data{there} takes {'about ' * small.estimated}{size(small.primary)}, "
             f"{size(small.free + small.data)} can be had",
             where=one.node,
@@ -482,7 +482,7 @@ def check(seen: Seen, *, force: bool) -> None:
     """
     if seen.primary is None:
         until = f" (its own data was last written at {seen.copy.written})" if seen.copy.written else ""
-        raise LabError(
+        raise DeploymentError(
             f"{seen.instance} has no primary to copy from{until}",
             where=seen.node,
             hint="'tuchanka status', or 'mon' on a node, shows why; another copy may have taken over since then, so "

@@ -16,7 +16,7 @@ from tuchanka.cluster.contract.stack import primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeadlineExceeded, LabError, MachineError, UnknownName
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, UnknownName
 from tuchanka.machines.base import Node, Runner, make_ready
 from tuchanka.postgres import replicator, trial_start
 from tuchanka.postgres.controldata import lsn, parse_history
@@ -82,20 +82,24 @@ from (select position, pg_walfile_name(position) as file
 
 
 async def look_at_instance(
-    lab: Deployment, instance: Instance, node: str, state: PacemakerState, tried: Mapping[str, frozenset[Method]]
+    deployment: Deployment,
+    instance: Instance,
+    node: str,
+    state: PacemakerState,
+    tried: Mapping[str, frozenset[Method]],
 ) -> Seen:
     """See one instance on the failed node, and then on its primary, so that the primary can only seem further on."""
     here = state.instance(instance.name)
     copy = here.copy(node)
-    machine, other = lab.machine(node), here.primary if here.primary != node else None
+    machine, other = deployment.machine(node), here.primary if here.primary != node else None
     for name in filter(None, (node, other)):
-        await refuse_other_server(lab.machine(name), instance.paths, instance.port)
+        await refuse_other_server(deployment.machine(name), instance.paths, instance.port)
     found = await look_at_copy(machine, instance.paths)
-    primary = await look_at_primary(lab.machine(other), instance, found) if other else None
+    primary = await look_at_primary(deployment.machine(other), instance, found) if other else None
     streaming = copy is not None and copy.role == "standby" and copy.state == "streaming"
-    address = str(lab.topology.machine(other).address) if other else ""
+    address = str(deployment.topology.machine(other).address) if other else ""
     compared = None if streaming else primary
-    asked = compared if lab.topology.archive is not None and instance.archive else None
+    asked = compared if deployment.topology.archive is not None and instance.archive else None
     return Seen(
         instance.name,
         node,
@@ -136,68 +140,72 @@ async def look_at_primary(machine: Runner, instance: Instance, copy: CopySeen) -
     )
 
 
-async def do_step(lab: Deployment, cluster: Cluster, node: str, step: RestoreStep, note: Note) -> None:
+async def do_step(deployment: Deployment, cluster: Cluster, node: str, step: RestoreStep, note: Note) -> None:
     """Do one step; ``note`` is told how far a long one is."""
-    machine = lab.machine(node)
+    machine = deployment.machine(node)
     match step.action:
         case "stop-cluster":
             await stop_node(cluster, machine)
         case "start-cluster":
             await start_node(cluster, machine)
         case _:
-            await _do(lab, cluster, machine, step, note)
+            await _do(deployment, cluster, machine, step, note)
 
 
-async def _do(lab: Deployment, cluster: Cluster, machine: Node, step: RestoreStep, note: Note) -> None:
+async def _do(deployment: Deployment, cluster: Cluster, machine: Node, step: RestoreStep, note: Note) -> None:
     instance = cluster.instance(step.instance)
     paths = instance.paths
     match step.action:
         case "rewind":
-            source = await primary_node(lab, cluster, instance)
-            archived = lab.topology.archive is not None and instance.archive
-            address = _address(lab, source)
-            await rewind(machine, lab.machine(source), paths, address=address, port=instance.port, archived=archived)
+            source = await primary_node(deployment, cluster, instance)
+            archived = deployment.topology.archive is not None and instance.archive
+            address = _address(deployment, source)
+            await rewind(
+                machine, deployment.machine(source), paths, address=address, port=instance.port, archived=archived
+            )
             await drop_later_timelines(machine, paths)
         case "delta":
-            address = _address(lab, await primary_node(lab, cluster, instance))
+            address = _address(deployment, await primary_node(deployment, cluster, instance))
             await handle(machine, paths, "prepare", await tablespaces(machine, address, instance.port))
             await delta_restore(machine, paths)
         case "base-backup":
-            source = await primary_node(lab, cluster, instance)
-            work = copy_data(machine, paths, primary=_address(lab, source), port=instance.port)
+            source = await primary_node(deployment, cluster, instance)
+            work = copy_data(machine, paths, primary=_address(deployment, source), port=instance.port)
             await _watched(work, machine, paths.copying, note)
             note(step.text)
-            await tidy(machine, lab.machine(source), paths, instance.port)
+            await tidy(machine, deployment.machine(source), paths, instance.port)
         case "forget-score" | "clean-up":
-            await _tell_pacemaker(lab, cluster, machine.name, step)
+            await _tell_pacemaker(deployment, cluster, machine.name, step)
         case "drop-old":
-            await _wait_streaming(lab, cluster, machine, instance, note)
+            await _wait_streaming(deployment, cluster, machine, instance, note)
             await change_data(machine, paths, step)
             note(f"{instance.name}: the standby streams, the old data is deleted")
         case _:
             await change_data(machine, paths, step)
 
 
-def _address(lab: Deployment, node: str) -> str:
-    return str(lab.topology.machine(node).address)
+def _address(deployment: Deployment, node: str) -> str:
+    return str(deployment.topology.machine(node).address)
 
 
-async def _tell_pacemaker(lab: Deployment, cluster: Cluster, node: str, step: RestoreStep) -> None:
+async def _tell_pacemaker(deployment: Deployment, cluster: Cluster, node: str, step: RestoreStep) -> None:
     command = (
         # PAF stores its scores until they are deleted; a stale one could win an election.
         ["crm_attribute", "--lifetime=forever", "--node", node, "--name", f"master-{step.instance}", "--delete"]
         if step.action == "forget-score"
         else ["crm_resource", "--cleanup", "--resource", step.instance, "--node", node]
     )
-    await lab.machine(await primary_node(lab, cluster, cluster.instance(step.instance))).run(command)
+    await deployment.machine(await primary_node(deployment, cluster, cluster.instance(step.instance))).run(command)
 
 
-async def _wait_streaming(lab: Deployment, cluster: Cluster, machine: Node, instance: Instance, note: Note) -> None:
+async def _wait_streaming(
+    deployment: Deployment, cluster: Cluster, machine: Node, instance: Instance, note: Note
+) -> None:
     backlog: Mapping[str, int] = {}
 
     async def streams() -> bool:
         nonlocal backlog
-        state = await observe(lab, cluster)
+        state = await observe(deployment, cluster)
         copy, backlog = state.instance(instance.name).copy(machine.name), state.backlog
         note(f"{instance.name}: {(copy and copy.state) or 'not streaming yet'}")
         return copy is not None and copy.state == "streaming"
@@ -229,7 +237,7 @@ async def _watched(work: Coroutine[Any, Any, None], machine: Node, folder: str, 
     finally:
         reports.cancel()
         # Whatever keeps the reports from being made is no reason to give up the copy.
-        with contextlib.suppress(asyncio.CancelledError, MachineError, LabError):
+        with contextlib.suppress(asyncio.CancelledError, MachineError, DeploymentError):
             await reports
 
 
@@ -237,21 +245,27 @@ FENCED_S = 90.0
 
 
 async def plan(
-    lab: Deployment, cluster: Cluster, node: str, instance: str | None, *, force: bool, tried: Tried | None = None
+    deployment: Deployment,
+    cluster: Cluster,
+    node: str,
+    instance: str | None,
+    *,
+    force: bool,
+    tried: Tried | None = None,
 ) -> tuple[RestoreStep, ...]:
     """Look at the node and the primaries and return the steps; nothing is changed, but the node is switched on.
 
     ``tried`` has the methods that failed already, by instance.
 
     Raises:
-        RestoreRefused, LabError: see ``make_plan``.
+        RestoreRefused, DeploymentError: see ``make_plan``.
         UnknownName: see ``chosen_instances``.
     """
     chosen = chosen_instances(cluster, node, instance)
-    await make_ready(lab.machine(node))
-    await end_wait(cluster, lab.machine(node))
-    state = await observe(lab, cluster)
-    seen = tuple([await look_at_instance(lab, one, node, state, tried or {}) for one in chosen])
+    await make_ready(deployment.machine(node))
+    await end_wait(cluster, deployment.machine(node))
+    state = await observe(deployment, cluster)
+    seen = tuple([await look_at_instance(deployment, one, node, state, tried or {}) for one in chosen])
     here = state.node(node)
     steps = make_plan(
         seen,
@@ -263,25 +277,25 @@ async def plan(
         mode="standby" if here.standby else "maintenance" if here.maintenance or state.maintenance else "",
     )
     for one in seen:
-        await _must_be_able(lab, cluster.instance(one.instance), one, steps, here.failures)
+        await _must_be_able(deployment, cluster.instance(one.instance), one, steps, here.failures)
     return steps
 
 
 async def _must_be_able(
-    lab: Deployment, instance: Instance, seen: Seen, steps: tuple[RestoreStep, ...], given_up: Collection[str]
+    deployment: Deployment, instance: Instance, seen: Seen, steps: tuple[RestoreStep, ...], given_up: Collection[str]
 ) -> None:
     """Find what no restart and no copy would change.
 
     Raises:
-        LabError: the copy could not follow its primary, or not start.
+        DeploymentError: the copy could not follow its primary, or not start.
     """
     actions = {step.action for step in steps if step.instance == instance.name and step.action in METHODS}
     if not actions or seen.primary is None:
         return
-    machine, source = lab.machine(seen.node), lab.machine(seen.primary)
+    machine, source = deployment.machine(seen.node), deployment.machine(seen.primary)
     if not await replicator.has_password(machine):
-        await machine.put(replicator_files(lab.secrets().replication))
-    address = str(lab.topology.machine(seen.primary).address)
+        await machine.put(replicator_files(deployment.secrets().replication))
+    address = str(deployment.topology.machine(seen.primary).address)
     await able.must_log_in(machine, instance.port, instance.name, able.Source(seen.primary, address))
     if any(able.wants_trial(action, instance.name, given_up) for action in actions):
         await able.must_start(machine, instance.paths)
@@ -303,7 +317,7 @@ def chosen_instances(cluster: Cluster, node: str, instance: str | None) -> tuple
 
 
 async def carry_out(
-    lab: Deployment,
+    deployment: Deployment,
     cluster: Cluster,
     node: str,
     steps: tuple[RestoreStep, ...],
@@ -315,35 +329,35 @@ async def carry_out(
     """Do the steps, then wait until the node's copies are healthy; after a failure a new plan goes on from there.
 
     Raises:
-        LabError: a standby doesn't stream although its data was copied.
+        DeploymentError: a standby doesn't stream although its data was copied.
     """
 
     async def one(step: RestoreStep) -> None:
         with progress.step("restore", node) as note:
             note(step.text)
-            await do_step(lab, cluster, node, step, note)
+            await do_step(deployment, cluster, node, step, note)
 
     async def streams(names: tuple[str, ...]) -> list[str]:
         with progress.step("streaming", node) as note:
-            missing = await _streams(lab, cluster, node, names, note)
+            missing = await _streams(deployment, cluster, node, names, note)
             if missing:
                 note(f"{', '.join(missing)} does not stream")
         return missing
 
     async def plan_again(tried: Tried) -> tuple[RestoreStep, ...]:
-        return await plan(lab, cluster, node, instance, force=force, tried=tried)
+        return await plan(deployment, cluster, node, instance, force=force, tried=tried)
 
     if steps:
-        await wait_fenced(lab, cluster, node)
+        await wait_fenced(deployment, cluster, node)
 
     async def last_words(name: str) -> str:
-        return await trial_start.last_words(lab.machine(node), cluster.instance(name).paths)
+        return await trial_start.last_words(deployment.machine(node), cluster.instance(name).paths)
 
     await carry_out_steps(steps, node, do=one, streams=streams, plan_again=plan_again, last_words=last_words)
     with progress.step("healthy", cluster.name) as note:
-        if not others_failed(await observe(lab, cluster), node):
+        if not others_failed(await observe(deployment, cluster), node):
             done = partial(only_counts_failures, cluster=cluster, node=node)
-            await wait_healthy(lab, cluster, note=note, unless=done)
+            await wait_healthy(deployment, cluster, note=note, unless=done)
 
 
 def only_counts_failures(state: PacemakerState, cluster: Cluster, node: str) -> bool:
@@ -352,7 +366,7 @@ def only_counts_failures(state: PacemakerState, cluster: Cluster, node: str) -> 
     return not problems(replace(state, nodes=nodes), cluster)
 
 
-async def wait_fenced(lab: Deployment, cluster: Cluster, node: str) -> None:
+async def wait_fenced(deployment: Deployment, cluster: Cluster, node: str) -> None:
     """Wait until the others don't wait for the node's fencing any more.
 
     A machine that its watchdog has reset may be back before that. Would its cluster stack join now, Pacemaker would
@@ -360,7 +374,7 @@ async def wait_fenced(lab: Deployment, cluster: Cluster, node: str) -> None:
     """
 
     async def fenced() -> bool:
-        return not (await observe(lab, cluster)).node(node).unclean
+        return not (await observe(deployment, cluster)).node(node).unclean
 
     hint = "'tuchanka status' shows the whole"
     await wait_until(fenced, deadline_s=FENCED_S, interval_s=0.3, what=f"the fencing of {node}", hint=hint)
@@ -383,7 +397,9 @@ def others_failed(state: PacemakerState, node: str) -> list[str]:
     ]
 
 
-async def _streams(lab: Deployment, cluster: Cluster, node: str, names: tuple[str, ...], note: Note) -> list[str]:
+async def _streams(
+    deployment: Deployment, cluster: Cluster, node: str, names: tuple[str, ...], note: Note
+) -> list[str]:
     """Wait until the copies stream or it is clear that they won't; return those that don't.
 
     A Pacemaker that the coordinator doesn't let in ends itself for good, which says nothing about the data. That
@@ -394,15 +410,15 @@ async def _streams(lab: Deployment, cluster: Cluster, node: str, names: tuple[st
 
     async def settled() -> bool:
         nonlocal backlog
-        state = await observe(lab, cluster)
+        state = await observe(deployment, cluster)
         here, backlog = state.node(node), state.backlog
         if here.power == "on" and not here.stack_running and not here.unclean:
             note("Pacemaker has ended itself: starting it again")
-            await start_node(cluster, lab.machine(node))
+            await start_node(cluster, deployment.machine(node))
         watch.look(time.monotonic(), {name: _standby(state, name, node) for name in names})
         return bool(watch.hopeless) or not watch.waiting
 
-    deadline_s = HEALTHY_S + timing_of(lab.topology, cluster).start_timeout_s
+    deadline_s = HEALTHY_S + timing_of(deployment.topology, cluster).start_timeout_s
     try:
         await wait_until(settled, deadline_s=deadline_s, interval_s=0.3, what="streaming", remaining=lambda: backlog)
     except DeadlineExceeded:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from itertools import permutations
 
 from tuchanka.cluster.contract.configuration import PARTS, Part
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.prediction import RuleResult
 from tuchanka.stacks.pacemaker.helpers.files import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import KEYS
@@ -41,14 +41,14 @@ def order(cluster: str, was: Timing, begun: Sequence[Timing], now: Timing) -> tu
     """Return the order of the parts. A change that was ``begun`` is taken back the way that it came.
 
     Raises:
-        LabError: there is none; or the cluster is somewhere on its way to other timeouts than these.
+        DeploymentError: there is none; or the cluster is somewhere on its way to other timeouts than these.
     """
     under_way = {*begun} - {was}
     if under_way and now == was:
         return _safe_order(cluster, was, under_way.pop())[::-1]
     if under_way - {now}:
         hint = "run that apply again, or take it back by 'tuchanka apply' without --topology"
-        raise LabError("a change to other timeouts or helpers hasn't ended", where=cluster, hint=hint)
+        raise DeploymentError("a change to other timeouts or helpers hasn't ended", where=cluster, hint=hint)
     return _safe_order(cluster, was, now)
 
 
@@ -75,7 +75,9 @@ def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
     if broken[best]:
         rule = broken[best][0]
         what = f'in every order a rule is broken on the way, at best "{rule.name}": {rule.text}'
-        raise LabError(what, where=cluster, hint="change helpers, longer and shorter timeouts with an apply each")
+        raise DeploymentError(
+            what, where=cluster, hint="change helpers, longer and shorter timeouts with an apply each"
+        )
     return best
 
 

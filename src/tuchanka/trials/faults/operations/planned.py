@@ -36,36 +36,38 @@ def nodes(target: Target, cluster: Cluster) -> list[str]:
 @contextmanager
 def _under_way(target: Target, work: Unfinished, hit: str) -> Iterator[None]:
     """Mark work for the healing, unless it is refused."""
-    mark(target.lab, work, hit)
+    mark(target.deployment, work, hit)
     try:
         yield
     except SwitchoverRefused:
-        unmark(target.lab, work, hit)
+        unmark(target.deployment, work, hit)
         raise
 
 
 async def take_back(target: Target) -> None:
     """Take back what an operation that was begun, and not ended, has left in the stack's configuration."""
-    lab = target.lab
+    deployment = target.deployment
     for cluster in target.clusters:
-        if has_mark(lab, "update", cluster.name):
-            node = updates.node_under_way(lab, cluster)
-            if node is None or await standby.take_back(lab, cluster, "standby", node):
-                unmark(lab, "update", cluster.name)
+        if has_mark(deployment, "update", cluster.name):
+            node = updates.node_under_way(deployment, cluster)
+            if node is None or await standby.take_back(deployment, cluster, "standby", node):
+                unmark(deployment, "update", cluster.name)
         possible: list[tuple[Unfinished, str]] = [("standby", node) for node in nodes(target, cluster)]
         possible += [("maintenance", cluster.name), ("restart", cluster.name)]
         for work, hit in possible:
             # Where the cluster runs nowhere, the mark stays for the next healing.
-            if has_mark(lab, work, hit) and await standby.take_back(lab, cluster, work, hit):
-                unmark(lab, work, hit)
+            if has_mark(deployment, work, hit) and await standby.take_back(deployment, cluster, work, hit):
+                unmark(deployment, work, hit)
 
 
 async def stop_and_start(target: Target) -> float:
     """Stop the cluster on every node in good order, and start it again; returns when the stop began."""
     began = time.monotonic()
     for cluster in target.clusters:
-        await up.stop(target.lab, cluster, Silent())
-        await up.start(target.lab, cluster, await up.plan_start(target.lab, cluster, Silent()), Silent())
+        await up.stop(target.deployment, cluster, Silent())
+        await up.start(
+            target.deployment, cluster, await up.plan_start(target.deployment, cluster, Silent()), Silent()
+        )
     return began
 
 
@@ -73,7 +75,7 @@ async def keep_hands_off(target: Target) -> float:
     """Put the cluster in maintenance."""
     for cluster in target.clusters:
         with _under_way(target, "maintenance", cluster.name):
-            await standby.set_maintenance(target.lab, cluster, "on", Silent())
+            await standby.set_maintenance(target.deployment, cluster, "on", Silent())
     return time.monotonic()
 
 
@@ -82,9 +84,9 @@ async def restart(target: Target) -> float:
     began = time.monotonic()
     for cluster in target.clusters:
         for instance in instances(target, cluster):
-            mark(target.lab, "restart", cluster.name)
-            await restarts.restart(target.lab, cluster, instance, Silent())
-        unmark(target.lab, "restart", cluster.name)
+            mark(target.deployment, "restart", cluster.name)
+            await restarts.restart(target.deployment, cluster, instance, Silent())
+        unmark(target.deployment, "restart", cluster.name)
     return began
 
 
@@ -93,9 +95,9 @@ async def restart_rolling(target: Target) -> float:
     began = time.monotonic()
     for cluster in target.clusters:
         for instance in instances(target, cluster):
-            mark(target.lab, "restart", cluster.name)
-            await restarts.restart_rolling(target.lab, cluster, instance, Silent(), measure=False)
-        unmark(target.lab, "restart", cluster.name)
+            mark(target.deployment, "restart", cluster.name)
+            await restarts.restart_rolling(target.deployment, cluster, instance, Silent(), measure=False)
+        unmark(target.deployment, "restart", cluster.name)
     return began
 
 
@@ -104,10 +106,12 @@ async def reinitialise(target: Target) -> float:
     began = time.monotonic()
     for cluster in target.clusters:
         for instance in instances(target, cluster):
-            primary = primary_of(await target.lab.stack_of(cluster).roles(target.lab, cluster, instance))
+            primary = primary_of(
+                await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance)
+            )
             for node in nodes(target, cluster):
                 if node in instance.nodes and node != primary:
-                    await restore.reinitialise(target.lab, cluster, instance, node, Silent())
+                    await restore.reinitialise(target.deployment, cluster, instance, node, Silent())
     return began
 
 
@@ -124,7 +128,7 @@ async def put_in_standby(target: Target) -> float:
     for cluster in target.clusters:
         for node in nodes(target, cluster):
             with _under_way(target, "standby", node):
-                await standby.put_in_standby(target.lab, cluster, node, Silent())
+                await standby.put_in_standby(target.deployment, cluster, node, Silent())
     return began
 
 
@@ -132,7 +136,7 @@ async def switch_over(target: Spot) -> float:
     """Move the primary to the best standby; returns when the move began, after the standby had caught up."""
     return min(
         [
-            (await switchover.switch_over(target.lab, cluster, instance, Silent(), measure=False)).began
+            (await switchover.switch_over(target.deployment, cluster, instance, Silent(), measure=False)).began
             for cluster in target.clusters
             for instance in instances(target, cluster)
         ]
@@ -143,9 +147,9 @@ async def update(target: Target) -> float:
     """Take the nodes through an update, one after another; returns when the first one was to begin."""
     began = time.monotonic()
     for cluster in target.clusters:
-        mark(target.lab, "update", cluster.name)
-        await updates.update(target.lab, cluster, None, Silent(), measure=False)
-        unmark(target.lab, "update", cluster.name)
+        mark(target.deployment, "update", cluster.name)
+        await updates.update(target.deployment, cluster, None, Silent(), measure=False)
+        unmark(target.deployment, "update", cluster.name)
     return began
 
 

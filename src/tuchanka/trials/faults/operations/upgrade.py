@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.manage.moves import record
 from tuchanka.manage.operations import move as moving
 from tuchanka.manage.operations.upgrade import UpgradeWish, upgrade_online
@@ -34,9 +34,9 @@ async def upgrade(target: Target) -> float:
     """Upgrade the instance; returns when the new version, which had followed, began to take over."""
     (cluster,) = target.clusters
     old = choose_instance(cluster, target.instance)
-    mark(target.lab, MARK, cluster.name)
+    mark(target.deployment, MARK, cluster.name)
     wish = UpgradeWish(cluster, old, OWN_VERSION, budget_s=BUDGET_S)
-    done = await upgrade_online(target.lab, wish, Silent(), measure=False)
+    done = await upgrade_online(target.deployment, wish, Silent(), measure=False)
     record_move(target, *done.result)
     return done.began
 
@@ -44,21 +44,21 @@ async def upgrade(target: Target) -> float:
 async def go_back(target: Target) -> None:
     """Let the old version serve again, and remove the new one."""
     for cluster in target.clusters:
-        if not has_mark(target.lab, MARK, cluster.name):
+        if not has_mark(target.deployment, MARK, cluster.name):
             continue
         for instance in cluster.instances:
-            move = record.known(target.lab.path, instance.name)
+            move = record.known(target.deployment.path, instance.name)
             if move is None or not move.upgrades:
                 continue
             # The trial's lab is the one of before the upgrade.
             serving = replace(instance, postgresql=int(move.serving.partition("@")[2]))
-            lab = replace(target.lab, topology=with_instance(target.lab.topology, serving))
+            deployment = replace(target.deployment, topology=with_instance(target.deployment.topology, serving))
             try:
-                back = await moving.cut_over(lab, move.name, BUDGET_S, Silent(), back=True)
-            except LabError:  # a version has no primary now; the mark stays for the next healing
+                back = await moving.cut_over(deployment, move.name, BUDGET_S, Silent(), back=True)
+            except DeploymentError:  # a version has no primary now; the mark stays for the next healing
                 return
-            await moving.finish(back.lab, back.move, Silent())
-        unmark(target.lab, MARK, cluster.name)
+            await moving.finish(back.deployment, back.move, Silent())
+        unmark(target.deployment, MARK, cluster.name)
 
 
 FAULTS = (

@@ -5,7 +5,7 @@ import time
 
 from tuchanka.cluster.contract.stack import pair_of, primary_of
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import LabError
+from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Power, Runner, make_ready
 from tuchanka.manage.operations.restore import RestoreWish, plan_restore, restore
 from tuchanka.measure.events import RestoreStarted
@@ -46,18 +46,18 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
     """Cut the power of the instance's primary, and wait for the next one; return the nodes of both.
 
     Raises:
-        LabError: there is no primary.
+        DeploymentError: there is no primary.
         DeadlineExceeded: nobody takes over.
     """
-    old = primary_of(await target.lab.stack_of(cluster).roles(target.lab, cluster, instance))
+    old = primary_of(await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance))
     if old is None:
-        raise LabError(f"{instance.name} has no primary", where=cluster.name, hint="see 'tuchanka status'")
-    await target.lab.machine(old).power_off()
+        raise DeploymentError(f"{instance.name} has no primary", where=cluster.name, hint="see 'tuchanka status'")
+    await target.deployment.machine(old).power_off()
     new: str | None = None
 
     async def taken_over() -> bool:
         nonlocal new
-        new = primary_of(await target.lab.stack_of(cluster).roles(target.lab, cluster, instance))
+        new = primary_of(await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance))
         return new not in {None, old}
 
     await wait_until(taken_over, deadline_s=TAKEN_OVER_S, interval_s=0.5, what=f"a new primary of {instance.name}")
@@ -69,8 +69,8 @@ async def start_second_primary(target: Target) -> float:
     (cluster,) = target.clusters
     instance = target.instance or cluster.instances[0]
     old, _ = await fail_over(target, cluster, instance)
-    mark(target.lab, SECOND_PRIMARY, old)
-    await make_ready(target.lab.machine(old))
+    mark(target.deployment, SECOND_PRIMARY, old)
+    await make_ready(target.deployment.machine(old))
     await run_script(target, old, instance, START)
     return time.monotonic()
 
@@ -79,9 +79,9 @@ async def promote_standby(target: Target) -> float:
     """Promote a standby by hand, beside the primary, and write there; return when it had taken that."""
     (cluster,) = target.clusters
     instance = target.instance or cluster.instances[0]
-    roles = await target.lab.stack_of(cluster).roles(target.lab, cluster, instance)
+    roles = await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance)
     standby, _ = pair_of(cluster, instance, roles)
-    mark(target.lab, PROMOTED, standby)
+    mark(target.deployment, PROMOTED, standby)
     await run_script(target, standby, instance, PROMOTE)
     return time.monotonic()
 
@@ -93,22 +93,22 @@ async def end_second_primary(target: Target) -> None:
 
 
 async def _restore_marked(target: Target, name: str) -> None:
-    lab = target.lab
+    deployment = target.deployment
     for cluster in target.clusters:
-        stack = lab.stack_of(cluster)
-        for node in [node.name for node in cluster.nodes if has_mark(lab, name, node.name)]:
-            await make_ready(lab.machine(node))
+        stack = deployment.stack_of(cluster)
+        for node in [node.name for node in cluster.nodes if has_mark(deployment, name, node.name)]:
+            await make_ready(deployment.machine(node))
             kept = [instance for instance in cluster.instances if node in instance.nodes]
             for instance in kept:
                 await run_script(target, node, instance, STOP)
-            primaries = {primary_of(await stack.roles(lab, cluster, instance)) for instance in kept}
+            primaries = {primary_of(await stack.roles(deployment, cluster, instance)) for instance in kept}
             if None in primaries:
                 continue  # there is nothing to restore it from; the mark stays for the next healing
             if node not in primaries:
                 target.record(RestoreStarted(time.monotonic(), target.trial, node))
-                plan = await plan_restore(lab, RestoreWish(cluster, node, force=True), Silent())
-                await restore(lab, plan, Silent())
-            unmark(lab, name, node)
+                plan = await plan_restore(deployment, RestoreWish(cluster, node, force=True), Silent())
+                await restore(deployment, plan, Silent())
+            unmark(deployment, name, node)
 
 
 async def leave_old_primary_alone(target: Target) -> float:
@@ -116,8 +116,8 @@ async def leave_old_primary_alone(target: Target) -> float:
     (cluster,) = target.clusters
     old, new = await fail_over(target, cluster, target.instance or cluster.instances[0])
     await asyncio.sleep(SERVED_S)
-    went = await target.lab.machine(new).power_off()
-    machine = target.lab.machine(old)
+    went = await target.deployment.machine(new).power_off()
+    machine = target.deployment.machine(old)
     await make_ready(machine)
     await machine.run(["pcs", "cluster", "start"], timeout=START_S, check=False)
     await asyncio.sleep(ALONE_S)

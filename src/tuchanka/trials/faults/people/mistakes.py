@@ -76,7 +76,7 @@ class Mistake:
 
 
 async def _do(target: Target, cluster: Cluster, instance: Instance, mistake: Mistake) -> float:
-    roles = await target.lab.stack_of(cluster).roles(target.lab, cluster, instance)
+    roles = await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance)
     standby, primary = pair_of(cluster, instance, roles)
     nodes = {"primary": (primary,), "standby": (standby,), "all": instance.nodes}
     began = monotonic()
@@ -101,9 +101,9 @@ async def run_script(target: Target, node: str, instance: Instance, script: str)
         database=DATABASE,
     )
     # The password comes by standard input, with the script. No command of it reads from there: it is read as a whole.
-    secret = f"secret='{target.lab.secrets().replication}'"
+    secret = f"secret='{target.deployment.secrets().replication}'"
     whole = f"{{\n{words}{secret}\n{script}\n}} </dev/null\n"
-    await target.lab.machine(node).run(["sh"], stdin=whole.encode(), timeout=STEP_S)
+    await target.deployment.machine(node).run(["sh"], stdin=whole.encode(), timeout=STEP_S)
 
 
 def _instances(target: Target, cluster: Cluster) -> tuple[Instance, ...]:
@@ -118,11 +118,13 @@ def _apply(mistake: Mistake, *, lose_primary: bool) -> Apply:
     async def act(target: Target) -> float:
         moments = []
         for cluster in target.clusters:
-            mark(target.lab, mistake.name, cluster.name)
+            mark(target.deployment, mistake.name, cluster.name)
             for instance in _instances(target, cluster):
                 moments.append(await _do(target, cluster, instance, mistake))
                 if mistake.switches:
-                    moments.append((await switch_over(target.lab, cluster, instance, Silent(), measure=False)).began)
+                    moments.append(
+                        (await switch_over(target.deployment, cluster, instance, Silent(), measure=False)).began
+                    )
         return await power_off(target) if lose_primary else moments[-1] if mistake.switches else min(moments)
 
     return act
@@ -131,15 +133,15 @@ def _apply(mistake: Mistake, *, lose_primary: bool) -> Apply:
 def _undo(mistake: Mistake) -> Heal:
     async def undo(target: Target) -> None:
         for cluster in target.clusters:
-            if not has_mark(target.lab, mistake.name, cluster.name):
+            if not has_mark(target.deployment, mistake.name, cluster.name):
                 continue
             for instance in cluster.instances:
                 for node in instance.nodes:
-                    machine = target.lab.machine(node)
+                    machine = target.deployment.machine(node)
                     if await machine.power_state() == "on":
                         await machine.wait_ready()
                         await run_script(target, node, instance, mistake.undo)
-            unmark(target.lab, mistake.name, cluster.name)
+            unmark(target.deployment, mistake.name, cluster.name)
 
     return undo
 
@@ -152,7 +154,7 @@ def _restore_and_undo(mistake: Mistake) -> Heal:
         if mistake.outlasts:
             for cluster in target.clusters:
                 target.record(RestoreStarted(monotonic(), target.trial, target.name))
-                await bring_up(target.lab, cluster, Silent())
+                await bring_up(target.deployment, cluster, Silent())
         await undo(target)
 
     return heal

@@ -64,7 +64,7 @@ async def have_accident(target: Target) -> float:
 async def _delete_and_restore(target: Target, machine: Machine, instance: Instance) -> float:
     await wait_for_backup(target, machine, instance)
     primary, aside = await primary_machine(target, machine, instance), _aside(machine, instance)
-    mark(target.lab, NAME, machine.name)
+    mark(target.deployment, NAME, machine.name)
     await ask(primary, instance, WRITE)
     begun = await _times(primary, instance, ROWS)
     struck = time.monotonic()
@@ -72,7 +72,7 @@ async def _delete_and_restore(target: Target, machine: Machine, instance: Instan
     at = math.floor(deleted[0]) - 1
     point = PointInTime("time", at=datetime.fromtimestamp(at, UTC))
     began = time.monotonic()
-    await archive.restore_aside(target.lab, instance, point, aside, Silent())
+    await archive.restore_aside(target.deployment, instance, point, aside, Silent())
     seconds = time.monotonic() - began
     found = await _times(machine, replace(instance, port=PORT), ROWS)
     rows, missing, surplus = differences([*begun, *deleted], at, found)
@@ -93,12 +93,14 @@ def _aside(machine: Machine, instance: Instance) -> Aside:
 
 async def forget(target: Target) -> None:
     """Take away what accidents have left: the servers aside, and the table. Nobody else's server is touched."""
-    lab = target.lab
-    for machine in await machines_on(machine for machine in target.machines if has_mark(lab, NAME, machine.name)):
+    deployment = target.deployment
+    for machine in await machines_on(
+        machine for machine in target.machines if has_mark(deployment, NAME, machine.name)
+    ):
         for instance, _ in copies(target, machine):
-            await archive.discard_aside(lab, instance, machine.name, Silent())
+            await archive.discard_aside(deployment, instance, machine.name, Silent())
             await ask(await primary_machine(target, machine, instance), instance, DROP)
-        unmark(lab, NAME, machine.name)
+        unmark(deployment, NAME, machine.name)
 
 
 FAULTS = (

@@ -9,7 +9,7 @@ from tuchanka.cluster.archive.backup import must_be_archived
 from tuchanka.cluster.archive.contents import info
 from tuchanka.cluster.archive.pgbackrest import Unavailable
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import LabError, MachineError, RestoreRefused
+from tuchanka.errors import DeploymentError, MachineError, RestoreRefused
 from tuchanka.instance_paths import PG_SOCKETS
 from tuchanka.machines.base import Machine, Pause, Power, Runner, make_ready
 from tuchanka.manage.operations.archive import plan_total_loss, recover
@@ -34,22 +34,22 @@ def store_of(target: Target) -> Machine:
     """Return the machine that is the store of the archive.
 
     Raises:
-        LabError: the archive has another one.
+        DeploymentError: the archive has another one.
     """
-    archive = target.lab.topology.archive
+    archive = target.deployment.topology.archive
     if archive is None or not archive.store:
-        raise LabError("no machine of the lab is the store of the archive", where=target.name)
-    return target.lab.machine(archive.store)
+        raise DeploymentError("no machine of the lab is the store of the archive", where=target.name)
+    return target.deployment.machine(archive.store)
 
 
 async def wait_for_backup(target: Target, machine: Machine, instance: Instance) -> None:
     """Wait for the first backup of an instance, as a machine is told: a new lab's archive begins with it.
 
     Raises:
-        LabError: the instance isn't archived.
+        DeploymentError: the instance isn't archived.
         DeadlineExceeded: there is no backup after ``BACKUP_S``.
     """
-    must_be_archived(target.lab, instance)
+    must_be_archived(target.deployment, instance)
     why = ""
 
     async def has_backup() -> bool:
@@ -144,11 +144,11 @@ async def delete_damaged(target: Target) -> None:
         forgotten = bool((await _tell(machine, "forget")).strip()) or forgotten
     if not forgotten:
         return
-    topology = target.lab.topology
+    topology = target.deployment.topology
     for cluster in topology.clusters:
         # Up to where the archive is whole, as a keeper remembers it.
         known = [f"{PG_SOCKETS}/{instance.name}.archive-whole" for instance in cluster.instances]
-        for node in await machines_on(target.lab.nodes(cluster)):
+        for node in await machines_on(target.deployment.nodes(cluster)):
             await node.run(["rm", "-f", *known])
 
 
@@ -237,13 +237,13 @@ MOST_S = 300.0
 
 async def lose_everything(target: Target) -> float:
     """Remove every data directory of the cluster, once WAL that is written now is old enough to be archived."""
-    archive = target.lab.topology.archive
+    archive = target.deployment.topology.archive
     timeout = float(archive.timeout_s) if archive else 0.0
     for cluster in target.clusters:
         for instance in cluster.instances:
-            await wait_for_backup(target, target.lab.machine(instance.home), instance)
+            await wait_for_backup(target, target.deployment.machine(instance.home), instance)
         await asyncio.sleep(min(timeout, MOST_S))
-        mark(target.lab, TOTAL_LOSS, cluster.name)
+        mark(target.deployment, TOTAL_LOSS, cluster.name)
     # All instances: a cluster of which a copy is left isn't lost.
     lost = await on_data(LOSE)(replace(target, instance=None))
     for cluster in target.clusters:
@@ -254,17 +254,17 @@ async def lose_everything(target: Target) -> float:
 
 async def bring_back(target: Target) -> None:
     """Restore clusters from their archives of which nothing is left; one with a copy is left to its own restore."""
-    lab = target.lab
+    deployment = target.deployment
     for cluster in target.clusters:
-        if not has_mark(lab, TOTAL_LOSS, cluster.name):
+        if not has_mark(deployment, TOTAL_LOSS, cluster.name):
             continue
-        nodes = replace(target, machines=tuple(lab.nodes(cluster)), instance=None)
+        nodes = replace(target, machines=tuple(deployment.nodes(cluster)), instance=None)
         await together(*map(make_ready, nodes.machines))
         await on_data(DELETE)(nodes)
         target.record(RestoreStarted(time.monotonic(), target.trial, cluster.name))
         with contextlib.suppress(RestoreRefused):  # the loss was cut short: a copy is left
-            await recover(lab, await plan_total_loss(lab, cluster, Silent()), Silent())
-        unmark(lab, TOTAL_LOSS, cluster.name)
+            await recover(deployment, await plan_total_loss(deployment, cluster, Silent()), Silent())
+        unmark(deployment, TOTAL_LOSS, cluster.name)
 
 
 def _of_store(

@@ -25,14 +25,14 @@ async def machines_on(machines: Iterable[Machine]) -> tuple[Machine, ...]:
 
 async def that_run(service: str, target: Target) -> tuple[Machine, ...]:
     """Return the machines of the target that run the service and are on, ready to be told something."""
-    running = {machine.name for machine in target.lab.topology.services if service in machine.runs}
+    running = {machine.name for machine in target.deployment.topology.services if service in machine.runs}
     return await machines_on(machine for machine in target.machines if machine.name in running)
 
 
 def all_that_run(service: str, target: Target) -> list[Machine]:
     """Return the machines of the lab that run the service."""
-    lab = target.lab
-    return [lab.machine(machine.name) for machine in lab.topology.services if service in machine.runs]
+    deployment = target.deployment
+    return [deployment.machine(machine.name) for machine in deployment.topology.services if service in machine.runs]
 
 
 async def run_on_all(machines: Iterable[Machine], script: str) -> float:
