@@ -15,7 +15,7 @@ ACCOUNT = "dbname=postgres user=postgres"
 # A promotion that needs longer didn't work, for those who wait for it.
 TAKES_OVER_S = 20.0
 KEYS = FOLDER / "keys"
-LINE = Path(__file__).resolve().parents[1] / "tests" / "measure" / "line.py"
+LINE = Path(__file__).resolve().parents[1] / "tests/measure/session/line.py"
 
 
 @dataclass

@@ -26,7 +26,7 @@ INNER = tuple(f"tuchanka.machines.providers.{name}" for name in ("nspawn", "brid
 # machines' folders, is looked at past the program.
 BEHIND = {ROOT / "tests/real/lab.py", ROOT / "tests/real/leftovers.py"}
 OUTSIDE = ("src/tuchanka", "tests/real", "benchmarks")
-INSIDE = ROOT / "src/tuchanka/machines/providers"
+INSIDE = ROOT / "src/tuchanka/machines"
 # These make stock servers out of containers and virtual machines, without a lab around them.
 BEDS = {ROOT / "tests/real/bed/__main__.py", ROOT / "tests/real/vms/servers.py"}
 
@@ -51,7 +51,7 @@ def test_only_providers_know_a_provider_by_more_than_its_name():
 
 
 def test_the_search_for_imports_finds_them():
-    assert importers(iter([INSIDE / "nspawn/provider.py"]))
+    assert importers(iter([INSIDE / "providers/nspawn/provider.py"]))
 
 
 def with_names(*names: str) -> Topology:

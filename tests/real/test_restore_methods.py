@@ -97,7 +97,7 @@ def test_a_tablespace_is_rewound_copied_and_kept_with_the_data(disturbed: RealLa
     for node in (lab.primary, lab.standby):
         lab.execute(node, "install", "-d", "-o", "postgres", "-g", "postgres", "-m", "700", "/srv/fast")
     lab.sql(lab.primary, "create tablespace fast location '/srv/fast'")
-    lab.sql(lab.primary, "create table rows (i int) tablespace fast")
+    lab.sql(lab.primary, "drop table if exists rows; create table rows (i int) tablespace fast")
     try:
         node, primary = fail_over(lab, lose=5000)
         assert "with pg_rewind" in lab.run("restore", node, "--dry-run").stdout

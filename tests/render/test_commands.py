@@ -76,8 +76,8 @@ def test_the_program_behind_restore_is_made_of_our_own_modules_as_they_are():
         "stacks/pacemaker/restore/plan",
     )
     assert {f"tuchanka/{name}.py" for name in decide} <= set(modules)
-    rooms = {path.split("/")[1] for path in modules}
-    assert not rooms & {"lab", "cli", "stages", "faults", "campaign", "analysis", "report", "topology", "helpers"}
+    rooms = {path.split("/")[1] for path in modules if "/events/" not in path}
+    assert not rooms & {"ui", "manage", "trials", "measure", "topology"}
 
 
 def test_the_program_imports_nothing_but_itself_and_the_standard_library():

@@ -106,5 +106,11 @@ def test_slots_keep_half_of_the_disk_that_was_read_unless_the_topology_names_a_s
 
 @pytest.mark.skipif(shutil.which("shellcheck") is None, reason="shellcheck isn't installed")
 def test_shellcheck_accepts_the_scripts_for_directories() -> None:
-    names = ("directories", "postgres/data_files", "postgres/trial_directory", "deploy/trial", "archive/replay")
+    names = (
+        "directories",
+        "postgres/data_files",
+        "postgres/trial_directory",
+        "manage/apply/trial",
+        "cluster/archive/replay",
+    )
     subprocess.run(["shellcheck", *(f"{ROOT}/src/tuchanka/{name}.sh" for name in names)], check=True)

@@ -1,4 +1,4 @@
-"""The command line: reads arguments, calls one function, words the outcome."""
+"""The entry point, which installed ``tuchanka`` scripts import by this name. The commands are in ``ui/cli``."""
 
 from collections.abc import Callable
 

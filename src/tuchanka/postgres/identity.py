@@ -1,4 +1,4 @@
-"""Tells an instance's own server and data from others. ``stacks/pacemaker/helpers/identity.pl`` does the same for the agent."""
+"""Tells an instance's own server and data from others. ``identity.pl`` does the same for the agent."""
 
 import shlex
 from typing import TYPE_CHECKING

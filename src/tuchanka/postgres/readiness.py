@@ -60,7 +60,7 @@ HOLDS_S = 10.0
 # So much is kept for a slot without a client before anybody has to look, where nothing limits it.
 MUCH_WAL = 1 << 30
 COPY_SLOT = "copy_on_"
-"""How the names of the slots begin that keep the WAL for another node's copy (``stacks/pacemaker/helpers/wal_slots.pl``)."""
+"""How the names of the slots begin that keep the WAL for another node's copy (``wal_slots.pl``)."""
 
 # PostgreSQL gives out no more transaction numbers 3 million before they repeat ("Routine Vacuuming").
 LAST_TRANSACTION = (1 << 31) - 3_000_000

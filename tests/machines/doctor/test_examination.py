@@ -46,7 +46,7 @@ def test_what_a_provider_needs_is_asked_for_its_labs_alone():
 
 @pytest.mark.parametrize("name", registry.NAMES)
 def test_what_only_a_provider_needs_is_in_its_own_folder(name: str):
-    folder = Path(__file__).parents[3] / "src/tuchanka"
+    folder = Path(__file__).parents[3] / "src/tuchanka/machines"
     own = parse_packages((folder / "providers" / name / "packages.txt").read_text(encoding="utf-8"))
     common = parse_packages((folder / "doctor/packages.txt").read_text(encoding="utf-8"))
 

@@ -111,7 +111,7 @@ def test_ranges_as_the_server_tells_them():
 
 
 def test_a_measured_cluster_stands_beside_a_lab_that_had_the_same_fault(tmp_path: Path):
-    lab = Path(__file__).parents[2] / "cli" / "recorded" / "history.jsonl"
+    lab = Path(__file__).parents[2] / "ui/cli/recorded" / "history.jsonl"
     measured = tmp_path / "measured"
     measured.mkdir()
     (measured / "history.jsonl").write_text(lab.read_text().replace('"tuchanka2"', '"shop"'))

@@ -24,7 +24,7 @@ from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.services import accident, archive
 from tuchanka.trials.faults.services.accident import differences
 
-INFO = (Path(__file__).parents[2] / "archive" / "info.json").read_text(encoding="utf-8")
+INFO = (Path(__file__).parents[2] / "cluster/archive" / "info.json").read_text(encoding="utf-8")
 BEGUN = [1_900_000_000 + number / 10 for number in range(40)]
 DELETED = 1_900_000_004.3
 FILES = {
@@ -131,8 +131,8 @@ def test_everything_is_lost_at_once_and_restored_once(tmp_path: Path, monkeypatc
     provider = FakeProvider(answers)
     recorded: list[Event] = []
     target = target_of(tmp_path, provider, fault)
-    lab = Lab(target.lab.folder, target.lab.topology, provider, lambda _: stack)
-    target = replace(target, lab=lab, record=recorded.append)
+    lab = Lab(target.deployment.folder, target.deployment.topology, provider, lambda _: stack)
+    target = replace(target, deployment=lab, record=recorded.append)
     asyncio.run(fault.heal(target))
     assert stack.asked == []
     for _ in range(2):

@@ -77,7 +77,7 @@ class Container:
 
 
 def test_containers_have_nothing_to_heal(target: Target):
-    containers = Target(target.lab, NODE, (Container(),))  # type: ignore[arg-type]
+    containers = Target(target.deployment, NODE, (Container(),))  # type: ignore[arg-type]
     assert not isinstance(Container(), Panic | OwnClock | DiskFaults)
     for heal in (correct_clocks, boot, storage.heal_disks):
         asyncio.run(heal(containers))

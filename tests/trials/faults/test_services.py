@@ -78,7 +78,7 @@ def test_the_store_goes_and_then_the_primary_and_both_come_back(tmp_path: Path, 
 def test_the_healing_is_for_stores_that_are_on_and_nobody_else(tmp_path: Path, name: str, undo: str):
     provider, fault = FakeProvider(), CATALOGUE[name]
     target = target_of(tmp_path, provider, fault)
-    lab = target.lab
+    lab = target.deployment
     everything = Target(lab, "lab", tuple(lab.machine(machine.name) for machine in EXAMPLE.machines))
 
     def told() -> set[str]:
@@ -95,7 +95,7 @@ def test_the_healing_is_for_stores_that_are_on_and_nobody_else(tmp_path: Path, n
 def test_everything_is_healed_on_the_depot_with_the_rest(tmp_path: Path):
     nothing_runs, healed = Completed(3, "", ""), Completed(0, "healed\n", "")
     provider = FakeProvider([("python3 - wake", nothing_runs), ("echo healed", healed)])
-    lab = target_of(tmp_path, provider, CATALOGUE["store-off"]).lab
+    lab = target_of(tmp_path, provider, CATALOGUE["store-off"]).deployment
     clock.run(heal(Target(lab, "depot", (lab.machine("depot"),))))
     stdin = [step.stdin for step in provider.steps if step.machine == "depot"]
     assert archive.ALLOW in stdin

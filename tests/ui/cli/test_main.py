@@ -145,7 +145,7 @@ def test_ctrl_c_before_a_command_is_there(monkeypatch: pytest.MonkeyPatch, capsy
 
 
 def test_an_environment_of_the_first_version_still_starts_the_program():
-    script = "import sys; from tuchanka.ui.cli import main; sys.exit(main())"
+    script = "import sys; from tuchanka.cli import main; sys.exit(main())"
     done = subprocess.run([sys.executable, "-c", script, "--version"], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout, done.stderr) == (0, f"tuchanka {__version__}\n", "")
 

@@ -17,22 +17,27 @@ SHARED = [
     ("standby.put_in_standby", f"standby {A}", f"standby {A}", {}),
     ("standby.set_maintenance", f"maintenance on {C}", f"maintenance {C}", {}),
     ("up.stop", f"cluster stop {C}", f"cluster-stop-start {C}", {}),
-    ("up.start", f"cluster start {C}", f"cluster-stop-start {C}", {"operations.up.plan_start": None}),
-    ("update.update", f"update {C}", f"update {C}", {"operations.update.plan_update": {A: ()}}),
+    ("up.start", f"cluster start {C}", f"cluster-stop-start {C}", {"manage.operations.up.plan_start": None}),
+    ("update.update", f"update {C}", f"update {C}", {"manage.operations.update.plan_update": {A: ()}}),
     ("upgrade.upgrade_online", "--json upgrade krogan2 --to 17", f"upgrade {C}", {}),
-    ("restore.plan_restore", f"restore {B}", f"primary-during-restore {C}", {"faults.double.lose_standby": (B, A)}),
+    (
+        "restore.plan_restore",
+        f"restore {B}",
+        f"primary-during-restore {C}",
+        {"trials.faults.double.lose_standby": (B, A)},
+    ),
     (
         "move.start",
         "move start krogan2.shop --to second",
         f"cut-refused {C}",
-        {"faults.moves.create_database": ("krogan2.shop", "second")},
+        {"trials.faults.moves.create_database": ("krogan2.shop", "second")},
     ),
     (
         "archive.restore_aside",
         f"archive restore krogan2 --latest --aside {B}:5499",
         f"accident {B}",
         {
-            f"faults.services.accident.{name}": [1e9]
+            f"trials.faults.services.accident.{name}": [1e9]
             for name in ("wait_for_backup", "primary_machine", "ask", "_times")
         },
     ),

@@ -26,10 +26,10 @@ from tuchanka.ui.diagram.model import Picture, meanings
 from tuchanka.ui.diagram.plan import kinds, planned
 
 HERE = Path(__file__).parent
-IMAGES = HERE.parents[1] / "docs" / "images"
+IMAGES = HERE.parents[2] / "docs" / "images"
 DEFAULT = load(None)
 SEVEN = load(HERE / "seven.toml")
-FENCING = load(HERE.parents[1] / "examples" / "fencing.toml")
+FENCING = load(HERE.parents[2] / "examples" / "fencing.toml")
 WHEN = "2026-11-22 21:30:05"
 
 

@@ -1,4 +1,4 @@
-"""A forged campaign: the trials of ``tests.measure.analysis.forged`` again and again, as other faults on other clusters."""
+"""A forged campaign: the trials of ``forged`` again and again, as other faults on other clusters."""
 
 from collections.abc import Iterator
 from dataclasses import replace

@@ -10,7 +10,7 @@ import tuchanka
 from tuchanka.errors import DeploymentError
 from tuchanka.files import printable, write_atomically
 
-REVISION = 2
+REVISION = 3
 """Revision 1 is every version that recorded none."""
 KEPT = "revision"
 """The file in the state folder that names the newest version that has changed any machine."""
@@ -44,7 +44,7 @@ def parse_stamp(text: str) -> Stamp:
 
 
 def refuse_newer(stamp: Stamp, where: str) -> None:
-    """Raise ``DeploymentError`` if the stamp is of a newer tuchanka, whose files this version would misread or undo."""
+    """Raise ``DeploymentError`` if the stamp is of a newer tuchanka, whose files this version would undo."""
     if stamp.revision > REVISION:
         what = f"was changed by tuchanka {stamp.description}, which is newer than this {own_stamp().description}"
         raise DeploymentError(what, where=where, hint="upgrade tuchanka on this computer")

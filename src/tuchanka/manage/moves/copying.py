@@ -406,8 +406,8 @@ async def remove_followers(side: Side, databases: Collection[str]) -> None:
     """Remove the databases where they follow others.
 
     Raises:
-        DeploymentError: one still feeds others, serves, or was opened by somebody, and may have what the other side lacks.
-            Nothing is removed.
+        DeploymentError: a database still has subscribers, serves, or was opened, and may have rows that the other
+            side lacks. Nothing is removed.
     """
     if fed := (await psql(side.machine, side.port, sql.fed_by(databases))).stdout.splitlines():
         hint = "let those subscribers follow the other side, or drop their subscriptions"

@@ -157,7 +157,8 @@ async def make_standbys(deployment: Deployment, new: Instance, primary: str) -> 
 
 async def start_servers(deployment: Deployment, new: Instance, primary: str, names: tuple[str, ...]) -> None:
     """Start the servers on these nodes; all but that on ``primary`` are its standbys."""
-    source = f"host={deployment.topology.machine(primary).address} port={new.port} user=replicator passfile={PASSWORD_FILE}"
+    address = deployment.topology.machine(primary).address
+    source = f"host={address} port={new.port} user=replicator passfile={PASSWORD_FILE}"
 
     async def on_machine(name: str) -> None:
         tls = await tls_options(deployment.machine(name), new.paths)

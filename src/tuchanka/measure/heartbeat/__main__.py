@@ -1,4 +1,4 @@
-"""``python -m tuchanka.measure.heartbeat``: the recorder as a process of its own, to be started in the lab's network."""
+"""``python -m tuchanka.measure.heartbeat``: the recorder as a process of its own, in the lab's network."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""``python -m tuchanka.measure.transactions``: the work as a process of its own, to be started in the lab's network."""
+"""``python -m tuchanka.measure.transactions``: the work as a process of its own, in the lab's network."""
 
 import asyncio
 import sys

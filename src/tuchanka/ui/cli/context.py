@@ -64,8 +64,8 @@ def lab_path(context: typer.Context) -> Path:
 def lab_paths(context: typer.Context) -> tuple[Path, ...]:
     """Return every path of the lab's state folder under which something of it may run; see ``folders_of``."""
     ours = settings(context)
-    if ours.deployment is not None:
-        return folders_of(ours.deployment)
+    if ours.lab is not None:
+        return folders_of(ours.lab)
     try:
         topology = _named(ours)
     except TopologyError:

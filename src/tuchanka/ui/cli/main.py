@@ -90,7 +90,7 @@ def options(
     ours.command, ours.without_majority = context.invoked_subcommand or "", without_majority
     if debug:
         logbook.show()
-    ours.deployment, ours.topology, ours.json = lab, Path("/dev/stdin") if topology == Path("-") else topology, json
+    ours.lab, ours.topology, ours.json = lab, Path("/dev/stdin") if topology == Path("-") else topology, json
 
 
 def program(command: str = "") -> typer.Typer:

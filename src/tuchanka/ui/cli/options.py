@@ -53,7 +53,7 @@ def called() -> str:
 
 def lab_options(ours: Globals) -> str:
     """Return the program's own options that a command needs to be about the same lab, with a space before each."""
-    named = (("--lab", ours.deployment), ("--topology", ours.topology))
+    named = (("--lab", ours.lab), ("--topology", ours.topology))
     return "".join(f" {name} {shlex.quote(str(value))}" for name, value in named if value is not None)
 
 

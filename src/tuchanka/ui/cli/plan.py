@@ -101,7 +101,7 @@ def turn_to_deployment(context: typer.Context, topology: Topology) -> None:
     if differences(built_from(StateFolder(path)), topology):
         refuse_errors(topology, existing=False)
     if ours.topology is not None:
-        ours.deployment, ours.topology, ours.text = path, None, None
+        ours.lab, ours.topology, ours.text = path, None, None
 
 
 def plan_data(found: Plan, steps: tuple[Step, ...], topology: Topology) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from typing import Any
 HERE = Path(__file__).parent
 COMMANDS = HERE / "commands.json"
 """Every command with its options and arguments, made from the program by a test."""
-BUILT_IN = HERE.parent / "topology" / "default.toml"
+BUILT_IN = HERE.parents[1] / "topology" / "default.toml"
 LABS = Path("/var/lib/tuchanka")
 
 Candidates = Mapping[str, str]

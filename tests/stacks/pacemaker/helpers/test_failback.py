@@ -15,7 +15,7 @@ from tuchanka.stacks.pacemaker.observe.crm import parse as parse_crm
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.topology.load import default_text, parse
 
-SEEN = Path(__file__).parents[3] / "pacemaker" / "seen" / "healthy.xml"
+SEEN = Path(__file__).parents[1] / "seen" / "healthy.xml"
 
 AUTOMATIC = parse(default_text().replace('failback = "wait"', 'failback = "automatic"', 1), "default.toml")
 WAIT = parse(default_text(), "default.toml")

@@ -52,7 +52,7 @@ Membership information
 MEMBER = "         2          1    A,V,NMW pg2\n"
 WATCHDOG_S = 20
 ALMOST, LATER = 'echo 19.8 > "$here/clock"', 'echo 21 > "$here/clock"'
-SEEN = Path(__file__).parents[3] / "pacemaker" / "seen"
+SEEN = Path(__file__).parents[1] / "seen"
 
 
 class Bench:

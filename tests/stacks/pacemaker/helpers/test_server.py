@@ -132,7 +132,8 @@ def test_a_password_for_the_primary_is_no_argument():
 
 def test_an_address_is_known_to_be_of_another_host():
     ways = ["host=127.0.0.1 port=1", "host='192.0.2.1,127.0.0.1'", "host=/run/postgresql", "port=1"]
-    look = f"require '{files('tuchanka.stacks.pacemaker.helpers')}/server.pl'; print tuchanka_has_address($_) // '?' for @ARGV"
+    helpers = files("tuchanka.stacks.pacemaker.helpers")
+    look = f"require '{helpers}/server.pl'; print tuchanka_has_address($_) // '?' for @ARGV"
     assert subprocess.run(["perl", "-e", look, *ways], capture_output=True, text=True, check=True).stdout == "10??"
 
 

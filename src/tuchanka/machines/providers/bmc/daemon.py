@@ -4,8 +4,9 @@ Each ``ipmi_sim`` runs in a network namespace of its own, with one interface at 
 of its own: it can be cut off like a machine, and answers while its machine is off. It asks for power and switches it
 by a UNIX socket; so do the commands of the lab that let a BMC fail. A question is one line, and so is its answer.
 
-Started as ``python -m tuchanka.machines.providers.bmc.daemon SPEC`` in the lab's network namespace, with a JSON file that has
-the fields of ``BmcSpec``. It outlives the command that started it; ``destroy`` ends it with the lab's control group.
+Started as ``python -m tuchanka.machines.providers.bmc.daemon SPEC`` in the lab's network namespace, with a JSON file
+that has the fields of ``BmcSpec``. It outlives the command that started it; ``destroy`` ends it with the lab's
+control group.
 """
 
 import asyncio

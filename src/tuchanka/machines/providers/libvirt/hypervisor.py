@@ -3,7 +3,7 @@
 libvirt has its places in the file system built in. Here it has a mount namespace in which these are the lab's
 folders, so that the host's own libvirt, its networks and its machines are never touched.
 
-Started as ``python -m tuchanka.machines.providers.libvirt.hypervisor SPEC`` with a JSON file made by ``LibvirtSpec``. It
+Started as ``python -m tuchanka.machines.providers.libvirt.hypervisor SPEC`` with a ``LibvirtSpec`` as JSON file. It
 outlives the command that started it. When it is killed its daemons end, and the machines run on: the next one finds
 them.
 """

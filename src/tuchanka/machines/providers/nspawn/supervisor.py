@@ -4,7 +4,7 @@ It owns the machine's nspawn, serves its watchdog, power-cycles it when the watc
 for a reboot, and ends when the machine is off. It outlives the command line that started it, and is spoken to over a
 UNIX socket: one JSON object in, one out.
 
-Started as ``python -m tuchanka.machines.providers.nspawn.supervisor SPEC`` with a JSON file made by ``SupervisorSpec``. It
+Started as ``python -m tuchanka.machines.providers.nspawn.supervisor SPEC`` with a ``SupervisorSpec`` as JSON file. It
 imports only what it needs, because a lab runs one of these for every machine.
 """
 

@@ -323,8 +323,8 @@ def make_plan(
     ``mode``: why Pacemaker would start nothing on the node.
 
     Raises:
-        DeploymentError: an instance has no primary to copy from, there is no room, no quorum to spare, or the node is in a
-            mode in which nothing is started there.
+        DeploymentError: an instance has no primary to copy from, there is no room, no quorum to spare, or the node
+            is in a mode in which nothing is started there.
         RestoreRefused: the node holds the primary, or data that the primary's timeline doesn't explain; or the room
             can't be compared, beside a primary of another instance.
     """

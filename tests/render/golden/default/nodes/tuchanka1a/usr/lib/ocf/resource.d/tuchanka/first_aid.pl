@@ -1,1 +1,1 @@
-helpers/first_aid.pl, as it is
+stacks/pacemaker/helpers/first_aid.pl, as it is

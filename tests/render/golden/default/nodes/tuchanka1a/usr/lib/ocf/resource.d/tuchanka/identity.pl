@@ -1,1 +1,1 @@
-helpers/identity.pl, as it is
+stacks/pacemaker/helpers/identity.pl, as it is

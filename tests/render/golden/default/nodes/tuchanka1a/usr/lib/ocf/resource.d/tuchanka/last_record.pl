@@ -1,1 +1,1 @@
-helpers/last_record.pl, as it is
+stacks/pacemaker/helpers/last_record.pl, as it is

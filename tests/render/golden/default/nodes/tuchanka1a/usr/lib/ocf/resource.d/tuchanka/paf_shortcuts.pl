@@ -1,1 +1,1 @@
-helpers/paf_shortcuts.pl, as it is
+stacks/pacemaker/helpers/paf_shortcuts.pl, as it is

@@ -1,1 +1,1 @@
-helpers/server.pl, as it is
+stacks/pacemaker/helpers/server.pl, as it is

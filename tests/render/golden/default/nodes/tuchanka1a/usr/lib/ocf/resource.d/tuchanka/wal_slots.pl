@@ -1,1 +1,1 @@
-helpers/wal_slots.pl, as it is
+stacks/pacemaker/helpers/wal_slots.pl, as it is

@@ -1,0 +1,59 @@
+"""A package imports only the packages that ARCHITECTURE.md lists before it."""
+
+import re
+from pathlib import Path
+
+from tests.imports import imports
+from tuchanka.topology.traits import NAMES
+
+ROOT = Path(__file__).parents[2]
+SOURCE = ROOT / "src" / "tuchanka"
+ORDER = re.findall(
+    r"^\| `([a-z]+)(?:\.py)?` \|", (ROOT / "ARCHITECTURE.md").read_text(encoding="utf-8"), re.MULTILINE
+)
+# Installed scripts and users' SSH configurations name these modules.
+ENTRY_POINTS = {"cli/__init__.py", "cli/entry.py", "lab/__init__.py", "lab/pipe.py"}
+MODULES = sorted(file for file in SOURCE.rglob("*.py") if str(file.relative_to(SOURCE)) not in ENTRY_POINTS)
+BESIDE = sorted([*(ROOT / "tests").rglob("*.py"), *(ROOT / "benchmarks").glob("*.py")])
+MOST_LINES = 600
+MAY_KNOW_A_STACK = ("stacks/", "topology/traits", "trials/faults/processes", "trials/faults/etcd")
+
+
+def rank(name: str) -> int:
+    """The small modules beside the packages come first."""
+    return ORDER.index(name) if name in ORDER else -1
+
+
+def imported(file: Path) -> set[str]:
+    found = imports(file.read_text(encoding="utf-8"))
+    names = [f"tuchanka.{name}" if module == "tuchanka" and name else module for module, name in found]
+    return {name.split(".")[1] for name in names if name.startswith("tuchanka.")}
+
+
+def test_every_package_is_listed():
+    folders = {file.relative_to(SOURCE).parts[0] for file in MODULES if file.parent != SOURCE}
+    assert folders == set(ORDER) - {"api"}
+
+
+def test_a_package_imports_only_those_before_it():
+    wrong = [
+        f"{file.relative_to(SOURCE)} imports {other}"
+        for file in MODULES
+        for other in imported(file)
+        if rank(other) > rank(file.relative_to(SOURCE).with_suffix("").parts[0])
+    ]
+    assert wrong == []
+
+
+def test_only_stacks_import_a_stack_or_name_it():
+    names = "|".join(NAMES)
+    # A fault may state which stack it is for.
+    asks = re.compile(rf'stacks(\.| import )({names})\b|(?<! stack=)"({names})"')
+    files = {str(file.relative_to(SOURCE)): file for file in MODULES}
+    others = {name: file for name, file in files.items() if not name.startswith(MAY_KNOW_A_STACK)}
+    assert [name for name, file in others.items() if asks.search(file.read_text(encoding="utf-8"))] == []
+
+
+def test_no_module_is_longer_than_a_subject_needs():
+    lengths = {str(file.relative_to(ROOT)): len(file.read_bytes().splitlines()) for file in [*MODULES, *BESIDE]}
+    assert {name: length for name, length in lengths.items() if length > MOST_LINES} == {}
