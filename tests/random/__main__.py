@@ -8,7 +8,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.random import cluster, servers
+from tests.random import busy, cluster, servers
 from tests.random.administrator import search
 from tests.random.mortal import Wrong
 from tests.random.transactions import with_transactions
@@ -28,12 +28,20 @@ def main() -> int:
     parser.add_argument("--transactions", action="store_true", help="with sessions that work beside each step")
     parser.add_argument("--all", action="store_true", help="print every step")
     parser.add_argument("--lab", type=Path, help="in a lab in this folder, which is destroyed at the end")
-    parser.add_argument("--topology", type=Path, default=cluster.WITH_ARCHIVE, help="of the lab")
+    parser.add_argument("--topology", type=Path, help="of the lab")
+    parser.add_argument("--busy", action="store_true", help="in the lab: steady WAL, a slow link, a lagging standby")
     given = parser.parse_args()
+    if given.busy and not given.lab:
+        parser.error("--busy needs --lab")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     without = given.without.split(",")
     with ExitStack() as stack:
-        opened = cluster.room(given.lab, given.topology, without) if given.lab else servers.room(without)
+        if given.busy:
+            opened = busy.room(given.lab, given.topology or busy.TOPOLOGY, without)
+        elif given.lab:
+            opened = cluster.room(given.lab, given.topology or cluster.WITH_ARCHIVE, without)
+        else:
+            opened = servers.room(without)
         room = stack.enter_context(opened)
         try:
             found = search(

@@ -11,6 +11,7 @@ from typing import Any
 from tests.random.administrator import Room
 from tests.random.mortal import Done, Story, Wrong, tuchanka
 from tests.random.steps import load
+from tests.real.client import PASSWORD
 from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, UP_S, RealLab
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.topology.load import load as read_topology
@@ -36,7 +37,7 @@ class Cluster(Story):
         self.paths = cluster.instance(INSTANCE).paths
         self.table = f"kept_{time.monotonic_ns()}"
         self.vip = str(self.state()["vips"][0]["address"])
-        role = "do $$ begin create role app login password 'app'; exception when duplicate_object then end $$"
+        role = f"do $$ begin create role app login password '{PASSWORD}'; exception when duplicate_object then end $$"
         make = f"create table {self.table} (n int primary key); alter table {self.table} owner to app"
         primary = self.primary
         if not self.lab.sql(primary, f"select 1 from pg_database where datname = '{DATABASE}'"):
@@ -82,7 +83,7 @@ class Cluster(Story):
 
     def client(self, statement: str) -> tuple[int, str]:
         """Run a statement as an application does, by the primary's address."""
-        there = f"host={self.vip} user=app password=app dbname={DATABASE} connect_timeout=5"
+        there = f"host={self.vip} user=app password={PASSWORD} dbname={DATABASE} connect_timeout=5"
         text = f"psql -XAtqd '{there}' -c \"$1\"; echo $?"
         *said, status = self.lab.execute("witness", "sh", "-c", text, "client", statement).splitlines()
         return int(status), "\n".join(said)
@@ -157,12 +158,16 @@ def judge(world: Cluster, said: str) -> None:
     world.write()
 
 
-@contextmanager
-def episode(lab: RealLab, topology: Path) -> Iterator[Cluster]:
+def start_lab(lab: RealLab, topology: Path) -> None:
     """Go on with a healthy cluster; where the last episode has left none, begin with a new lab."""
     if not lab.is_healthy():
         lab.run("destroy", "--yes", status=None, seconds=UP_S)
         lab.run("--topology", str(topology), "up", CLUSTER, seconds=UP_S * 2)
+
+
+@contextmanager
+def episode(lab: RealLab, topology: Path) -> Iterator[Cluster]:
+    start_lab(lab, topology)
     yield Cluster(lab)
 
 

@@ -1,6 +1,6 @@
 """A client that writes numbered rows as fast as it is let, wherever a database is served: ``python writer.py``.
 
-On standard input it wants ``hosts``, which it tries in turn, and libpq's other options, as JSON. Ended
+On standard input it wants ``hosts``, which it tries in turn, ``wal_bytes`` and libpq's other options, as JSON. Ended
 with SIGTERM, it says what was acknowledged, and the longest time without an acknowledgement.
 """
 
@@ -16,6 +16,8 @@ EVERY_S = 0.01
 # A server that is gone is given up after five seconds.
 LIMITS = {"tcp_user_timeout": 5000, "keepalives_idle": 1, "keepalives_interval": 1}
 CREATE = "create table if not exists written (seq bigint primary key, at timestamptz default clock_timestamp())"
+INSERT = "insert into written select %s"
+PADDING = " where pg_logical_emit_message(true, 'padding', repeat('x', {})) is not null"
 
 
 def say(what: object) -> None:
@@ -25,7 +27,8 @@ def say(what: object) -> None:
 
 async def main() -> None:
     settings = json.loads(sys.stdin.readline())
-    hosts = settings.pop("hosts")
+    hosts, wal_bytes = settings.pop("hosts"), settings.pop("wal_bytes", 0)
+    insert = INSERT + (PADDING.format(wal_bytes) if wal_bytes else "")
     over = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, over.set)
     connection: psycopg.AsyncConnection | None = None
@@ -44,7 +47,7 @@ async def main() -> None:
                     ((seq,),) = await newest.fetchall()
                     say("ready")
             seq += 1
-            await connection.execute("insert into written values (%s)", [seq])
+            await connection.execute(insert.encode(), [seq])
             acknowledged.append(seq)
             now = time.monotonic()
             longest, last = max(longest, now - last), now
