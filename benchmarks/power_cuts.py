@@ -110,7 +110,7 @@ async def cut(server: Server, number: int) -> Cut:
 async def cuts(lab: Lab, node: str, fsync: str, times: int) -> list[Cut]:
     """Make the machine and its server, and cut its power so many times."""
     machine = lab.machine(node)
-    await machines.create(lab, machine)
+    await machines.create(lab, machine, lambda _: None)
     await make_ready(machine)
     server = Server(machine, InstancePaths(lab.topology.clusters[0].instances[0].postgresql, "cuts"), fsync)
     await server.make()

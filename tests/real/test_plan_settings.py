@@ -10,9 +10,10 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.servers import NODE, ask, instances, servers, stop
 from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.record import REPLACED
 from tuchanka.errors import InputError
 from tuchanka.manage.apply.adopted import adopted_differences
-from tuchanka.manage.apply.node import REPLACED, reset_and_reload, write_files
+from tuchanka.manage.apply.node import reset_and_reload, write_files
 from tuchanka.manage.apply.observe import observe
 from tuchanka.manage.apply.plan import machine_differences
 from tuchanka.manage.apply.trial import try_configuration

@@ -9,7 +9,8 @@ import pytest
 from tests.conftest import ROOT
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.errors import InputError, TopologyError
-from tuchanka.manage.apply.bare import judge, needs_of, ports_to_try
+from tuchanka.manage.apply.bare import judge, ports_to_try
+from tuchanka.manage.install.needs import needs_of
 from tuchanka.stacks.common.instance import verifier
 from tuchanka.stacks.pacemaker.render.pcs_scripts import for_older
 from tuchanka.topology.found import Drills

@@ -48,6 +48,8 @@ def new_lab(folder: StateFolder, topology: Any = TOPOLOGY) -> tuple[Lab, FakePro
         if step.verb == "run":
             times = int(files[key].content) if (key := f"/ran/{step.what}") in files else 0
             files[key] = File(str(times + 1))
+        if "dpkg-query" in step.what:  # no package is missing
+            return Completed(0, "", "")
         return Completed(0, f"what {step.what.removeprefix('cat -- ')} holds", "")
 
     provider.script = remember

@@ -10,6 +10,8 @@ from tuchanka.cluster.deployment.revision import own_stamp
 from tuchanka.files import File
 from tuchanka.machines.base import Runner
 
+REPLACED = "/var/lib/tuchanka/replaced"
+"""Keeps every file that was replaced, for root alone."""
 RECORD = "/var/lib/tuchanka/applied.sha256"
 """As sha256sum(1) writes it; of several lines for a file the last one holds."""
 STAMP = "tuchanka"

@@ -8,27 +8,22 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from tuchanka.cluster.contract.configuration import Needs, Port, configuration_of
+from tuchanka.cluster.contract.configuration import Port
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.asking import ask
-from tuchanka.cluster.deployment.model import Deployment, needed_by
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.instance_paths import PGPASS
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply.model import Obstacle
 from tuchanka.manage.apply.wanted import instances_on
+from tuchanka.manage.install.needs import needs_of
 from tuchanka.sections import limited, read_sections, side_by_side
-from tuchanka.services import registry
-from tuchanka.services.archive.service import LEAST_VERSION, SERVER, SERVER_PORT
-from tuchanka.services.extensions import AUDIT, CRON
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.topology.types import Topology, Vip
 from tuchanka.waiting import paced, together
 
 LOOK_S, KNOCK_S = 60, 10
-OF_NODES = ("python3", "perl", "procps", "iproute2")
-AT_LEAST = {"pgbackrest": f"pgbackrest>={LEAST_VERSION}"}
-OF_EXTENSIONS = {CRON: "postgresql-{}-cron", AUDIT: "postgresql-{}-pgaudit"}
 # One corosync-qnetd serves the clusters of several deployments.
 LISTENING = "ss --no-header --listening --tcp --numeric --processes | awk '!/\"corosync-qnetd\"/ { print $4 }'"
 HIDES_PROCESSES = """\
@@ -75,24 +70,6 @@ for my $way (@ARGV) {
 }
 1 while wait > 0;
 """
-
-
-def needs_of(topology: Topology, machine: str) -> Needs:
-    """Return what all clusters ask of a server, with PostgreSQL. Pure."""
-    clusters = [cluster for cluster in topology.clusters if machine in needed_by(topology, [cluster])]
-    every = [configuration_of(cluster).needs(topology, cluster, machine) for cluster in clusters]
-    packages, ports = [name for needs in every for name in needs.packages], [p for n in every for p in n.ports]
-    for instance in instances_on(topology, machine):
-        names = ("postgresql-{}", *filter(None, map(OF_EXTENSIONS.get, instance.extensions)))
-        packages += (*OF_NODES, *(name.format(instance.postgresql) for name in names))
-        ports.append(Port("tcp", instance.port, instance.nodes))
-    if topology.is_node(machine):
-        of_services = [name for service in registry.used(topology) for name in service.packages()]
-        packages += (AT_LEAST.get(name, name) for name in (*of_services, "ca-certificates") if of_services)
-    if SERVER in registry.units(topology, machine):
-        ports.append(Port("tcp", SERVER_PORT, tuple(node.name for node in topology.cluster_of(machine).nodes)))
-    taken = "".join(dict.fromkeys(needs.taken for needs in every))
-    return Needs(tuple(dict.fromkeys(packages)), tuple(ports), taken, any(needs.watchdog for needs in every))
 
 
 def sections(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[str, str]:

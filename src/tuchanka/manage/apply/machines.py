@@ -16,10 +16,11 @@ from tuchanka.directories import line_for
 from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.machines.systems.debian import add_packages, lacking_packages
-from tuchanka.manage.apply import bare, changes, copies
-from tuchanka.manage.apply.node import REPLACED, write_files
+from tuchanka.manage.apply import changes, copies
+from tuchanka.manage.apply.node import write_files
 from tuchanka.manage.apply.wanted import instances_on
 from tuchanka.manage.install import machines, pipeline
+from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.operations import up
 from tuchanka.services import registry
 from tuchanka.services.archive.service import SERVER
@@ -27,17 +28,6 @@ from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
 
 SYNC_S = 600.0
-# Arguments: units that packages have enabled, and that start with their cluster only.
-NOT_ON_BOOT = """\
-for unit; do
-    ! systemctl is-enabled --quiet "$unit" 2>/dev/null ||
-        SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet --no-reload "$unit"
-done
-"""
-KEEP_REPLACED = f"""\
-install -d -m 700 {REPLACED}
-for file; do [ ! -e "$file" ] || [ -e "{REPLACED}$file" ] || cp -p --parents "$file" {REPLACED}; done
-"""
 
 
 async def make(deployment: Deployment, names: Sequence[str], progress: Progress) -> None:
@@ -49,8 +39,8 @@ async def make(deployment: Deployment, names: Sequence[str], progress: Progress)
         await pipeline.make_machines(deployment, names, progress)
         await together(*(make_ready(deployment.machine(name)) for name in names))
         for name in emptied:
-            with progress.step("install", name):
-                await machines.put_in_place(deployment, deployment.machine(name))
+            with progress.step("install", name) as note:
+                await machines.install(deployment, deployment.machine(name), note)
         await together(
             *(up.serve(deployment, one.name, progress) for one in deployment.topology.services if one.name in names)
         )
@@ -59,20 +49,13 @@ async def make(deployment: Deployment, names: Sequence[str], progress: Progress)
 
 
 async def _install(servers: Deployment, name: str, progress: Progress) -> None:
-    topology, machine = servers.topology, servers.machine(name)
+    """Install a server; where a lab takes a snapshot, a server writes everything to its disks."""
     servers.keep_stages(name, servers.stages(name) or ("create",))
-    with progress.step("packages", name) as note:
-        lacking = await lacking_packages(machine, bare.needs_of(topology, name).packages)
-        note(f"{len(lacking)} to install")
-        await add_packages(machine, lacking)
-    with progress.step("install", name):
-        if topology.is_node(name):
-            await machine.run(["sh", "-ec", NOT_ON_BOOT, "systemctl", *topology.cluster_of(name).traits.not_on_boot])
-        await machine.run(["sh", "-ec", KEEP_REPLACED, "keep", *machine_files(topology, name)])
-        await machines.put_in_place(servers, machine)
-        if units := registry.units(topology, name):
-            await machine.run(["systemctl", "start", "--no-block", *units])
-        await sync(machine)
+    with progress.step("install", name) as note:
+        await machines.install(servers, servers.machine(name), note)
+        if units := registry.units(servers.topology, name):
+            await servers.machine(name).run(["systemctl", "start", "--no-block", *units])
+        await sync(servers.machine(name))
     servers.keep_stages(name, (*servers.stages(name), "install"))
 
 
@@ -136,7 +119,7 @@ async def equip(deployment: Deployment, earlier: Sequence[Deployment], name: str
     """Give a machine that runs the packages, secrets and units of its new part, and these files."""
     topology, machine = deployment.topology, deployment.machine(name)
     if topology.on_servers:
-        await add_packages(machine, await lacking_packages(machine, bare.needs_of(topology, name).packages))
+        await add_packages(machine, await lacking_packages(machine, needs_of(topology, name).packages))
     before = [other for other in earlier if other.topology.has_machine(name)]
     certifies = name in registry.certified(topology) and any(
         one.topology.accounts != topology.accounts for one in before

@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Collection, Iterable, Mapping
 
-from tuchanka.cluster.deployment.record import RECORD, digest, stamp_line
+from tuchanka.cluster.deployment.record import RECORD, REPLACED, digest, stamp_line
 from tuchanka.directories import line_for
 from tuchanka.files import File
 from tuchanka.machines.base import Node
@@ -15,8 +15,6 @@ from tuchanka.postgres.psql import psql
 from tuchanka.quoting import identifier
 from tuchanka.topology.types import Instance, Topology
 
-REPLACED = "/var/lib/tuchanka/replaced"
-"""Keeps every file that was replaced, for root alone."""
 ACTIVATE_S = 120.0
 
 

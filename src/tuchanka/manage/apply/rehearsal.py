@@ -14,6 +14,7 @@ from tuchanka.manage.apply.steps import Step, Work
 from tuchanka.manage.apply.trial import try_configuration
 from tuchanka.manage.apply.wanted import instances_on, wanted_on
 from tuchanka.manage.install.machines import archive_secrets
+from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.install.own_files import must_have_own_files
 from tuchanka.services.archive.paths import SECRETS
 from tuchanka.services.archive.service import PASSPHRASE_IS
@@ -125,6 +126,6 @@ async def _try_servers(course: Course, plan: Plan, work: Work, progress: Progres
 
     async def ask_apt(name: str) -> None:
         with progress.step("apt", name):
-            await lacking_packages(deployment.machine(name), bare.needs_of(topology, name).packages)
+            await lacking_packages(deployment.machine(name), needs_of(topology, name).packages)
 
     await together(*map(ask_apt, {*plan.bare, *(step.where for step in work.steps if step.action == "equip")}))

@@ -13,7 +13,7 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.record import RECORD, with_record
 from tuchanka.cluster.deployment.revision import REVISION, own_stamp
 from tuchanka.machines.systems.debian import add_packages, lacking_packages
-from tuchanka.manage.apply import bare, pending
+from tuchanka.manage.apply import pending
 from tuchanka.manage.apply.course import Course
 from tuchanka.manage.apply.directories import find_migrations
 from tuchanka.manage.apply.model import Plan
@@ -21,6 +21,7 @@ from tuchanka.manage.apply.node import activate, replace_in_force, write_files
 from tuchanka.manage.apply.steps import Step
 from tuchanka.manage.apply.wanted import PROGRAMS, usage_of
 from tuchanka.manage.install import machines
+from tuchanka.manage.install.needs import needs_of
 from tuchanka.services import registry
 
 
@@ -35,7 +36,7 @@ async def _give_secrets(course: Course, step: Step, progress: Progress) -> None:
         secrets |= configuration_of(deployment.topology.cluster_of(step.where)).secret_files(deployment)
     with progress.step("secrets", step.where):
         if deployment.topology.on_servers:  # the migrations that follow may need new packages
-            needed = bare.needs_of(deployment.topology, step.where).packages
+            needed = needs_of(deployment.topology, step.where).packages
             await add_packages(
                 deployment.machine(step.where), await lacking_packages(deployment.machine(step.where), needed)
             )
@@ -59,7 +60,7 @@ async def _update(course: Course, step: Step, progress: Progress) -> None:
     topology, machine = deployment.topology, deployment.machine(name)
     with progress.step("update", name) as note:
         if topology.on_servers:
-            await add_packages(machine, await lacking_packages(machine, bare.needs_of(topology, name).packages))
+            await add_packages(machine, await lacking_packages(machine, needs_of(topology, name).packages))
         await replace_in_force(machine, topology, step.subjects)
         await activate(machine, topology, step.subjects)
         if any(usage_of(topology, name, path).activation is None for path in step.subjects):

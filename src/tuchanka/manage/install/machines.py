@@ -1,4 +1,4 @@
-"""The stages of one machine: create gives it a name, a network and SSH; install all packages and files."""
+"""Installs one machine, in the same way for servers and labs. A lab first creates a blank machine."""
 
 import base64
 from pathlib import Path
@@ -7,11 +7,14 @@ from tuchanka import directories
 from tuchanka.cluster.contract.blueprint import blueprint_of
 from tuchanka.cluster.contract.stack import machine_files, stack_of, stacks_of
 from tuchanka.cluster.deployment.model import Deployment, Lab
-from tuchanka.cluster.deployment.record import with_record
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.cluster.deployment.record import REPLACED, with_record
 from tuchanka.cluster.deployment.secrets import authority_files, certificate_files, ssh_files
 from tuchanka.cluster.deployment.system import ENABLE, system_files
 from tuchanka.files import File
 from tuchanka.machines.base import Bmc, LiveSnapshots, Machine, Node, come_to_rest, make_ready
+from tuchanka.machines.systems.debian import add_packages, lacking_packages
+from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.install.own_files import certificates_in, keys_in, keytab_in, password_in
 from tuchanka.services import registry, store
 from tuchanka.services.accounts.names import DIRECTORY_PASSWORD
@@ -70,9 +73,20 @@ LOCALE_S = 120.0
 PREPARE_S = 300.0
 # What a boot would do about new units, for a machine that goes on without one.
 AS_BOOTED = "systemctl daemon-reload; systemctl start --no-block multi-user.target"
+# Arguments: units that their packages have enabled, and that only the cluster may start.
+NOT_ON_BOOT = """\
+for unit; do
+    ! systemctl is-enabled --quiet "$unit" 2>/dev/null ||
+        SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet --no-reload "$unit"
+done
+"""
+KEEP_REPLACED = f"""\
+install -d -m 700 {REPLACED}
+for file; do [ ! -e "$file" ] || [ -e "{REPLACED}$file" ] || cp -p --parents "$file" {REPLACED}; done
+"""
 
 
-async def create(lab: Lab, machine: Machine) -> None:
+async def create(lab: Lab, machine: Machine, _: Note) -> None:
     """Make the machine known by its name, address and SSH key, from its first boot on, which comes later."""
     lab.ensure_keys()
     files = system_files(lab.topology, lab.topology.machine(machine.name))
@@ -80,10 +94,10 @@ async def create(lab: Lab, machine: Machine) -> None:
     await machine.seed(files)
 
 
-async def install(lab: Lab, machine: Machine) -> None:
-    """Put every file and secret of the machine's part in its place; it is at rest at the end."""
+async def install_for_snapshot(lab: Lab, machine: Machine, note: Note) -> None:
+    """Boot a blank machine, install it like a server, and leave its disk ready for a snapshot."""
     await make_ready(machine)
-    await put_in_place(lab, machine)
+    await install(lab, machine, note)
     if lab.topology.locale.split(".", maxsplit=1)[0] not in {"C", "POSIX"}:
         await machine.run(["locale-gen"], timeout=LOCALE_S)
     if isinstance(machine, LiveSnapshots):
@@ -91,16 +105,25 @@ async def install(lab: Lab, machine: Machine) -> None:
     await come_to_rest(machine)
 
 
-async def put_in_place(deployment: Deployment, machine: Node) -> None:
-    """Give a machine that has its packages, and runs no cluster, every file and secret of its part."""
-    await machine.put(
-        with_record(machine_files(deployment.topology, machine.name)) | all_secrets(deployment, machine.name)
-    )
+async def install(deployment: Deployment, machine: Node, note: Note) -> None:
+    """Give a machine that runs no cluster the packages, files and secrets of its role.
+
+    Raises:
+        DeploymentError: the machine's package sources lack a package.
+    """
+    topology, name = deployment.topology, machine.name
+    if lacking := await lacking_packages(machine, needs_of(topology, name).packages):
+        note(f"installing {len(lacking)} packages")
+        await add_packages(machine, lacking)
+    if topology.is_node(name):
+        await machine.run(["sh", "-ec", NOT_ON_BOOT, "systemctl", *topology.cluster_of(name).traits.not_on_boot])
+    files = machine_files(topology, name)
+    await machine.run(["sh", "-ec", KEEP_REPLACED, "keep", *files])
+    await machine.put(with_record(files) | all_secrets(deployment, name))
     await prepare_node(deployment, machine)
-    await prepare(deployment.topology, machine)
-    if deployment.topology.on_servers:  # which aren't booted for it
-        await machine.run(["systemctl", "daemon-reload"])
-    for stack in stacks_of(deployment.topology):
+    await prepare(topology, machine)
+    await machine.run(["systemctl", "daemon-reload"])
+    for stack in stacks_of(topology):
         await stack.install(deployment, machine)
 
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 
 from tuchanka.cluster.deployment.folder import STAGES, topology_at
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.revision import stamp_folder
 from tuchanka.errors import DeploymentError, InputError, UnknownName
 from tuchanka.machines.base import Machine, OwnClock, RunningSnapshots, come_to_rest, make_ready
@@ -54,7 +54,7 @@ async def _install(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) ->
     if any("install" not in lab.stages(machine.name) for machine in lab.machines_of(chosen)):
         must_have_own_files(lab.topology)
     await create(lab, chosen, progress)
-    return await _each_machine(lab, lab.machines_of(chosen), progress, "install", machines.install)
+    return await _each_machine(lab, lab.machines_of(chosen), progress, "install", machines.install_for_snapshot)
 
 
 async def setup(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> None:
@@ -68,7 +68,7 @@ async def make_machines(lab: Lab, names: Iterable[str], progress: Progress) -> N
     chosen = [lab.machine(name) for name in names]
     await make_image(lab, progress)
     await _each_machine(lab, chosen, progress, "create", machines.create)
-    await _each_machine(lab, chosen, progress, "install", machines.install)
+    await _each_machine(lab, chosen, progress, "install", machines.install_for_snapshot)
 
 
 async def _each_machine(
@@ -76,14 +76,14 @@ async def _each_machine(
     chosen: Iterable[Machine],
     progress: Progress,
     stage: str,
-    work: Callable[[Lab, Machine], Awaitable[None]],
+    work: Callable[[Lab, Machine, Note], Awaitable[None]],
 ) -> Collection[str]:
     """Do a stage on every machine that hasn't got it behind it, and return their names."""
 
     async def one(machine: Machine) -> None:
-        with progress.step(stage, machine.name):
+        with progress.step(stage, machine.name) as note:
             await go_back(lab, machine, before(stage))
-            await work(lab, machine)
+            await work(lab, machine, note)
             await _end(lab, machine, stage)
 
     left = [machine for machine in chosen if stage not in lab.stages(machine.name)]

@@ -1,0 +1,32 @@
+"""The packages and ports that a machine needs for its role in a topology. Pure."""
+
+from tuchanka.cluster.contract.configuration import Needs, Port, configuration_of
+from tuchanka.cluster.deployment.model import needed_by
+from tuchanka.services import registry
+from tuchanka.services.archive.service import LEAST_VERSION, SERVER, SERVER_PORT
+from tuchanka.services.extensions import AUDIT, CRON
+from tuchanka.topology.types import Topology
+
+OF_NODES = ("python3", "perl", "procps", "iproute2")
+AT_LEAST = {"pgbackrest": f"pgbackrest>={LEAST_VERSION}"}
+OF_EXTENSIONS = {CRON: "postgresql-{}-cron", AUDIT: "postgresql-{}-pgaudit"}
+
+
+def needs_of(topology: Topology, machine: str) -> Needs:
+    """Return what the stacks, the instances and the services need on a machine."""
+    if any(server.name == machine for server in topology.services):  # their image has all that they need
+        return Needs((), (), "", watchdog=False)
+    clusters = [cluster for cluster in topology.clusters if machine in needed_by(topology, [cluster])]
+    every = [configuration_of(cluster).needs(topology, cluster, machine) for cluster in clusters]
+    packages, ports = [name for needs in every for name in needs.packages], [p for n in every for p in n.ports]
+    for instance in (held for cluster in clusters for held in cluster.instances if machine in held.nodes):
+        names = ("postgresql-{}", *filter(None, map(OF_EXTENSIONS.get, instance.extensions)))
+        packages += (*OF_NODES, *(name.format(instance.postgresql) for name in names))
+        ports.append(Port("tcp", instance.port, instance.nodes))
+    if topology.is_node(machine):
+        of_services = [name for service in registry.used(topology) for name in service.packages()]
+        packages += (AT_LEAST.get(name, name) for name in (*of_services, "ca-certificates") if of_services)
+    if SERVER in registry.units(topology, machine):
+        ports.append(Port("tcp", SERVER_PORT, tuple(node.name for node in topology.cluster_of(machine).nodes)))
+    taken = "".join(dict.fromkeys(needs.taken for needs in every))
+    return Needs(tuple(dict.fromkeys(packages)), tuple(ports), taken, any(needs.watchdog for needs in every))
