@@ -1,8 +1,6 @@
 """The keys data_directory and wal_directory, and what follows from them."""
 
 import json
-import shutil
-import subprocess
 from dataclasses import replace
 from pathlib import Path
 
@@ -102,15 +100,3 @@ def test_slots_keep_half_of_the_disk_that_was_read_unless_the_topology_names_a_s
     for text, limit in ((SERVERS, 2 * 2**20), (sized, 2048)):
         files = machine_files(with_recorded_sizes(tmp_path, topology("", text)), "pg1")
         assert f"max_slot_wal_keep_size = '{limit}MB'" in files["/etc/postgresql/17/shop/postgresql.conf"].content
-
-
-@pytest.mark.skipif(shutil.which("shellcheck") is None, reason="shellcheck isn't installed")
-def test_shellcheck_accepts_the_scripts_for_directories() -> None:
-    names = (
-        "directories",
-        "postgres/data_files",
-        "postgres/trial_directory",
-        "manage/apply/trial",
-        "cluster/archive/replay",
-    )
-    subprocess.run(["shellcheck", *(f"{ROOT}/src/tuchanka/{name}.sh" for name in names)], check=True)

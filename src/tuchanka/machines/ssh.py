@@ -31,6 +31,7 @@ from tuchanka.machines.login_shell import (
     unframe,
 )
 from tuchanka.machines.providers.machine import Executor, not_ended
+from tuchanka.quoting import with_variables
 from tuchanka.waiting import paced, truth, wait_until
 
 
@@ -90,32 +91,7 @@ USERS = "user"
 """The number of a command that a user started: it ends with its connection, and what it leaves running is spared."""
 ENDED = "/run/tuchanka-ssh"
 """The folder on the machine with a file for each mark that was ended, for as long as its connection lasts."""
-KEEPER = f"""
-end() {{
-    for _ in 1 2 3 4 5 6 7 8 9 10; do
-        found=$(grep -lsz "^{MARK}=$1\\$" /proc/[0-9]*/environ)
-        [ -n "$found" ] || return
-        for process in $found; do
-            process=${{process%/environ}}
-            kill -KILL "${{process#/proc/}}"
-        done
-        sleep 0.05
-    done
-}}
-exec 2>/dev/null
-mkdir -p {ENDED}
-while read -r ${{2:+-t "$2"}} mark; do
-    [ -n "$mark" ] || continue
-    true > "{ENDED}/$mark"
-    end "$mark"
-    echo "$mark"
-done
-for process in $(grep -lsz "^{MARK}=$1\\." /proc/[0-9]*/environ); do
-    read -r name < "${{process%environ}}comm"
-    [ "$name" != timeout ] || end "$(tr '\\0' '\\n' < "$process" | sed -n 's/^{MARK}=//p')"
-done
-rm -f "{ENDED}/$1".*
-"""
+KEEPER = with_variables(Path(__file__).with_name("keeper.sh").read_text(encoding="utf-8"), variable=MARK, ended=ENDED)
 """The arguments are what the marks of the connection begin with, and for bash how long it waits for a line.
 
 sshd takes hours to notice a connection that was cut without a word, so an empty line says that we are still there.

@@ -27,10 +27,9 @@ from tuchanka.cluster.deployment.majority import (
 )
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.cluster.deployment.shared_state import (
-    COMPARE_AND_SET,
     CONFLICT,
-    LOCK,
     STATE,
+    STATE_SCRIPT,
     choose_copy,
     fetch_state,
     node_names,
@@ -259,7 +258,7 @@ class Hold:
 
         async def is_ours() -> bool:
             nonlocal holder
-            done = await machine.run(["sh", "-ec", LOCK, "lock", self._scope(machine.name), login, self._who])
+            done = await machine.run(["sh", "-ec", STATE_SCRIPT, "lock", self._scope(machine.name), login, self._who])
             holder = done.stdout.strip()
             return not holder
 
@@ -328,7 +327,7 @@ class Hold:
         machine, login = self._logins[name]
         words = [self._scope(name), login, str(self._versions[name]), str(version), str(len(content))]
         try:
-            await machine.run(["sh", "-ec", COMPARE_AND_SET, "keep-state", *words], stdin=content)
+            await machine.run(["sh", "-ec", STATE_SCRIPT, "keep-state", *words], stdin=content)
         except TuchankaError as error:
             if isinstance(error, CommandFailed) and error.status == CONFLICT:
                 self._lose(f"another command has changed the lock or the state on {name}")

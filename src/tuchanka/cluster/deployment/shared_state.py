@@ -15,6 +15,7 @@ from tuchanka.cluster.deployment.majority import Version, deployment_of, to_fetc
 from tuchanka.machines.base import Completed
 from tuchanka.machines.servers import Server, server
 from tuchanka.machines.ssh import ENDED
+from tuchanka.quoting import with_variables
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
 from tuchanka.waiting import apart
@@ -24,40 +25,15 @@ STATE = f"{HOME}/state.tar"
 """For root alone: it has the passwords."""
 WITNESSED = f"{HOME}/witnessed"
 UNTOUCHED, CONFLICT = 9, 10
-# Each script's first argument is the deployment's ID on a witness, and empty on a node. Earlier versions use the
-# same files on the nodes, so their lock and this lock exclude each other.
-COMMON = f"""\
-holder={ENDED}/holder${{1:+.$1}}
-if [ -n "$1" ]; then file={WITNESSED}/$1; else file={STATE}; fi
-version() {{
-    [ -e "$file" ] || return 0
-    if [ "$file" = {STATE} ]; then tar --extract --to-stdout --file="$file" version || true; else cat "$file"; fi
-}}
-"""
-SHOW = f"{COMMON}test -d {HOME} || exit {UNTOUCHED}; version"
-SERIALIZED = f'{COMMON}exec 9>> {ENDED}/lock; flock 9; touch "$holder"\n'
-# Further arguments: the mark of the login, and who has it. It prints who holds the lock, if that is another process.
-LOCK = f"""{SERIALIZED}\
-if read -r mark who < "$holder" && [ "${{mark%.*}}" != "${{2%.*}}" ] &&
-    echo "$mark" | grep -qszxF -f - /proc/[0-9]*/cmdline
-then echo "$who"
-else echo "$2 $3" > "$holder"
-fi
-"""
-# Further arguments: the mark of the login, the version that is replaced, the new version, and the size of the input.
-# A version of other than three words is no version.
-COMPARE_AND_SET = f"""{SERIALIZED}\
-read -r mark who < "$holder" && [ "$mark" = "$2" ] || exit {CONFLICT}
-found=$(version | grep -xE '[0-9]+ \\w+ \\w+') || true
-[ "$found" = "$3" ] || [ "$found" = "$4" ] || [ -z "$found" ] || exit {CONFLICT}
-umask 077
-mkdir -p "${{file%/*}}"
-cat > "$file.new"
-test "$(stat --format=%s "$file.new")" = "$5"
-sync "$file.new"
-mv "$file.new" "$file"
-sync "${{file%/*}}"
-"""
+STATE_SCRIPT = with_variables(
+    Path(__file__).with_name("shared_state.sh").read_text(encoding="utf-8"),
+    home=HOME,
+    state=STATE,
+    witnessed=WITNESSED,
+    ended=ENDED,
+    untouched=UNTOUCHED,
+    conflict=CONFLICT,
+)
 
 
 def server_of(topology: Topology, name: str) -> Server:
@@ -88,7 +64,7 @@ def read_kept(folder: StateFolder) -> Topology | None:
 
 async def show_version(machine: Server, witnessed: str = "") -> Completed:
     """Ask a node for the version of its state, or a witness for that of the deployment ``witnessed``."""
-    return await machine.run(["sh", "-c", SHOW, "state", witnessed], check=False)
+    return await machine.run(["sh", "-c", STATE_SCRIPT, "state", witnessed], check=False)
 
 
 def choose_copy(

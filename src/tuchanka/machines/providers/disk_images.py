@@ -3,6 +3,7 @@
 import asyncio
 import lzma
 import os
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,22 +18,19 @@ SEEDED = "/etc/tuchanka-seeded"
 """The file that says that the machine has got what is its own."""
 ROOT_DISK, DATA_DISK, SEED_DISK = "/dev/vda", "/dev/vdb", "/dev/vdc"
 FIND = f"root={ROOT_DISK} seed={SEED_DISK}"
-# The machine's own tar unpacks the seed: it knows the users by their names.
-INIT = """\
-#!/bin/busybox sh
-export PATH=/bin
-busybox mkdir /dev /new 2>/dev/null
-busybox mount -t devtmpfs dev /dev
-{load}
-{find}
-busybox mount -t ext4 -o noatime $root /new || busybox reboot -f
-if [ ! -e /new{seeded} ]; then
-    busybox chroot /new /bin/tar --extract --no-overwrite-dir --directory=/ --file=- < $seed &&
-        : > /new{seeded}
-fi
-busybox mount --move /dev /new/dev
-exec busybox switch_root /new /sbin/init "$@"
-"""
+
+
+def strip_comments(script: str) -> str:
+    """Remove a script's comment lines, so that editing a comment doesn't force a rebuild of the boot disks."""
+    return "".join(line for line in script.splitlines(keepends=True) if not line.startswith("# "))
+
+
+# The name of VirtualBox's boot disk depends on this text, and only root can build a new disk.
+INIT = re.sub(
+    r"\$(load|find|seeded)\b",
+    r"{\1}",
+    strip_comments(Path(__file__).with_name("initrd.sh").read_text(encoding="utf-8")),
+)
 DIRECTORY, PROGRAM = 0o040755, 0o100755
 TRAILER = "TRAILER!!!"
 

@@ -192,22 +192,7 @@ async def _lay_below(machine: Guest, target: str, *arguments: str) -> float:
 # What arrives is led through a device of its own, because only what leaves a device can wait. Sources: tc-netem(8),
 # tc-mirred(8).
 
-# Nothing where there is no delay. Only the lab's link has an IPv4 address.
-UNDELAY = """\
-link=$(ip -oneline -4 address show scope global | awk '{ print $2; exit }')
-if ip link show delayed > /dev/null 2>&1; then
-    tc qdisc delete dev "$link" ingress 2> /dev/null || true
-    ip link delete delayed
-fi
-"""
-DELAY = f"""\
-{UNDELAY}
-ip link add delayed type ifb
-ip link set delayed up
-tc qdisc add dev delayed root netem delay "$1"
-tc qdisc add dev "$link" ingress
-tc filter add dev "$link" ingress matchall action mirred egress redirect dev delayed
-"""
+DELAY = Path(__file__).with_name("delay_link.sh").read_text(encoding="utf-8")
 
 
 class GuestTraffic(BridgeTraffic):
@@ -227,7 +212,7 @@ class GuestTraffic(BridgeTraffic):
         """Remove the delay; one that is off boots without."""
         guest = self.machine(machine)
         if await takes_commands(guest):
-            await guest.run(["sh", "-ec", UNDELAY, "undelay"])
+            await guest.run(["sh", "-ec", DELAY, "undelay"])
 
 
 # --- What the virtual machines of every hypervisor have in common: a system of their own that takes commands by SSH

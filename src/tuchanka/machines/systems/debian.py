@@ -20,6 +20,7 @@ from tuchanka.files import write_atomically
 from tuchanka.machines import programs
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
+from tuchanka.quoting import with_variables
 
 DIES_WITH_US = ("setpriv", "--pdeathsig", "KILL", "--")
 FETCH_S = 1800.0
@@ -40,56 +41,21 @@ Acquire::Retries "3";
 """
 CHANGE = re.compile(r"^Inst (\S+) (?:\[([^\]]*)\] )?\((\S+)", re.MULTILINE)
 
-# The packages' scripts neither stop nor start what begins like one of the patterns: invoke-rc.d(8). The owner's own
-# policy goes on holding. A run that was killed may have left packages half configured.
-HANDS_OFF = """\
-policy=/usr/sbin/policy-rc.d
-[ ! -e "$policy" ] || grep -q tuchanka "$policy" || mv "$policy" "$policy.owners"
-trap 'rm -f "$policy"; [ ! -e "$policy.owners" ] || mv "$policy.owners" "$policy"' EXIT
-printf '%s\\n' '#!/bin/sh' 'for word; do case $word in {patterns}) exit 101 ;; esac; done' \\
-    '[ ! -x "$0.owners" ] || exec "$0.owners" "$@"' '# by tuchanka' > "$policy"
-chmod 755 "$policy"
-export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
-apt="apt-get --yes -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold"
-# While another apt runs, its packages look half configured: "check" waits for its end.
-[ -z "$(dpkg --audit)" ] || $apt check > /dev/null 2>&1 || true
-[ -z "$(dpkg --audit)" ] || dpkg --force-confdef --force-confold --configure -a
-"""
+PREPARE_APT = Path(__file__).with_name("apt_prepare.sh").read_text(encoding="utf-8")
 OF_STACKS = "corosync*|pacemaker*|sbd*|pcsd*|postgresql*|patroni*|vip-manager*"
-INSTALL = HANDS_OFF.format(patterns=OF_STACKS) + "$apt --no-download --with-new-pkgs upgrade\napt-get clean\n"
+INSTALL = (
+    with_variables(PREPARE_APT, patterns=OF_STACKS) + "$apt --no-download --with-new-pkgs upgrade\napt-get clean\n"
+)
 # Arguments: packages. PostgreSQL's own would make an instance on the port 5432.
 ADD = f"""\
 case " $* " in *" postgresql-"*)
     mkdir -p /etc/postgresql-common/createcluster.d
     echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/tuchanka.conf ;;
 esac
-{HANDS_OFF.format(patterns=f"{OF_STACKS}|etcd*|pgbackrest*")}\
+{with_variables(PREPARE_APT, patterns=f"{OF_STACKS}|etcd*|pgbackrest*")}\
 $apt --quiet=2 --no-install-recommends --no-upgrade install "$@"
 """
-# Arguments: packages, or choices like "a|b", or "a>=2". It prints each that is lacking, with what apt has for it.
-LACKING = """\
-update_lists() {  # DPkg::Lock::Timeout doesn't cover the lock of the lists, which apt's daily job holds
-    for _ in $(seq 300); do
-        said=$(LC_ALL=C apt-get --quiet=2 update 2>&1)
-        case $said in *"Could not get lock"*) sleep 2 ;; *) break ;; esac
-    done
-    echo "$said" >&2
-}
-for choices; do
-    names=$(echo "${choices%>=*}" | tr '|' ' ') least=${choices#*>=} there=
-    [ "$least" != "$choices" ] || least=0
-    has=$(dpkg-query --show --showformat='${db:Status-Status} ${Version}\\n' $names 2>/dev/null |
-        awk '$1 == "installed" { print $2; exit }')
-    [ -z "$has" ] || { dpkg --compare-versions "$has" ge "$least" || echo "$choices "; continue; }
-    [ -n "$listed" ] || update_lists
-    listed=yes
-    for name in $names; do
-        newest=$(apt-cache madison "$name" | awk '{ print $3; exit }')
-        [ -n "$there" ] || ! dpkg --compare-versions "$newest" ge "$least" || there=$name
-    done
-    echo "$choices $there"
-done
-"""
+LACKING = Path(__file__).with_name("apt_lacking.sh").read_text(encoding="utf-8")
 
 
 @dataclass(frozen=True, slots=True)

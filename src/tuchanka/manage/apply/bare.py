@@ -7,6 +7,7 @@ import asyncio
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 
 from tuchanka.cluster.contract.configuration import Port
 from tuchanka.cluster.contract.stack import machine_files
@@ -37,39 +38,8 @@ for it; do
     dpkg --search "$it" > /dev/null 2>&1 && [ "${as_packed:-$(md5sum "$it")}" = "$(md5sum "$it")" ] || echo "$it"
 done
 """
-# Arguments: the machine's address, then PROTOCOL:PORT. A port that a daemon has already answers by itself.
-LISTEN = """\
-use IO::Socket::INET; use IO::Select;
-my ($address, $all) = (shift, IO::Select->new);
-for (@ARGV) {
-    my ($protocol, $port) = split /:/;
-    my @tcp = $protocol eq 'tcp' ? (Listen => 32, ReuseAddr => 1) : ();
-    my $socket = IO::Socket::INET->new(LocalAddr => $address, LocalPort => $port, Proto => $protocol, @tcp);
-    $all->add($socket) if $socket;
-}
-while (my @ready = $all->can_read) {
-    $_->socktype == SOCK_DGRAM ? $_->recv(my $word, 9) && $_->send('here') : $_->accept for @ready;
-}
-"""
-# Arguments: seconds, then PROTOCOL:ADDRESS:PORT. It prints those that give no answer.
-KNOCK = """\
-use IO::Socket::INET; use IO::Select;
-my $end = time + shift;
-for my $way (@ARGV) {
-    next if fork;
-    my ($protocol, $peer) = split /:/, $way, 2;
-    while (time < $end) {
-        my $socket = IO::Socket::INET->new(PeerAddr => $peer, Proto => $protocol, Timeout => 1);
-        exit if $socket and $protocol eq 'tcp';
-        exit if $socket and $socket->send('there?') and IO::Select->new($socket)->can_read(1)
-            and defined $socket->recv(my $word, 9);
-        select undef, undef, undef, 0.2;
-    }
-    print "$way\\n";
-    exit;
-}
-1 while wait > 0;
-"""
+LISTEN = Path(__file__).with_name("listen.pl").read_text(encoding="utf-8")
+KNOCK = Path(__file__).with_name("knock.pl").read_text(encoding="utf-8")
 
 
 def sections(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[str, str]:

@@ -7,6 +7,7 @@ import asyncio
 import re
 import time
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Literal
 
 from tuchanka.errors import DeadlineExceeded, MachineError
@@ -27,23 +28,7 @@ GIVE_UP_S = 10.0
 FIRST_RETRY_S, WHILE_OFF_S, LAST_RETRY_S = 0.1, 1.0, 15.0
 END_S = 2.0
 
-# An empty line four times a second. It ends when nobody reads, and journalctl ends with it.
-PROGRAM = r"""
-$| = 1;
-my ($wanted, $rest, $bits) = (qr/$ARGV[0]/, "", "");
-my $child = open my $journal, "-|", qw(journalctl --quiet --follow --lines=0 --output=short-unix);
-$SIG{$_} = sub { kill "TERM", $child if $child; exit } for qw(PIPE TERM HUP);
-vec($bits, fileno $journal, 1) = 1 if $child;
-while (print "\n") {
-    next if select(my $ready = $bits, undef, undef, 0.25) < 1;
-    sysread $journal, $rest, 1 << 16, length $rest or $bits = "";
-    while ($rest =~ s/\A(.*)\n//) {
-        my ($unit, $message) = $1 =~ /^\S+ \S+ (\S+?)(?:\[\d+\])?:\s+(.*)/ or next;
-        print "$unit $message\n" if $message =~ $wanted;
-    }
-    select undef, undef, undef, 0.02;
-}
-"""
+PROGRAM = Path(__file__).with_name("pulse.pl").read_text(encoding="utf-8")
 
 
 def wanted_lines(rules: Iterable[JournalRule]) -> str:

@@ -17,21 +17,7 @@ ESP = 0xEF  # the type of an EFI system partition
 LOADER = "usr/lib/systemd/boot/efi/systemd-bootx64.efi"
 """Of Debian's systemd-boot-efi."""
 MODULES = ("ahci", "sd_mod")
-# By their ports: see hardware.py. A port's number begins at 1 here.
-FIND = """\
-busybox mkdir /sys && busybox mount -t sysfs sys /sys
-at() {
-    for disk in /sys/block/sd*; do
-        case $(busybox readlink -f $disk) in */ata$1/*) echo /dev/${disk##*/} ;; esac
-    done
-}
-tries=0
-until [ -b "$(at 2)" ] && [ -b "$(at 4)" ]; do
-    tries=$((tries + 1)); [ $tries -lt 100 ] || busybox reboot -f
-    busybox sleep 0.1
-done
-root=$(at 2) seed=$(at 4)
-busybox umount /sys"""
+FIND = disk_images.strip_comments(Path(__file__).with_name("find_disks.sh").read_text(encoding="utf-8")).rstrip()
 # A host that is busy, or emulates, may take minutes to find the data disk.
 COMMAND_LINE = "rw console=tty0 console=ttyS0 net.ifnames=0 quiet systemd.default_device_timeout_sec=300"
 MTOOLS_S = 60

@@ -18,6 +18,7 @@ from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.files import File
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.postgres.identity import RECORDS
+from tuchanka.quoting import with_variables
 from tuchanka.services.archive.paths import REFUSED
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.helpers.files import AGENT
@@ -37,21 +38,7 @@ chown -R coroqnetd:coroqnetd /etc/corosync/qnetd
 {ENABLE} corosync-qnetd
 systemctl start corosync-qnetd
 """
-# The argument is the cluster's name. Several clusters may ask at the same time, and share a file of serial numbers.
-MAKE = f"""\
-folder=$(mktemp -d)
-trap 'rm -rf "$folder"' EXIT
-base=$folder/nssdb
-mkdir "$base"
-: > "$base/pwdfile.txt"
-certutil -N -d "$base" -f "$base/pwdfile.txt"
-certutil -A -d "$base" -f "$base/pwdfile.txt" -t CT,c,c -n 'QNet CA' -i {SERVER}/qnetd-cacert.crt
-head -c 64 /dev/urandom > "$folder/noise"
-certutil -R -d "$base" -f "$base/pwdfile.txt" -s "CN=$1" -z "$folder/noise" -o "$folder/request" >&2
-flock {SERVER} corosync-qnetd-certutil -s -c "$folder/request" -n "$1" >&2
-certutil -A -d "$base" -f "$base/pwdfile.txt" -t u,u,u -n 'Cluster Cert' -i "{SERVER}/cluster-$1.crt"
-tar --create --mode=go= --directory="$folder" nssdb | base64
-"""
+MAKE = with_variables(Path(__file__).with_name("qdevice_certificate.sh").read_text(encoding="utf-8"), server=SERVER)
 AUTHORITY = "certutil -L -a -n 'QNet CA' -d \"$1\""
 TAKE = f"""\
 rm -rf {CLIENT}/nssdb

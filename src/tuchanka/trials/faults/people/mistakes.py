@@ -5,6 +5,7 @@ Each is a few shell scripts on the nodes of an instance, and one that takes them
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from time import monotonic
 from typing import Literal
 
@@ -16,6 +17,7 @@ from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.events import RestoreStarted
 from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.quoting import with_variables
 from tuchanka.services.heartbeat import DATABASE
 from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Cluster, Instance
@@ -26,24 +28,7 @@ from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.power import power_off, power_on
 
 STEP_S = 150.0
-# What the scripts are written with. A file that "edit" is told of is put back by "put_back"; "begin" reads the script
-# of a client that goes on in the background, with "$PSQL" and "$PORT", until "end".
-WORDS = """\
-set -eu
-instance={name} port={port} config={config} data={data} programs={programs} as_postgres='{as_postgres}'
-sql() {{ $as_postgres "$programs/psql" -XAtq -v ON_ERROR_STOP=1 -h {sockets} -p "$port" -d {database} "$@"; }}
-serves() {{ "$programs/pg_isready" -q -h {sockets} -p "$port"; }}
-is_primary() {{ serves && [ "$(sql -c 'select pg_is_in_recovery()')" = f ]; }}
-reload() {{ ! serves || kill -HUP "$(head -n 1 "$data/postmaster.pid")"; }}
-edit() {{ [ -e "$config/$1.people" ] || cp -p "$config/$1" "$config/$1.people"; }}
-put_back() {{ [ ! -e "$config/$1.people" ] || mv "$config/$1.people" "$config/$1"; reload; }}
-begin() {{
-    cat > /run/tuchanka-people
-    systemd-run --quiet --collect --uid=postgres --unit=tuchanka-people \\
-        --setenv="PSQL=$programs/psql -XAtq -h {sockets} -p $port" --setenv="PORT=$port" sh /run/tuchanka-people
-}}
-end() {{ ! systemctl --quiet is-active tuchanka-people || systemctl stop tuchanka-people; }}
-"""
+FUNCTIONS = Path(__file__).with_name("mistakes.sh").read_text(encoding="utf-8")
 Who = Literal["primary", "standby", "all"]
 
 
@@ -88,10 +73,11 @@ async def _do(target: Target, cluster: Cluster, instance: Instance, mistake: Mis
 
 
 async def run_script(target: Target, node: str, instance: Instance, script: str) -> None:
-    """Run a script on a node, with the words above for the instance there."""
+    """Run a script on a node, with the functions of ``mistakes.sh`` for the instance."""
     paths = instance.paths
-    words = WORDS.format(
-        name=instance.name,
+    functions = with_variables(
+        FUNCTIONS,
+        instance=instance.name,
         port=instance.port,
         config=paths.config,
         data=paths.data,
@@ -102,7 +88,7 @@ async def run_script(target: Target, node: str, instance: Instance, script: str)
     )
     # The password comes by standard input, with the script. No command of it reads from there: it is read as a whole.
     secret = f"secret='{target.deployment.secrets().replication}'"
-    whole = f"{{\n{words}{secret}\n{script}\n}} </dev/null\n"
+    whole = f"{{\n{functions}{secret}\n{script}\n}} </dev/null\n"
     await target.deployment.machine(node).run(["sh"], stdin=whole.encode(), timeout=STEP_S)
 
 
@@ -299,12 +285,7 @@ exec python3 - "$PORT" <<'PROGRAM'
 @program@
 PROGRAM
 END
-for i in $(seq 100); do
-    sql -c 'select application_name from pg_stat_replication' | grep -q tuchanka-people && exit 0
-    sleep 0.1
-done
-echo 'the client does not stream' >&2
-exit 1
+exit_when_streaming
 """.replace("@program@", text_of("wal_client"))
 KILLER = """\
 begin <<'END'

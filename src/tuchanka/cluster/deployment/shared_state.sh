@@ -1,0 +1,48 @@
+# shellcheck shell=sh
+# The state and the lock on one server. $0 is the action. $1 is the deployment's ID on a witness, and empty on a node.
+# Earlier versions use the same files on the nodes, so their lock and this lock exclude each other.
+# Variables: home, state, witnessed, ended (paths); untouched, conflict (exit statuses).
+# shellcheck disable=SC2154 # the caller sets the variables
+holder=$ended/holder${1:+.$1}
+if [ -n "$1" ]; then file=$witnessed/$1; else file=$state; fi
+version() {
+    [ -e "$file" ] || return 0
+    if [ "$file" = "$state" ]; then tar --extract --to-stdout --file="$file" version || true; else cat "$file"; fi
+}
+serialize() { exec 9>> "$ended/lock"; flock 9; touch "$holder"; }
+
+case $0 in
+state)
+    # Prints the version of the state.
+    test -d "$home" || exit "$untouched"
+    version
+    ;;
+lock)
+    # Takes the lock, or prints its holder if that is another process. Run with sh -e.
+    # Further arguments: the mark of the login, and the description of its user.
+    serialize
+    # shellcheck disable=SC2062 # the pattern comes from standard input
+    if read -r mark who < "$holder" && [ "${mark%.*}" != "${2%.*}" ] &&
+        echo "$mark" | grep -qszxF -f - /proc/[0-9]*/cmdline
+    then echo "$who"
+    else echo "$2 $3" > "$holder"
+    fi
+    ;;
+keep-state)
+    # Replaces the state with standard input, if the lock is held and the version is as expected. Run with sh -e.
+    # Further arguments: the mark of the login, the old version, the new version, and the size of the input.
+    # A version that does not consist of three words counts as absent.
+    serialize
+    read -r mark who < "$holder" && [ "$mark" = "$2" ] || exit "$conflict"
+    found=$(version | grep -xE '[0-9]+ \w+ \w+') || true
+    [ "$found" = "$3" ] || [ "$found" = "$4" ] || [ -z "$found" ] || exit "$conflict"
+    umask 077
+    mkdir -p "${file%/*}"
+    cat > "$file.new"
+    test "$(stat --format=%s "$file.new")" = "$5"
+    sync "$file.new"
+    mv "$file.new" "$file"
+    sync "${file%/*}"
+    ;;
+*) exit 2 ;;
+esac
