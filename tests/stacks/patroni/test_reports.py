@@ -2,17 +2,19 @@
 
 import base64
 import json
+import re
 from dataclasses import replace
 from pathlib import Path
 
-from tests.stacks.patroni.clusters import VIP, changed, example
+from tests.stacks.patroni.clusters import VIP, changed, example, many
 from tuchanka.cluster.alarms import figures, judged
 from tuchanka.cluster.health import problems
 from tuchanka.postgres.readiness import Facts
 from tuchanka.stacks.common.readiness import Inspected
 from tuchanka.stacks.patroni.audit_facts import read
+from tuchanka.stacks.patroni.names import voters
 from tuchanka.stacks.patroni.operate import missing
-from tuchanka.stacks.patroni.reports import NodeReport, PatroniState, join_reports, read_report
+from tuchanka.stacks.patroni.reports import NodeReport, PatroniState, join_reports, read_report, report_script
 
 SEEN = Path(__file__).parent / "seen"
 TOPOLOGY = example()
@@ -130,3 +132,18 @@ def test_a_standby_that_would_not_take_over_says_why() -> None:
     assert any(line.startswith(f"krogan2 on {B} has its replay paused") for line in problems(state, CLUSTER))
     found = judged(figures(CLUSTER, state, problems(state, CLUSTER), {}))
     assert [(one.alarm.name, one.about) for one in found if one.on] == [("NotReady", f"krogan2 on {B}")]
+
+
+def test_each_member_of_etcd_has_a_deadline_of_its_own() -> None:
+    five = many([2, 2], witness=True)
+    (cluster,) = five.clusters
+    asked = re.findall(
+        r'"@@(etcds \S+)"; timeout .* --endpoints=(\S+):2379 endpoint', report_script(five, cluster, "n0")
+    )
+    assert [address for _, address in asked] == [*voters(five, cluster).values()]
+    shown = "@@units\nId=etcd.service\n@@keys\n" + json.dumps({"header": {}})
+    for number, (section, address) in enumerate(asked):
+        status = {"Endpoint": f"{address}:2379", "Status": {"header": {"member_id": number}, "leader": 2}}
+        shown += f"\n@@{section}\n{json.dumps([status]) if number >= 2 else ''}"
+    state = join_reports(five, cluster, dict.fromkeys(("n0", "n1", "n2", "n3"), read_report(shown)))
+    assert (state.quorum.votes, state.coordinator, state.absent) == (3, "n2", ("n0", "n1"))

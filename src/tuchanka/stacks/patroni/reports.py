@@ -36,6 +36,7 @@ from tuchanka.stacks.patroni.names import (
 )
 from tuchanka.stacks.patroni.promotion import Race, read_race, value
 from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.waiting import paced
 
 ETCD_S = 2
 WATCHDOG = "/dev/watchdog"
@@ -168,19 +169,18 @@ class NodeReport:
 
 def report_script(topology: Topology, cluster: Cluster, node: str, *, thorough: bool = False) -> str:
     """Return the shell script that shows how a node is; ``thorough``: also whether its copies are ready."""
-    etcdctl = f"etcdctl --endpoints={endpoints(topology, cluster)} --dial-timeout=1s"
-    etcdctl += f" --command-timeout={ETCD_S}s --write-out=json"
+    etcdctl = f"etcdctl --dial-timeout=1s --command-timeout={paced(ETCD_S):g}s --write-out=json"
+    every = endpoints(topology, cluster)
     asked = {
         "units": f"systemctl show --property=Id,ActiveState,UnitFileState {' '.join(units(topology, node))}",
-        "keys": f"{etcdctl} get --prefix {NAMESPACE}",
-        "etcds": f"{etcdctl} endpoint status",
+        "keys": f"{etcdctl} --endpoints={every} get --prefix {NAMESPACE}",
+        # Given several members, etcdctl waits for each in turn, and prints nothing before the last has answered.
+        **{f"etcds {at}": f"{etcdctl} --endpoints={at} endpoint status" for at in filter(None, every.split(","))},
         "quota": QUOTA_OF,
         "addresses": "ip -4 -oneline address show",
     }
     if cluster.found:
         del asked["keys"]
-        if not cluster.found.etcd:
-            del asked["etcds"]
     for instance in instances_on(cluster, node):
         if instance.found and instance.found.api:
             asked[f"api {instance.name}"] = ask_api(instance.found.api.format(cluster.node(node).address))
@@ -199,14 +199,15 @@ def read_report(text: str, power: PowerState = "on") -> NodeReport:
     """Read what the node's script wrote."""
     shown = read_sections(text)
     views = {name.removeprefix("api "): read_api(shown[name]) for name in shown if name.startswith("api ")}
+    statuses = [shown[name] for name in shown if name.startswith("etcds")]
     return NodeReport(
         power,
         silent=not (shown.get("units") or views),
         views=views,
         units=_units(shown.get("units", "")),
         keys=read_keys(shown.get("keys", "")),
-        etcds=_etcds(shown.get("etcds", "")),
-        stores=read_stores(shown.get("etcds", "")),
+        etcds={at: leads for status in statuses for at, leads in _etcds(status).items()},
+        stores={at: store for status in statuses for at, store in read_stores(status).items()},
         quota=int(shown.get("quota") or QUOTA),
         addresses=tuple(re.findall(r"\binet ([0-9.]+)", shown.get("addresses", ""))),
         answers=read_answers(shown),
