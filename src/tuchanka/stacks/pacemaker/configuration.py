@@ -54,7 +54,7 @@ crm_resource --wait --timeout={SETTLE_S}s
 WITHOUT_MONITORS = f"if systemctl is-active --quiet pacemaker; then\n{IN_MAINTENANCE}fi\n"
 """A monitor that read one half of the agent before an update and the other half after it could fail."""
 OF_HELPERS = (
-    *(helpers.SETTINGS, helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES),
+    *(helpers.SETTINGS, helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES, helpers.INSTANCE_UNIT),
     *(f"{helpers.UNITS}/{name}" for name in (*helpers.SERVICES, "pacemaker.service.d/")),
 )
 USAGES = {

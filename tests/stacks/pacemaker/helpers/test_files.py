@@ -19,12 +19,15 @@ from tuchanka.stacks.pacemaker.helpers.files import (
     CAUGHT_UP,
     FIRST_AID,
     IDENTITY,
+    INSTANCE_UNIT,
     LAST_RECORD,
+    OWN_UNIT,
     POSTGRES_WATCH,
     RULES,
     SERVER,
     SETTINGS,
     SHORTCUTS,
+    STORAGE_PROGRESS,
     WAL_SLOTS,
     WATCH,
     Settings,
@@ -38,7 +41,7 @@ NAMES = [field.name for field in fields(Helpers)]
 PARTS = {"first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address"}
 WRAPPED = {"first_aid", "paf_order", "paf_shortcuts", "forget_address"}
 OWN = {
-    "first_aid": {AGENT, SERVER, FIRST_AID, LAST_RECORD, WAL_SLOTS},
+    "first_aid": {AGENT, SERVER, FIRST_AID, STORAGE_PROGRESS, LAST_RECORD, WAL_SLOTS},
     "postgres_watch": {
         POSTGRES_WATCH,
         "/etc/systemd/system/postgres-watch.service",
@@ -91,7 +94,9 @@ def test_there_is_exactly_what_the_helpers_that_are_on_need(chosen: set[str]):
     files = files_of(helpers)
     # A watch that only calls first aid is nothing without it.
     effective = chosen if "first_aid" in chosen else chosen - {"postgres_watch"}
-    expected = set().union(*(OWN[name] for name in effective), [IDENTITY] if chosen & WRAPPED else [])
+    expected = set().union(
+        *(OWN[name] for name in effective), [IDENTITY, OWN_UNIT, INSTANCE_UNIT] if chosen & WRAPPED else []
+    )
     assert set(files) - {SETTINGS} == expected
     # The agents that wait for a copy, or fence, are told by Pacemaker, not by the settings.
     assert (SETTINGS in files) is bool(effective - {"caught_up", "fencing_at_once"})

@@ -66,6 +66,8 @@ class Server:
         (home / "logger").write_text(f'#!/bin/sh\necho "$*" >> {home}/noted\n')
         (home / "logger").chmod(0o755)
         (home / "aid.pl").write_text(text("first_aid.pl"))
+        (home / "storage_progress.pl").write_text(text("storage_progress.pl"))
+        (home / "proc").mkdir()
         self.is_("up", "in production")
 
     def is_(self, server: str, state: str) -> None:
@@ -84,7 +86,7 @@ class Server:
             "OCF_RESKEY_pghost": str(self.home),
             "OCF_RESKEY_pgport": "5432",
             "OCF_RESKEY_CRM_meta_timeout": "5000",
-            "FIRST_AID_DISKS": str(self.home / "disks"),  # the host's are busy with anything
+            "FIRST_AID_ROOT": str(self.home),  # the host's disks are busy with anything
             **own_clock(self.home),
         }
 
@@ -338,7 +340,7 @@ def test_a_write_that_waits_for_a_disk_that_does_others_is_no_trouble(server: Se
         while not ended.wait(0.05):
             done += 1
             (server.home / "disks.new").write_text(f"{disk} {done} 0 8 1 0 1 1\n")
-            (server.home / "disks.new").rename(server.home / "disks")
+            (server.home / "disks.new").rename(server.home / "proc/diskstats")
 
     others = threading.Thread(target=write)
     others.start()

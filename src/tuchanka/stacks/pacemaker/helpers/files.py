@@ -14,6 +14,8 @@ from tuchanka.topology.types import Helpers
 FOLDER = "/usr/lib/ocf/resource.d/tuchanka"
 AGENT = f"{FOLDER}/pgsqlms"
 IDENTITY = f"{FOLDER}/identity.pl"
+OWN_UNIT = f"{FOLDER}/own_unit.pl"
+STORAGE_PROGRESS = f"{FOLDER}/storage_progress.pl"
 SERVER = f"{FOLDER}/server.pl"
 SHORTCUTS = f"{FOLDER}/paf_shortcuts.pl"
 FIRST_AID = f"{FOLDER}/first_aid.pl"
@@ -25,6 +27,7 @@ WATCH = "/usr/local/sbin/pacemaker-watch"
 POSTGRES_WATCH = "/usr/local/sbin/postgres-watch"
 RULES = "/etc/tuchanka/vips.nft"
 UNITS = "/etc/systemd/system"
+INSTANCE_UNIT = f"{UNITS}/postgres-instance@.service"
 SBIN = "/usr/sbin"
 """Where Pacemaker looks for fence agents."""
 SERVICES = ("pacemaker-watch.service", "postgres-watch.service", "vips-elsewhere.service")
@@ -81,6 +84,11 @@ def at_once(fence_agent: str) -> str:
     return f"{fence_agent}_at_once"
 
 
+def slot_name(node: str) -> str:
+    """Return the name that wal_slots.pl gives the replication slot for a node."""
+    return f"copy_on_{node.replace('-', '_')}"[:63]
+
+
 def wrapped(helpers: Helpers) -> bool:
     """Say whether a helper that is on works within PAF's agent."""
     return helpers.first_aid or helpers.paf_order or helpers.paf_shortcuts or helpers.forget_address
@@ -96,13 +104,13 @@ def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
     files: dict[str, File] = {}
     if wrapped(helpers):
         files[AGENT] = _program("pgsqlms.pl")
-        files[IDENTITY] = File(text("identity.pl"))
+        files |= _as_they_are(IDENTITY, OWN_UNIT, INSTANCE_UNIT)
     if helpers.paf_shortcuts or helpers.first_aid:
         files[SERVER] = File(text("server.pl"))
     if helpers.paf_shortcuts:
         files[SHORTCUTS] = File(text("paf_shortcuts.pl"))
     if helpers.first_aid:
-        files |= {path: File(text(path.rpartition("/")[2])) for path in (FIRST_AID, LAST_RECORD, WAL_SLOTS)}
+        files |= _as_they_are(FIRST_AID, STORAGE_PROGRESS, LAST_RECORD, WAL_SLOTS)
     if watched(helpers):
         files[POSTGRES_WATCH] = _program("postgres_watch.pl")
         files |= _unit("postgres-watch.service", drop_in="postgres-watch.conf")
@@ -162,6 +170,10 @@ def settings_lines(helpers: Helpers, settings: Settings) -> list[str]:
 def text(name: str) -> str:
     """Return one of this folder's files."""
     return resources.files("tuchanka.stacks.pacemaker.helpers").joinpath(name).read_text(encoding="utf-8")
+
+
+def _as_they_are(*paths: str) -> dict[str, File]:
+    return {path: File(text(path.rpartition("/")[2])) for path in paths}
 
 
 def _program(name: str) -> File:

@@ -43,7 +43,6 @@ my $AGAIN_HUNG_S = 0.5;    # for storage that was seen to hang less than a minut
 my $SPARE_S = 2;    # of the monitor's timeout, for PAF
 my $LOCK_S  = 2;    # so long the watch waits for a monitor that helps itself
 my $CIB_S   = 2;    # so long it waits for Pacemaker's configuration
-my $DISKS   = $ENV{FIRST_AID_DISKS} // '/proc/diskstats';
 my $PROBE   = 'pgsql_tmp.first-aid';    # base backups, pg_rewind and pg_checksums leave such names out
 my ( $OK, $ERR_GENERIC, $ERR_PERM, $PRIMARY ) = ( 0, 1, 4, 8 );
 # No OCF status: every process is gone; it is left to Pacemaker; it has no time for an answer, nor for PAF's questions.
@@ -352,45 +351,50 @@ sub mark {
     return;
 }
 
-# The write is left to a child: one that waits for storage that hangs can't be ended.
+# Says why the data directory or the WAL directory, which may have a disk of its own, takes no write. A write may be late
+# as long as its storage completes others.
 sub unwritable {
     my $patience_s = hung_lately() ? $AGAIN_HUNG_S : $_[0] // $HANG_S;
-    pipe my $answers, my $answer or return "$!";
-    my $pid = fork // return "$!";
+    my ( $disk, $of_wal ) = map { ( stat "$data/$_" )[0] // 0 } '.', 'pg_wal/.';
+    my @probes = map { start_probe($_) // return "$!" } $data, $of_wal && $of_wal != $disk ? "$data/pg_wal" : ();
+    my $first_s = $patience_s > 2 ? 1 : $patience_s / 2;
+    if ( my @late = late_probes( $first_s, @probes ) ) {
+        require( __FILE__ =~ s{[^/]*$}{storage_progress.pl}r );
+        my @writers = grep { title($_) =~ /: (?:checkpointer|background writer|walwriter)\b/ } children( postmaster() );
+        $_->{advances} = StorageProgress::watch( $_->{directory}, $_->{pid}, @writers ) for @late;
+        if ( grep { !$_->{advances}->() } late_probes( $patience_s - $first_s, @late ) ) {
+            mark($hung);
+            return "a write takes longer than $patience_s s";
+        }
+    }
+    return ( grep { $_ } map { $_->{error} } @probes )[0] // '';
+}
+
+# The write is left to a child: a process that waits for storage that hangs can't be ended.
+sub start_probe {
+    my ($directory) = @_;
+    pipe my $answers, my $answer or return;
+    my $pid = fork // return;
     if ( !$pid ) {
         close $_ for $answers, *STDIN, *STDOUT, *STDERR, defined $lock ? $lock : ();    # it may never end
-        syswrite $answer, write_probe();
+        syswrite $answer, write_to($directory);
         _exit(0);
     }
     close $answer;
-    vec( my $answered = '', fileno $answers, 1 ) = 1;
-    my $answers_within = sub { return select my $which = $answered, undef, undef, $_[0] };    # which it changes
-    my $first_s = $patience_s > 2 ? 1 : $patience_s / 2;
-    if ( !$answers_within->($first_s) ) {
-        my $before = written();
-        my $late   = !$answers_within->( $patience_s - $first_s );
-        return '' if $late && written() != $before;    # it is busy: others' writes come to their end
-        mark($hung) if $late;
-        return "a write takes longer than $patience_s s" if $late;
+    return { directory => $directory, pid => $pid, answers => $answers };
+}
+
+# Returns the probes that have not ended within so many seconds; the others get their error, which may be empty.
+sub late_probes {
+    my ( $left_s, @probes ) = @_;
+    for my $probe (@probes) {
+        vec( my $readable = '', fileno $probe->{answers}, 1 ) = 1;
+        ( my $found, $left_s ) = select $readable, undef, undef, $left_s;
+        next if $found <= 0;
+        sysread $probe->{answers}, $probe->{error}, 1000;
+        waitpid $probe->{pid}, 0;
     }
-    sysread $answers, my $why, 1000;
-    waitpid $pid, 0;
-    return $why // '';
-}
-
-# How many writes the device of the data has done (Documentation/admin-guide/iostats.rst); 0 where that isn't told.
-sub written {
-    my $device = ( stat $data )[0] // return 0;
-    my ( $major, $minor ) = ( $device >> 8 & 0xfff, $device & 0xff | $device >> 12 & 0xfff00 );
-    open my $file, '<', $DISKS or return 0;
-    my ($writes) = map { /^\s*$major\s+$minor\s+\S+(?:\s+\d+){4}\s+(\d+)/ ? $1 : () } readline $file;
-    return $writes // 0;
-}
-
-# Its log may have a disk of its own.
-sub write_probe {
-    my ( $disk, $of_log ) = map { ( stat "$data/$_" )[0] // 0 } '.', 'pg_wal/.';
-    return write_to($data) || ( $of_log && $of_log != $disk && write_to("$data/pg_wal") ) || '';
+    return grep { !defined $_->{error} } @probes;
 }
 
 sub write_to {

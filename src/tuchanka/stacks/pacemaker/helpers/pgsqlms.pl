@@ -12,7 +12,8 @@
 # Where only the question for a standby's position is unknown, log from an archive could be overlooked in an election:
 # the setup refuses to fetch from the archive then ("check-positions").
 #
-# With identity.pl beside it, it acts on no other server and no other data than the instance's own.
+# With identity.pl beside it, it acts on no other server and no other data than the instance's own. With own_unit.pl, it
+# moves the server into a systemd unit of its own.
 #
 # Each other part can be switched off in /etc/tuchanka/helpers.conf, with NAME=no: FIRST_AID, POSTGRES_WATCH, PAF_ORDER,
 # PAF_SHORTCUTS, FORGET_ADDRESS. The last needs to know the address: PRIMARY_ADDRESS_<instance>=<address>. Where
@@ -294,6 +295,10 @@ if ( $acts && -e "$tuchanka_folder/identity.pl" ) {
     my $status = Identity::check( $action, $recurs );
     unlink "$place.permit" if defined $status;
     exit $status           if defined $status;
+}
+if ( ( $recurs || $action eq 'start' ) && -e "$tuchanka_folder/own_unit.pl" ) {
+    require "$tuchanka_folder/own_unit.pl";
+    OwnUnit::move_in_background( "$place.unit-failed", !$recurs );
 }
 require $tuchanka_server    if $tuchanka_spares || $tuchanka_aids;
 require $tuchanka_shortcuts if $tuchanka_spares;
