@@ -33,7 +33,8 @@ def test_of_a_stock_cluster_nothing_is_ours_but_what_the_lab_needs():
     # All of it is files that aren't there, but for the instance's script, which names PAF's own agent, and the time
     # that a lost node is waited for: nobody kills a frozen corosync.
     died = {f"nodes/{node.name}/etc/systemd/system/corosync.service.d/died.conf" for node in stock.clusters[0].nodes}
-    assert differing & set(files) == {"pcs/tuchanka2/00-cluster.sh", "pcs/tuchanka2/01-krogan2.sh"} | died
+    inside = {path for path in files if path.endswith("/around-postgres.conf")}  # PostgreSQL has no unit of its own
+    assert differing & set(files) == {"pcs/tuchanka2/00-cluster.sh", "pcs/tuchanka2/01-krogan2.sh"} | died | inside
     script = files["pcs/tuchanka2/00-cluster.sh"]
     assert script.replace("4620ms", "4300ms") == ours["pcs/tuchanka2/00-cluster.sh"] != script
     assert " ocf:heartbeat:pgsqlms " in files["pcs/tuchanka2/01-krogan2.sh"]

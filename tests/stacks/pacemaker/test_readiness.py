@@ -314,7 +314,7 @@ def test_the_fullest_disk_counts_and_a_server_that_starts_refuses_nobody():
         f"login krogan2 {A}": "psql: error: connection failed: FATAL:  the database system is starting up",
         f"login krogan2 {B}": "",
     }
-    assert read_inspected(shown) == {"krogan2": Inspected(free=1, disk=10, mount="/wal")}
+    assert read_inspected(shown) == {"krogan2": Inspected(free=1, disk=10, mount="/wal", wal_room=40)}
 
 
 @pytest.mark.parametrize(

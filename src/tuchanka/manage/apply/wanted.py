@@ -10,6 +10,7 @@ from tuchanka.cluster.deployment.system import CHRONY
 from tuchanka.files import File
 from tuchanka.services.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.services.zabbix.monitored import MONITORED
+from tuchanka.stacks.common import slot_guard
 from tuchanka.stacks.common.storage import is_storage_file
 from tuchanka.topology.types import Instance, Topology
 from tuchanka.topology.values import SECRET_NAME
@@ -65,8 +66,9 @@ def instances_on(topology: Topology, machine: str) -> tuple[Instance, ...]:
 
 def usage_of(topology: Topology, machine: str, path: str) -> Usage:
     """Return what a file is for."""
-    if is_storage_file(path):
-        return Usage("nothing", activation="systemctl daemon-reload")
+    if is_storage_file(path) or slot_guard.is_guard_file(path):
+        activation = "systemctl daemon-reload" if is_storage_file(path) else slot_guard.ACTIVATION
+        return Usage("nothing", activation=activation)
     for cluster in [topology.cluster_of(machine)] if topology.is_node(machine) else topology.clusters:
         if usage := configuration_of(cluster).usage_of_file(cluster, path):
             return usage

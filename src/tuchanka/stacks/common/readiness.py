@@ -30,6 +30,7 @@ from tuchanka.services.base import TLS_CERTIFICATE
 from tuchanka.sizes import size
 from tuchanka.stacks.common.copies import streams
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
+from tuchanka.stacks.common.slot_guard import RESERVE_PERCENT
 from tuchanka.topology.types import Instance
 
 # With less of its disk free a server soon stops; so much is a matter of minutes for a busy one.
@@ -59,7 +60,8 @@ class Inspected:
     of another user in the data directory, ``mode`` that directory's where it is too open to start, ``gone`` the
     directory where nothing is in it. ``last_words`` is what a server that is stopped said last, ``certificate`` when
     one ends that ends soon, ``refusal`` why the server would not start. ``claims`` are the programs that
-    would take a port of the cluster at the next boot.
+    would take a port of the cluster at the next boot. ``wal_room`` is the number of bytes that the WAL disk can take
+    before the slot guard drops a slot.
     """
 
     facts: Facts | None = None
@@ -74,6 +76,7 @@ class Inspected:
     refusal: str = ""
     no_files: str = ""
     claims: tuple[PortClaim, ...] = ()
+    wal_room: int | None = None
 
 
 def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
@@ -137,6 +140,7 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
                 free=free,
                 disk=disk,
                 mount=mount,
+                wal_room=_wal_room(text),
                 foreign=shown.get(f"foreign {name}", ""),
                 mode=shown.get(f"open {name}", ""),
                 last_words=last_words(shown.get(f"last {name}", "")),
@@ -162,6 +166,14 @@ def _fullest(text: str) -> tuple[int, int, str]:
         return 0, 0, ""
     free, size, mount = min(known, key=lambda one: one[0] / max(one[1], 1))
     return free, size, "" if mount == known[0][2] else mount
+
+
+def _wal_room(text: str) -> int | None:
+    """Read the second line of df, which is about pg_wal."""
+    words = "".join(text.splitlines()[1:2]).split()
+    if not words[1:] or not words[0].isdecimal():
+        return None
+    return max(int(words[0]) - int(words[1]) * RESERVE_PERCENT // 100, 0)
 
 
 def _lacks_inodes(all_of_them: str, free: str) -> bool:
@@ -219,6 +231,7 @@ def of_machine(here: Inspected) -> Iterator[Reason]:
         )
     if here.disk and here.free < ROOM * here.disk:
         yield Reason("room", f"has {size(here.free)} left on {here.mount or 'its disk'}", "make room there")
+    yield from _of_slots(here)
     if here.no_files:
         todo = "see who makes so many small files there, and delete them ('df --inodes' shows how many are left)"
         yield Reason("room", f"can't make new files soon: no inodes are left on {here.no_files}", todo)
@@ -230,6 +243,21 @@ def of_machine(here: Inspected) -> Iterator[Reason]:
         )
     if here.certificate:
         yield Reason("certificate", f"has a certificate that ends on {here.certificate}", "renew it")
+
+
+def _of_slots(here: Inspected) -> Iterator[Reason]:
+    """Yield the slots that have used half of the disk's space for WAL, where that ends before their own limit."""
+    if here.facts is None or here.wal_room is None:
+        return
+    for slot in here.facts.slots:
+        is_limit_later = slot["safe"] is None or slot["safe"] > here.wal_room
+        if slot["status"] == "extended" and is_limit_later and (slot["kept"] or 0) > here.wal_room:
+            yield Reason(
+                "slot",
+                f"keeps {size(slot['kept'])} of WAL in the slot {slot['name']}, and its disk has space for only "
+                f"{size(here.wal_room)} more",
+                "bring the slot's node or client back, or enlarge the disk",
+            )
 
 
 def of_last_words(copy: Copy, here: Inspected, primary: str | None) -> Iterator[Reason]:

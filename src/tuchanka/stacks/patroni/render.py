@@ -13,6 +13,7 @@ from tuchanka.postgres.tls import listen_addresses, offers_tls
 from tuchanka.services.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.services.archive.service import PUSH_S, archived_here, programs_conf
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
+from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
@@ -96,7 +97,7 @@ def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, Fil
         files |= instance_files(topology, cluster, plain, name, Timeouts(), manager="Patroni")
         files |= _instance(topology, cluster, instance, here)
         files |= storage_files(topology, instance, [InstanceNames(instance).patroni])
-    return files
+    return files | guard_files(cluster, name, "patroni@.service", lambda member: member.replace("-", "_"))
 
 
 def dcs_parameters(instance: Instance) -> dict[str, str]:
@@ -163,6 +164,7 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
         f"{DROP_INS}/http.conf": File("[Unit]\nWants=patroni-http@%i.service\n"),
         f"{DROP_INS}/{LATE_ADDRESS}": wait_for_address(here.address),
         f"{UNITS}/vip-manager@.service.d/{LATE_ADDRESS}": wait_for_address(here.address),
+        f"{DROP_INS}/around-postgres.conf": File(fill(PACKAGE, "around_postgres.j2")),
         f"{DROP_INS}/data-disk.conf": File(fill(PACKAGE, "data_disk.j2")),
     }
     if cluster.patroni.plain_api:

@@ -17,8 +17,9 @@ from tuchanka.services.archive.paths import SETTINGS
 from tuchanka.services.extensions import CRON
 from tuchanka.services.zabbix.names import SERVICES, jobs_section
 from tuchanka.services.zabbix.service import LOOK_PROGRAM, ZabbixAgents
+from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
-from tuchanka.stacks.pacemaker.helpers.files import UNITS
+from tuchanka.stacks.pacemaker.helpers.files import UNITS, slot_name, wrapped
 from tuchanka.stacks.pacemaker.observe import readiness
 from tuchanka.stacks.pacemaker.observe.nodes import report_sections
 from tuchanka.stacks.pacemaker.render import pcs
@@ -35,11 +36,13 @@ COROSYNC_KEY = "/etc/corosync/authkey"
 COROSYNC_STATE = "/run/corosync"
 WATCHDOG = "/dev/watchdog"
 AROUND_POSTGRESQL = """\
-# PostgreSQL runs inside this unit. A backend that the kernel kills for lack of memory must not stop Pacemaker, and
-# journald must not drop the server's lines, nor Pacemaker's with them.
+# PAF's own agent leaves PostgreSQL inside this unit. A backend that the kernel kills for lack of memory must not stop
+# Pacemaker, and journald must not drop the server's lines, nor Pacemaker's with them.
 [Service]
 OOMPolicy=continue
-LogRateLimitIntervalSec=0
+# systemd takes 0 for "not set", and then applies the limit of journald.conf.
+LogRateLimitIntervalSec=1s
+LogRateLimitBurst=1000000
 """
 
 
@@ -113,7 +116,8 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     files["/etc/systemd/system/corosync.service.d/died.conf"] = File(died)
     if node:
         files[f"/etc/systemd/system/corosync.service.d/{LATE_ADDRESS}"] = wait_for_address(cluster.node(node).address)
-    files[f"{UNITS}/pacemaker.service.d/around-postgres.conf"] = File(AROUND_POSTGRESQL)
+    if not wrapped(topology.helpers):
+        files[f"{UNITS}/pacemaker.service.d/around-postgres.conf"] = File(AROUND_POSTGRESQL)
     if witness:
         qdevice = fill("tuchanka.stacks.pacemaker.render", "qdevice.j2", least_ms=HEARTBEAT_LEAST_MS)
         files["/etc/default/corosync-qdevice"] = File(qdevice)
@@ -175,6 +179,8 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     files |= quorum_files(topology, cluster, timing, machine) | pcs.helpers_files(cluster, timing)
     files |= command_files(cluster, machine) | fencing_files(cluster, machine)
     files |= archive_files(topology, cluster, machine, timing)
+    if topology.helpers.first_aid:
+        files |= guard_files(cluster, machine, "pacemaker.service", slot_name)
     for instance in cluster.instances:
         if machine in instance.nodes:
             files |= instance_files(topology, cluster, instance, machine, timing)

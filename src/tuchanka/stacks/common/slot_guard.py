@@ -1,0 +1,49 @@
+"""The unit that drops another node's replication slot before the WAL disk is full, on either stack. Pure."""
+
+from collections.abc import Callable
+from importlib import resources
+
+from tuchanka.files import File
+from tuchanka.instance_paths import PG_SOCKETS
+from tuchanka.topology.types import Cluster
+
+RESERVE_PERCENT = 10
+PROGRAM = "/usr/lib/tuchanka/slot-guard"
+UNITS, NAME, DROP_IN = "/etc/systemd/system", "slot-guard.service", "slot-guard.conf"
+UNIT = """\
+[Unit]
+Description=Drops the replication slot of a standby before its WAL fills the disk
+
+[Service]
+User=postgres
+ExecStart={program} {reserve} {sockets} {instances}
+Restart=always
+RestartSec=5s
+"""
+ACTIVATION = f"""\
+test -e {UNITS}/{NAME} || ! systemctl is-active --quiet {NAME} || systemctl stop {NAME}
+systemctl daemon-reload
+test ! -e {UNITS}/{NAME} || systemctl restart {NAME}"""
+
+
+def guard_files(cluster: Cluster, node: str, stack_unit: str, slot_of: Callable[[str], str]) -> dict[str, File]:
+    """Return path → file of a node. ``stack_unit`` starts the guard; ``slot_of`` names the slot of a node."""
+    instances = [
+        f"{instance.port}:{','.join(slot_of(other) for other in instance.nodes if other != node)}"
+        for instance in cluster.instances
+        if node in instance.nodes
+    ]
+    if not instances:
+        return {}
+    script = resources.files(__package__).joinpath("slot_guard.sh").read_text(encoding="utf-8")
+    unit = UNIT.format(program=PROGRAM, reserve=RESERVE_PERCENT, sockets=PG_SOCKETS, instances=" ".join(instances))
+    return {
+        PROGRAM: File(script, mode=0o755),
+        f"{UNITS}/{NAME}": File(unit),
+        f"{UNITS}/{stack_unit}.d/{DROP_IN}": File(f"[Unit]\nWants={NAME}\n"),
+    }
+
+
+def is_guard_file(path: str) -> bool:
+    """Say whether ``guard_files`` renders the path."""
+    return path == PROGRAM or path.endswith((f"/{NAME}", f".d/{DROP_IN}"))

@@ -1,0 +1,1 @@
+stacks/pacemaker/helpers/own_unit.pl, as it is

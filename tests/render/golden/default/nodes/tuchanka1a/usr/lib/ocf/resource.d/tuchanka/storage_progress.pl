@@ -1,0 +1,1 @@
+stacks/pacemaker/helpers/storage_progress.pl, as it is

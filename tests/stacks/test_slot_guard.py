@@ -1,0 +1,57 @@
+"""The slot of a standby that is away never fills the disk, and raises an alarm first."""
+
+import os
+import subprocess
+from importlib import resources
+
+import pytest
+
+from tests.measure.heartbeat.server import binaries, created
+from tests.stacks.patroni.clusters import changed
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.postgres.readiness import Facts
+from tuchanka.stacks.common.readiness import Inspected, of_machine, read_inspected
+from tuchanka.topology.load import load
+
+PROGRAMS = binaries()
+GB = 1 << 30
+UNIT = "/etc/systemd/system/slot-guard.service"
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(PROGRAMS is None, reason="needs PostgreSQL's server programs and a user to run them")
+def test_only_a_slot_of_the_cluster_that_keeps_much_wal_is_dropped() -> None:
+    assert PROGRAMS
+    script = resources.files("tuchanka.stacks.common").joinpath("slot_guard.sh").read_text()
+    with created(PROGRAMS) as server:
+        create = "SELECT pg_create_physical_replication_slot('{}', true)".format
+        small = [f"ALTER SYSTEM SET {name}_wal_size = '32MB'" for name in ("min", "max")]
+        server.sql(*small, "SELECT pg_reload_conf()", create("away"), create("foreign"))
+        server.sql(*5 * ["SELECT pg_logical_emit_message(true, '', '')", "SELECT pg_switch_wal()"], "CHECKPOINT")
+        server.sql(create("present"))
+        environment = {"PATH": f"{PROGRAMS}:{os.environ['PATH']}", "PGUSER": "postgres"}
+
+        def run_guard(reserve: int) -> str:
+            """Run until the second pause, which ends the script."""
+            rounds = 'sleep() { [ -z "${slept-}" ] || exit 0; slept=yes; }\n'
+            argv = ["sh", "-c", rounds + script, "guard", str(reserve), server.folder, f"{server.port}:present,away"]
+            done = subprocess.run(argv, env=environment, capture_output=True, text=True, check=True)
+            return done.stdout + done.stderr
+
+        assert run_guard(0) == ""
+        assert run_guard(101) == f"<4>dropped the slot away on port {server.port}: the WAL disk is nearly full\n"
+        assert server.sql("SELECT slot_name FROM pg_replication_slots ORDER BY 1") == [("foreign",), ("present",)]
+
+
+def test_each_stack_names_the_slots_of_the_other_nodes() -> None:
+    assert machine_files(load(None), "tuchanka2a")[UNIT].content.count(" 5432:copy_on_tuchanka2b\n") == 1
+    assert machine_files(changed(("tuchanka2b", "far-away")), "tuchanka2a")[UNIT].content.count(":far_away\n") == 1
+
+
+@pytest.mark.parametrize(("free", "alarms"), [(60, 0), (12, 1)])
+def test_a_crowded_disk_raises_the_alarm_before_half_of_the_limit(free: int, alarms: int) -> None:
+    disks = f"{50 * GB} {100 * GB} 0 0 /data\n{free * GB} {100 * GB} 0 0 /wal"
+    room = read_inspected({"disk shop": disks})["shop"].wal_room
+    slot = {"name": "pg2", "status": "extended", "kept": 3 * GB, "safe": 22 * GB}
+    reasons = list(of_machine(Inspected(Facts(17, in_recovery=False, slots=[slot]), wal_room=room)))
+    assert [reason.kind for reason in reasons] == alarms * ["slot"]
