@@ -81,6 +81,11 @@ class InstancePaths:
         return f"/var/log/postgresql/postgresql-{self.version}-{self.instance}.log"
 
     @property
+    def log_files(self) -> str:
+        """The directory of the logging collector, which Debian's logrotate leaves alone."""
+        return f"/var/log/postgresql/{self.version}-{self.instance}"
+
+    @property
     def old(self) -> str:
         """Where the data of before a restore is kept until the new standby streams."""
         return f"{self.data}.old"

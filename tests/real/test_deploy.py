@@ -14,7 +14,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.patience import until
 from tests.real.test_adopt import BAR, BED, UNBAR, Bed, roles
-from tuchanka.cluster.deployment.disk_sizes import round_down
+from tuchanka.postgres.sizing import SLOT_BOUND
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -125,9 +125,11 @@ def test_bare_servers_get_a_cluster_and_keep_what_is_their_owners(bed: Bed) -> N
     if is_lived_in(bed):
         assert_data_is_on_its_disks(bed)
         assert bed.on("pg2", "systemctl is-active postgresql@17-main") == "active\n"
-    limit = bed.tuchanka("psql", "shop", "--", "-Atc", "show max_slot_wal_keep_size").stdout
+    sizes = ", ".join(f"pg_size_bytes(current_setting('{name}'))" for name in (SLOT_BOUND, "shared_buffers"))
+    limit, buffers = map(int, bed.tuchanka("psql", "shop", "--", "-Atc", f"select {sizes}").stdout.split("|"))
     disk = int(bed.on("pg1", f"df -B1 --output=size {data}/pg_wal/").split()[-1])
-    assert limit == f"{round_down(disk) >> 31}GB\n"
+    assert disk // 5 < limit <= disk // 2
+    assert buffers >= 256 << 20
     assert (bed.json(*APPLY)["applied"], bed.json("plan")["differences"]) == (False, [])
     assert [copy["machine"] for copy in bed.json("forget", "--yes")["copies"]][:1] == ["pg1"]
 

@@ -2,13 +2,11 @@
 
 import json
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from tests.conftest import ROOT
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.cluster.deployment.disk_sizes import record_sizes, round_down, with_recorded_sizes
 from tuchanka.errors import InputError, TopologyError
 from tuchanka.manage.apply.scope import obstacles
 from tuchanka.manage.apply.wanted import usage_of
@@ -92,11 +90,3 @@ def test_the_size_of_the_data_disk_changes_in_place_on_servers_and_has_a_limit_i
     assert obstacles(topology(""), sized) == []
     with pytest.raises(TopologyError, match=r"machine\.data_disk: is too big"):
         parse(default_text().replace('data_disk = "2GiB"', 'data_disk = "2TiB"'), "lab.toml")
-
-
-def test_slots_keep_half_of_the_disk_that_was_read_unless_the_topology_names_a_size(tmp_path: Path) -> None:
-    record_sizes(tmp_path, replace(topology(""), disk_sizes={"shop": round_down(5 * 2**40)}))
-    sized = SERVERS.replace("[network]", 'machine.data_disk = "4GiB"\n[network]')
-    for text, limit in ((SERVERS, 2 * 2**20), (sized, 2048)):
-        files = machine_files(with_recorded_sizes(tmp_path, topology("", text)), "pg1")
-        assert f"max_slot_wal_keep_size = '{limit}MB'" in files["/etc/postgresql/17/shop/postgresql.conf"].content

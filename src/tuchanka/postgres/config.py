@@ -4,8 +4,9 @@ from typing import Literal, Protocol
 
 from tuchanka.files import File
 from tuchanka.instance_paths import PG_SOCKETS, PGPASS
-from tuchanka.postgres import tls
+from tuchanka.postgres import log_files, tls
 from tuchanka.postgres.replicator import verifying
+from tuchanka.postgres.sizing import sized_settings
 from tuchanka.services import registry
 from tuchanka.services.base import client_networks
 from tuchanka.templating import fill
@@ -74,6 +75,9 @@ def instance_files(
             # PostgreSQL takes no less than a second, and has a minute as its default.
             authentication_s=max(1, min(timing.stop_timeout_s // 2, 60)),
             services=of_services,
+            sized=sized_settings(topology, instance),
+            log_files=log_files.default_settings(instance),
+            settings={**instance.settings, **log_files.destinations(instance)},
             listen_addresses=tls.listen_addresses(instance, here),
             tls={name: value for name, value in tls.default_settings(instance).items() if name not in of_services},
             verifying=verifying(instance.name) if tls.offers_tls(instance) else "",

@@ -446,7 +446,8 @@ class Topology:
 
     ``source`` is the file name shown in findings. ``overrides`` maps a timeout to a value. ``profile_was`` has the
     profile's timeouts as they were when an existing lab was made: another version may have others.
-    ``disk_sizes``: instance → bytes as read from the servers; ``None`` where ``machine.data_disk`` says it.
+    ``derived_settings``: instance → the settings that followed from its servers' memory and disks at its creation.
+    ``measures_disks``: the limit of the replication slots is one of them, since ``machine.data_disk`` is absent.
     """
 
     name: Annotated[
@@ -503,11 +504,8 @@ class Topology:
     heartbeat: Annotated[Heartbeat, Key("what measures", default={})]
     profile_was: Mapping[str, int]
     drills: Annotated[Drills, Key("what `test` may do to servers", default={})] = field(default_factory=Drills)
-    disk_sizes: Mapping[str, int] | None = None
-
-    def disk_bytes(self, instance: Instance) -> int:
-        """Return the size of the disk that has the instance's WAL."""
-        return (self.disk_sizes or {}).get(instance.name, self.limits.data_disk_bytes)
+    derived_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    measures_disks: bool = False
 
     @property
     def on_servers(self) -> bool:

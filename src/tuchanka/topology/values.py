@@ -47,10 +47,8 @@ CONTROLLED = frozenset(
         "ident_file",
         "lc_messages",
         "listen_addresses",
-        "log_destination",
         "log_min_messages",
         "log_timezone",
-        "logging_collector",
         "password_encryption",
         "port",
         "primary_conninfo",
@@ -84,6 +82,9 @@ CONTROLLED = frozenset(
 The measurement finds the servers' lines in the journal by program and text, sees warnings, and finds processes by
 their titles; the cluster and the recorder connect through the socket and find their table by its plain name.
 """
+
+LOG_FILES = frozenset({"log_destination", "logging_collector"})
+"""Parameters to which tuchanka adds the journal. They mean something else on adopted servers, and are not adopted."""
 
 SECRET_NAME = "passw|passphrase|secret|token|key|community|conninfo|command"  # noqa: S105
 """What is called so may hold a secret, and its value doesn't leave the server."""
@@ -350,10 +351,10 @@ def _parameter_value(value: object) -> str:
 
 
 def is_setting(name: str, value: str) -> bool:
-    """Say whether an instance's ``settings`` can have it."""
+    """Say whether the ``settings`` of an adopted instance can have the parameter."""
     try:
         _parameter_value(value)
-        return not controlled(_parameter_name(name))
+        return not controlled(_parameter_name(name)) and name not in LOG_FILES
     except ValueError:
         return False
 

@@ -155,6 +155,22 @@ def is_set_up(deployment: Deployment, cluster: Cluster) -> bool:
     return made or all("setup" in deployment.stages(node.name) for node in cluster.nodes)
 
 
+def existing_instances(deployment: Deployment) -> set[str]:
+    """Return the names of the instances that may have data, also from a change that has not ended."""
+    clusters = (
+        cluster
+        for topology in (deployment.topology, *unfinished_topologies(deployment))
+        for cluster in topology.clusters
+    )
+    known = {cluster.name for cluster in deployment.topology.clusters if is_set_up(deployment, cluster)}
+    return {
+        instance.name
+        for cluster in clusters
+        if cluster.name in known or is_set_up(deployment, cluster)
+        for instance in cluster.instances
+    }
+
+
 def drop_notes(folder: Path) -> None:
     """Forget them: the change has ended."""
     for file in (folder / NOTES).glob("*"):

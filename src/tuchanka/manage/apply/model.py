@@ -6,6 +6,7 @@ from typing import Literal, get_args
 
 from tuchanka.cluster.contract.configuration import Consequence, Migration
 from tuchanka.cluster.deployment.revision import Stamp
+from tuchanka.postgres.sizing import Sizing
 
 Kind = Literal["file", "secret", "programs", "setting", "shared"]
 Origin = Literal["topology", "version", "pending", "first aid", "hand", "given", "unknown", "adopted"]
@@ -69,7 +70,7 @@ class Plan:
     nothing any more. The clusters that are ``new`` are to be made; the ``idle`` ones of a lab wait for ``up``.
     ``stamps`` has the version on each machine, ``migrations`` what a cluster has yet to complete, ``unfinished`` the
     outdated files of each machine that an interrupted ``apply`` may not have put in force. ``warnings`` are risks
-    that ``apply`` neither removes nor refuses.
+    that ``apply`` neither removes nor refuses. ``sizings`` are the settings that follow from memory and disks.
     """
 
     keys: tuple[str, ...] = ()
@@ -86,6 +87,7 @@ class Plan:
     migrations: tuple[tuple[str, Migration], ...] = ()
     unfinished: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     warnings: tuple[Obstacle, ...] = ()
+    sizings: tuple[Sizing, ...] = ()
 
     @property
     def empty(self) -> bool:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 
 from tuchanka.cluster.contract.stack import Absence
-from tuchanka.cluster.deployment.disk_sizes import with_measured_sizes
+from tuchanka.cluster.deployment.disk_sizes import size_instances
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
@@ -71,7 +71,7 @@ async def survey(
     """
     if isinstance(deployment, Lab):
         return Survey(topology, await plan_deployment(deployment, topology))
-    topology = await with_measured_sizes(deployment.at(topology))
+    topology, sizings = await size_instances(deployment.at(topology), changes.existing_instances(deployment))
     watchdogs = await rate_watchdogs(deployment.at(topology))
     needed = rules.needed_factors(topology, watchdogs, read_record(deployment.path).applied)
     running = {
@@ -97,7 +97,7 @@ async def survey(
     if refusal:
         warnings.append(replace(refusal, what=f"the timeouts for the watchdogs have to wait: {refusal.what}"))
     plan = replace(plan, obstacles=(*plan.obstacles, *obstacles), warnings=(*plan.warnings, *warnings))
-    return Survey(wanted, plan, watchdogs, is_postponed=postponed and not refusal)
+    return Survey(wanted, replace(plan, sizings=sizings), watchdogs, is_postponed=postponed and not refusal)
 
 
 async def measure_server(servers: Deployment, node: str, progress: Progress) -> Measurement:

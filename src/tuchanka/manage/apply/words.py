@@ -7,6 +7,7 @@ from tuchanka.cluster.contract.configuration import Consequence, configuration_o
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, own_stamp
 from tuchanka.manage.apply.model import Difference, Origin, Plan, gravest
 from tuchanka.manage.apply.steps import AT_LEAST, Step
+from tuchanka.postgres.sizing import Sizing
 from tuchanka.topology.types import Cluster, Topology
 
 ORIGINS: Mapping[Origin, str] = {
@@ -63,6 +64,7 @@ def plan_lines(plan: Plan, topology: Topology) -> Iterator[str]:
         yield from (f"{', '.join(plan.bare)}: nothing is installed", "")
     yield from (line for one in plan.obstacles for line in (f"{one.where}: {one.what}", f"  {one.hint}", ""))
     yield from (line for one in plan.warnings for line in (f"warning: {one.where}: {one.what}", f"  {one.hint}", ""))
+    yield from (line for sizing in plan.sizings for line in _sizing_lines(sizing))
     for cluster, migration in plan.migrations:
         yield from (f"{cluster}: {migration.title}", f"  a new default; {migration.consequence}", "")
     if plan.unfinished:
@@ -76,6 +78,18 @@ def plan_lines(plan: Plan, topology: Topology) -> Iterator[str]:
         alike.setdefault((difference.subject + of, why, difference.lines), []).append(difference.where)
     for (subject, why, lines), places in alike.items():
         yield from (f"{', '.join(places)}: {subject}", f"  {why}", *(f"    {line}" for line in lines), "")
+
+
+def _sizing_lines(sizing: Sizing) -> Iterator[str]:
+    if sizing.is_applied:
+        yield f"{sizing.instance}: settings for {sizing.basis}"
+        yield "  to override a value, add it to the instance's settings"
+    else:
+        yield f"{sizing.instance}: suggestions for {sizing.basis}"
+        yield "  apply changes none of them; to use a value, add it to the instance's settings"
+    for name, value in sizing.settings.items():
+        yield f'    {name} = "{value}"' + (f"  # now {sizing.current[name]}" if name in sizing.current else "")
+    yield ""
 
 
 def _version_lines(plan: Plan) -> Iterator[str]:

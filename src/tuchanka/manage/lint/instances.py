@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from tuchanka.postgres import log_files
 from tuchanka.postgres.effective import GUARDED, guarded, weaknesses
 from tuchanka.postgres.known import objection
 from tuchanka.postgres.tls import offers_tls
@@ -103,6 +104,8 @@ def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Remark
             found = f"the machines have no locale {shown(value)}", f"choose from: {', '.join(sorted(there - {''}))}"
         if found:
             yield Remark("error", f"{key}.settings.{name}", f"{found[0]}: the server would not start", found[1])
+    if problem := log_files.find_problem(instance):
+        yield Remark("error", f"{key}.settings.log_destination", *problem)
     # Whole numbers without a unit; what else was written is a finding already.
     written = [instance.settings.get(name, usual) for name, usual in CONNECTIONS]
     most, *reserved = (int(text) if text.isdecimal() else 0 for text in written)

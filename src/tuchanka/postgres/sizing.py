@@ -1,0 +1,116 @@
+"""Derives the settings that depend on a server's memory and disks. Pure.
+
+Source of the fractions for memory: PostgreSQL, "Resource Consumption" and "Query Planning".
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from tuchanka.postgres.known import amount
+from tuchanka.sizes import size
+from tuchanka.topology.types import Instance, Topology
+
+MB, GB = 1 << 20, 1 << 30
+SLOT_BOUND = "max_slot_wal_keep_size"
+UNSIZED = {"shared_buffers": "64MB", "effective_cache_size": "4GB", "maintenance_work_mem": "64MB"}
+UNSIZED |= {"max_wal_size": "1GB"}
+"""What a lab's instances have, and those that were deployed before these settings were derived."""
+WORTH_SUGGESTING = 2
+"""The factor by which a value has to differ."""
+
+
+@dataclass(frozen=True, slots=True)
+class Disk:
+    """A file system: an identifier that is unique on its node, and its size in bytes."""
+
+    identifier: str
+    size: int
+
+
+@dataclass(frozen=True, slots=True)
+class Hardware:
+    """A node's total and available memory in bytes, and for each of its instances the data disk and the WAL disk."""
+
+    memory: int
+    available: int
+    disks: Mapping[str, tuple[Disk, Disk]]
+
+
+@dataclass(frozen=True, slots=True)
+class Sizing:
+    """The derived ``settings`` of an instance, and what they follow from.
+
+    A new instance gets them. For an existing instance they are suggestions, and ``current`` has the values in use.
+    """
+
+    instance: str
+    basis: str
+    settings: Mapping[str, str]
+    is_applied: bool
+    current: Mapping[str, str]
+
+
+def size_instance(topology: Topology, instance: Instance, nodes: Sequence[Hardware], *, is_new: bool) -> Sizing:
+    """Derive the settings that the topology leaves open. The smallest node decides: each may become the primary."""
+    memory = min(_share_of_memory(node, is_new=is_new) for node in nodes)
+    shares = [_share_of_wal_disk(node, instance.name) for node in nodes]
+    disk, has_data = min(shares)
+    derived = {
+        "shared_buffers": max(memory // 4, 16 * MB),
+        "effective_cache_size": memory * 3 // 4,
+        # Each of the three autovacuum workers may use as much.
+        "maintenance_work_mem": min(max(memory // 16, 16 * MB), 2 * GB),
+        "max_wal_size": min(max(min(room // (10 if shared else 4) for room, shared in shares), 128 * MB), 32 * GB),
+        SLOT_BOUND: max(min(room // (4 if shared else 2) for room, shared in shares), 256 * MB),
+    }
+    if not topology.measures_disks:
+        del derived[SLOT_BOUND]
+    settings = {name: _as_setting(value) for name, value in derived.items() if name not in instance.settings}
+    basis = f"{size(_round_down(memory))} of memory and {size(_round_down(disk))} of disk for "
+    basis += "data and WAL" if has_data else "WAL"
+    if is_new:
+        return Sizing(instance.name, basis, settings, is_applied=True, current={})
+    current = UNSIZED | sized_settings(topology, instance)
+    settings = {name: value for name, value in settings.items() if _differs_much(value, current[name])}
+    return Sizing(
+        instance.name, basis, settings, is_applied=False, current={name: current[name] for name in settings}
+    )
+
+
+def sized_settings(topology: Topology, instance: Instance) -> dict[str, str]:
+    """Return the values that postgresql.conf has before the instance's own settings."""
+    half = {SLOT_BOUND: f"{topology.limits.data_disk_bytes // (2 * MB)}MB"}
+    recorded = topology.derived_settings.get(instance.name, {})
+    settings = {"shared_buffers": UNSIZED["shared_buffers"], **half, **recorded}
+    return settings if topology.measures_disks else settings | half
+
+
+def _share_of_memory(node: Hardware, *, is_new: bool) -> int:
+    """Where running programs hold more than half of the memory, a new instance gets a share of the rest."""
+    memory = node.memory
+    if is_new and node.available < memory // 2:
+        memory = 1 << max(node.available.bit_length() - 1, 0)  # a coarse value keeps the plan the same between runs
+    return memory // len(node.disks)
+
+
+def _share_of_wal_disk(node: Hardware, instance: str) -> tuple[int, bool]:
+    """Return the instance's bytes of its WAL disk, and whether a data directory is on that disk."""
+    _, wal = node.disks[instance]
+    users = [disks for disks in node.disks.values() if wal.identifier in {disk.identifier for disk in disks}]
+    return wal.size // len(users), any(data.identifier == wal.identifier for data, _ in users)
+
+
+def _round_down(value: int) -> int:
+    """Keep four binary digits: the size that ZFS or Btrfs reports changes all the time."""
+    dropped = max(value.bit_length() - 4, 20)
+    return value >> dropped << dropped
+
+
+def _as_setting(value: int) -> str:
+    value = max(_round_down(value), MB)
+    return f"{value // GB}GB" if value % GB == 0 else f"{value // MB}MB"
+
+
+def _differs_much(first: str, second: str) -> bool:
+    smaller, larger = sorted(amount(value, "MB", whole=True) for value in (first, second))
+    return larger >= WORTH_SUGGESTING * smaller

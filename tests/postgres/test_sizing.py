@@ -1,0 +1,102 @@
+"""The settings that follow from the memory and the disks of servers."""
+
+import json
+import subprocess
+from dataclasses import replace
+from pathlib import Path
+
+from tests.conftest import ROOT
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.disk_sizes import RECORD, parse_hardware, record_sizes, with_recorded_sizes
+from tuchanka.manage.apply.model import Plan
+from tuchanka.manage.apply.wanted import settings_in
+from tuchanka.manage.apply.words import plan_lines
+from tuchanka.postgres.sizing import GB, SLOT_BOUND, Disk, Hardware, Sizing, size_instance
+from tuchanka.topology.load import parse
+from tuchanka.topology.types import Topology
+
+SERVERS = (ROOT / "examples/servers.toml").read_text()
+PLAIN = parse(SERVERS, "servers.toml")
+WITH_DATA_DISK = parse(SERVERS.replace("[network]", 'machine.data_disk = "4GiB"\n[network]'), "servers.toml")
+DATA, WAL = Disk("/dev/data", 1024 * GB), Disk("/dev/wal", 64 * GB)
+LARGE = Hardware(64 * GB, 60 * GB, {"shop": (DATA, DATA)})
+
+
+def derive(*nodes: Hardware, topology: Topology = PLAIN, is_new: bool = True) -> Sizing:
+    return size_instance(topology, topology.clusters[0].instances[0], nodes, is_new=is_new)
+
+
+def rendered(topology: Topology) -> dict[str, str]:
+    return settings_in(machine_files(topology, "pg1"), topology.clusters[0].instances[0])
+
+
+def test_a_server_for_one_instance() -> None:
+    assert derive(LARGE).settings == {
+        "shared_buffers": "16GB",
+        "effective_cache_size": "48GB",
+        "maintenance_work_mem": "2GB",
+        "max_wal_size": "32GB",
+        SLOT_BOUND: "256GB",
+    }
+
+
+def test_the_smallest_memory_and_the_smallest_disk_decide() -> None:
+    settings = derive(replace(LARGE, memory=8 * GB), replace(LARGE, disks={"shop": (DATA, WAL)})).settings
+    assert (settings["shared_buffers"], settings["max_wal_size"], settings[SLOT_BOUND]) == ("2GB", "16GB", "32GB")
+
+
+def test_instances_share_the_memory_and_the_disks_that_they_have_in_common() -> None:
+    together = derive(replace(LARGE, disks={"shop": (DATA, WAL), "other": (DATA, WAL)})).settings
+    apart = derive(replace(LARGE, disks={"shop": (DATA, WAL), "other": (DATA, DATA)})).settings
+    assert (together["shared_buffers"], together[SLOT_BOUND], apart[SLOT_BOUND]) == ("8GB", "16GB", "32GB")
+
+
+def test_memory_that_other_programs_hold_is_left_to_them() -> None:
+    assert derive(replace(LARGE, available=9 * GB)).settings["shared_buffers"] == "2GB"
+
+
+def test_the_topology_wins() -> None:
+    own = parse(f'{SERVERS}settings.shared_buffers = "1GB"\n', "servers.toml")
+    assert "shared_buffers" not in derive(LARGE, topology=own).settings
+    assert SLOT_BOUND not in derive(LARGE, topology=WITH_DATA_DISK).settings
+    recorded = {"shop": derive(LARGE).settings}
+    assert rendered(replace(own, derived_settings=recorded))["shared_buffers"] == "1GB"
+    assert rendered(replace(WITH_DATA_DISK, derived_settings=recorded))[SLOT_BOUND] == "2048MB"
+
+
+def test_an_existing_instance_gets_suggestions_that_leave_the_plan_empty() -> None:
+    plan = Plan(sizings=(derive(LARGE, is_new=False),))
+    assert plan.empty
+    assert '    shared_buffers = "16GB"  # now 64MB' in plan_lines(plan, PLAIN)
+
+
+def test_nothing_is_suggested_until_the_hardware_has_changed_much() -> None:
+    deployed = replace(PLAIN, derived_settings={"shop": derive(LARGE).settings})
+    busy = replace(LARGE, memory=80 * GB, available=GB)
+    assert derive(busy, topology=deployed, is_new=False).settings == {}
+    smaller = derive(replace(LARGE, memory=32 * GB), topology=deployed, is_new=False)
+    assert smaller.settings == {"shared_buffers": "8GB", "effective_cache_size": "24GB"}
+
+
+def test_the_record_keeps_the_settings_and_an_earlier_record_its_limit(tmp_path: Path) -> None:
+    settings = derive(LARGE).settings
+    record_sizes(tmp_path, replace(PLAIN, derived_settings={"shop": settings}))
+    assert settings.items() <= rendered(with_recorded_sizes(tmp_path, PLAIN)).items()
+    (tmp_path / RECORD).write_text(json.dumps({"shop": 4 * GB}))
+    assert rendered(with_recorded_sizes(tmp_path, PLAIN)) == rendered(PLAIN) | {SLOT_BOUND: "2048MB"}
+
+
+def test_a_container_has_its_limit_and_the_datasets_of_a_pool_are_one_disk() -> None:
+    hardware = parse_hardware(
+        "9000 8000\n2000\n500 zfs tank/data /srv/my data\n400 zfs tank/wal /srv/wal\n", ["shop"]
+    )
+    assert (hardware.memory, hardware.disks) == (2000, {"shop": (Disk("tank", 500), Disk("tank", 400))})
+
+
+def test_the_script_reads_this_machine_before_the_directories_exist(tmp_path: Path) -> None:
+    script = ROOT / "src/tuchanka/cluster/deployment/hardware.sh"
+    done = subprocess.run(["sh", script, tmp_path / "a/b", tmp_path], capture_output=True, text=True, check=True)
+    hardware = parse_hardware(done.stdout, ["shop"])
+    data, wal = hardware.disks["shop"]
+    assert data.identifier == wal.identifier
+    assert min(hardware.memory, hardware.available, data.size) > 1 << 20
