@@ -15,10 +15,10 @@ from urllib.request import ProxyHandler, build_opener
 
 from playwright.async_api import async_playwright
 
+from tuchanka.api.opening import load_applied
 from tuchanka.cluster.contract.blueprint import watchdog_s
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.machines.providers import registry
-from tuchanka.ui.cli.context import built_from
 
 IDLE_S = 30.0
 # The frame after the one in which it was put there.
@@ -46,7 +46,7 @@ def idle(lab: StateFolder, pid: int, address: str, viewers: int) -> None:
 
 async def cut_power(lab: StateFolder, node: str) -> float:
     """Return when, in seconds since 1970."""
-    topology = built_from(lab)
+    topology = load_applied(lab)
     machine = registry.make(lab.path, topology, watchdog_s=watchdog_s(topology)).machine(node)
     return await machine.power_off() + time.time() - time.monotonic()
 

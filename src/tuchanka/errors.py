@@ -5,6 +5,7 @@
     TuchankaError                 exit status 3: could not do it
     ├── InputError                2: usage or bad input
     │   ├── TopologyError         the topology file can't be read or contradicts itself
+    │   ├── NotConfirmed          an action needs a confirmation that wasn't given
     │   └── UnknownName           a node, cluster, instance, fault or snapshot that doesn't exist
     ├── NotHeld                   1: it ran, and what was asked about doesn't hold (a failed trial)
     ├── HostError                 this host lacks something (root, a program, a kernel feature, room)
@@ -74,6 +75,10 @@ class InputError(TuchankaError):
 
 class TopologyError(InputError):
     """The topology file can't be read or contradicts itself."""
+
+
+class NotConfirmed(InputError):
+    """An action needs a confirmation that the caller has not given."""
 
 
 class UnknownName(InputError):

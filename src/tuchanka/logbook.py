@@ -19,6 +19,8 @@ from typing import IO
 
 from tuchanka.errors import DeadlineExceeded, DeploymentError, HostError, ImageError, MachineError
 
+USERS_LOGS = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "tuchanka" / "command-logs"
+"""For the logs of commands that are about no lab."""
 KEPT = 20
 """How many files stay in a folder; those of commands that still run don't count."""
 LONGEST = 64 * 1024

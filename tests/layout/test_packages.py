@@ -32,7 +32,7 @@ def imported(file: Path) -> set[str]:
 
 def test_every_package_is_listed():
     folders = {file.relative_to(SOURCE).parts[0] for file in MODULES if file.parent != SOURCE}
-    assert folders == set(ORDER) - {"api"}
+    assert folders == set(ORDER)
 
 
 def test_a_package_imports_only_those_before_it():

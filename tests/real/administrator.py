@@ -8,16 +8,15 @@ import asyncio
 import sys
 from pathlib import Path
 
-import typer
-from typer.core import TyperCommand
-
+from tuchanka.api.call import Call
+from tuchanka.api.opening import lock_servers
+from tuchanka.api.running import run
 from tuchanka.cluster.deployment.folder import STAGES, keep_topology
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.errors import TuchankaError
 from tuchanka.manage.apply import changes
 from tuchanka.manage.install import machines, renewal
-from tuchanka.ui.cli.context import held_servers, run
-from tuchanka.ui.cli.options import Globals
+from tuchanka.ui.cli.context import TerminalFrontend
 
 
 def obey(lab: Servers, file: Path, verb: str, *words: str) -> None:
@@ -45,9 +44,10 @@ def obey(lab: Servers, file: Path, verb: str, *words: str) -> None:
 
 
 def main(file: str, *options: str) -> int:
-    ours = Globals(topology=Path(file), command="apply", without_majority=bool(options))
+    call = Call(None, Path(file), "apply", "apply", bool(options), ends_process=True)
+    call.frontend = TerminalFrontend(yes=False)
     try:
-        with held_servers(typer.Context(TyperCommand("apply"), info_name="apply", obj=ours)) as lab:
+        with lock_servers(call) as lab:
             print("locked", flush=True)
             for line in sys.stdin:
                 obey(lab, Path(file), *line.split())

@@ -325,6 +325,7 @@ class Connection:
         self.lab = hashlib.sha256(place.encode()).hexdigest()[:12]
         """What the marks of all our commands on this machine begin with."""
         self._master: Master | None = None
+        self._connecting = threading.Lock()  # calls of the API run in several threads
         self._sessions = 0
         self.crowded = False
         """sshd permits too few sessions (``MaxSessions``), so each command has a connection to itself."""
@@ -333,10 +334,11 @@ class Connection:
 
     def master(self) -> Master:
         """Return the connection that is there or being made, or begin one."""
-        if self._master is None or not self._master.lives():
-            self.close()
-            self._master = Master(self.destination, f"{self.lab}.{os.getpid()}")
-        return self._master
+        with self._connecting:
+            if self._master is None or not self._master.lives():
+                self.close()
+                self._master = Master(self.destination, f"{self.lab}.{os.getpid()}")
+            return self._master
 
     async def connected(self) -> Master:
         """Return a connection that works, after the end of whatever was left running by a command of ours.

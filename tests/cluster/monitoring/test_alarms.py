@@ -13,6 +13,7 @@ from prometheus_client import generate_latest
 from tests.fake_machines import FakeMachine, FakeProvider
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
 from tests.stacks.patroni import test_reports
+from tuchanka.api.watching import ClusterWatch
 from tuchanka.cluster.alarms import ALARMS, HELP, figures, figures_of, judged
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.monitoring.dashboard import dashboard
@@ -23,7 +24,6 @@ from tuchanka.services.zabbix.service import template
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Cluster
-from tuchanka.ui.cli.status import ClusterWatch
 
 HEALTHY = join_reports(CLUSTER, healthy())
 
@@ -172,7 +172,7 @@ CUT_OFF = copies(**{B: {"found": (Reason("network", f"could not stream from {A}:
 def test_who_only_answers_late_raises_no_alarm(
     monkeypatch: pytest.MonkeyPatch, looks: tuple[ClusterState, ...], wrong: bool
 ):
-    monkeypatch.setattr("tuchanka.ui.cli.status.AGAIN_S", 0)
+    monkeypatch.setattr("tuchanka.api.watching.AGAIN_S", 0)
     lab = Late(*looks)
     seen = asyncio.run(ClusterWatch(lab, (CLUSTER,)).look_twice())  # type: ignore[arg-type]
     assert (lab.asked, bool(seen.reasons[CLUSTER.name])) == (len(looks), wrong)

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.manage.adopt.test_adoption import RECORDED, adopt, hosts_of
+from tuchanka.api.call import by_hand
 from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.health import against, problems
 from tuchanka.errors import DeploymentError, NoRoot
@@ -24,7 +25,7 @@ from tuchanka.stacks.pacemaker.reader import failover_rules
 from tuchanka.stacks.patroni import reports as patroni
 from tuchanka.topology.load import load
 from tuchanka.ui.cli.adopted import with_topology
-from tuchanka.ui.cli.options import Globals, by_hand
+from tuchanka.ui.cli.options import Globals
 
 STREAMS = {"state": "streaming", "lag": 0}
 
@@ -100,7 +101,7 @@ def test_no_repair_of_a_lab_is_suggested() -> None:
 
 
 def test_the_topology_says_where_to_connect_unless_the_user_does() -> None:
-    context: Any = SimpleNamespace(obj=Globals(topology=RECORDED / "trio.toml", command="ready"))
+    context: Any = SimpleNamespace(info_name="measure", obj=Globals(topology=RECORDED / "trio.toml", command="ready"))
     conninfo, nodes = with_topology(context, "books user=app", None)
     assert set(conninfo.split()) == {"user=app", "host=10.77.0.105", "port=5434"}
     assert nodes == [f"db{number}=user=app host=10.77.0.1{number} port=5434" for number in (1, 2, 3)]

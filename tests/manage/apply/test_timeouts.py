@@ -9,6 +9,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from tests.fake_machines import FakeProvider
+from tuchanka.api.opening import load_applied
 from tuchanka.cluster.contract.blueprint import timeouts_of
 from tuchanka.cluster.deployment.folder import StateFolder, keep_topology, recall_topology
 from tuchanka.cluster.deployment.model import Lab
@@ -23,7 +24,6 @@ from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms, rules
 from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES, STEADY, Timing
 from tuchanka.topology.load import default_text, load
 from tuchanka.topology.types import STOCK, Helpers, Topology
-from tuchanka.ui.cli.context import built_from
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 
@@ -137,12 +137,12 @@ def test_every_file_that_changes_is_written(example: str, profiles: list[str], o
 def test_a_lab_keeps_the_timeouts_of_each_profile_that_it_has_had(tmp_path: Path):
     folder = StateFolder(tmp_path / "lab")
     folder.found(default_text(), "nspawn", profile={"token_ms": 777})
-    lab = Lab(folder, built_from(folder), FakeProvider([]))
+    lab = Lab(folder, load_applied(folder), FakeProvider([]))
     steady = successor(lab, replace(load(None), profile="steady"))
     keep_profile(lab, steady)
-    assert timeouts_of(built_from(folder))["token_ms"] == 777
+    assert timeouts_of(load_applied(folder))["token_ms"] == 777
     keep_topology(folder, default_text().replace('profile = "fast"', 'profile = "steady"'), ["setup"])
-    assert timeouts_of(built_from(folder)) == timeouts_of(steady)
+    assert timeouts_of(load_applied(folder)) == timeouts_of(steady)
     assert timeouts_of(steady)["token_ms"] == STEADY.token_ms
     recall_topology(folder, "setup", ["setup"])
-    assert timeouts_of(built_from(folder))["token_ms"] == 777
+    assert timeouts_of(load_applied(folder))["token_ms"] == 777

@@ -8,6 +8,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from tests.manage.apply.test_timeouts import EXAMPLES, plan_between
+from tuchanka.api.opening import load_applied
 from tuchanka.cluster.deployment import servers
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.watchdogs import (
@@ -35,7 +36,6 @@ from tuchanka.stacks.patroni import lease
 from tuchanka.stacks.patroni import settings as patroni
 from tuchanka.topology.load import default_text, parse
 from tuchanka.topology.types import Topology
-from tuchanka.ui.cli.context import built_from
 
 TEXT = (EXAMPLES / "servers.toml").read_text()
 PACEMAKER = parse(TEXT, "my.toml")
@@ -211,16 +211,16 @@ def test_the_state_has_the_old_factor_until_a_change_is_done(tmp_path: Path, mon
     bare = Servers(PACEMAKER)
     bare.begin_with(TEXT, None, {})
     bare.keep_stages("pg1", ("create", "install", "setup"))
-    deployed = Servers(built_from(bare.folder))
+    deployed = Servers(load_applied(bare.folder))
     assert factors_of(deployed.topology) == {"prod": 1}
     record_measurement(deployed.path, "pg1", measured(9.65))
     record_begun(deployed.path, TEXT, late(PACEMAKER, 2))
     change = changes.begin(deployed.path, (), TEXT)
     changes.keep(deployed.path, change, "failed")
-    assert factors_of(built_from(bare.folder)) == {"prod": 1}
+    assert factors_of(load_applied(bare.folder)) == {"prod": 1}
     assert [*map(factors_of, changes.unfinished_topologies(deployed))] == [{"prod": 2}]
     changes.keep(deployed.path, change, changes.DONE)
-    assert factors_of(built_from(bare.folder)) == {"prod": 2}
+    assert factors_of(load_applied(bare.folder)) == {"prod": 2}
     assert read_record(deployed.path).measurements == {"pg1": measured(9.65)}
 
 

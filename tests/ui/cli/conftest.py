@@ -13,11 +13,12 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.patience import HANGS_S
+from tuchanka.api import labs
 from tuchanka.cluster.deployment import folder as lab_folder
 from tuchanka.machines.base import Completed
 from tuchanka.machines.providers.nspawn import provider as nspawn
 from tuchanka.machines.providers.nspawn.provider import KIND
-from tuchanka.ui.cli import campaign, machines, reports
+from tuchanka.ui.cli import campaign, reports
 
 
 @dataclass(frozen=True)
@@ -87,7 +88,7 @@ def fake(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> FakeProvider:
         await provider.destroy()
 
     monkeypatch.setattr(nspawn, "KIND", replace(KIND, make=make, destroy=destroy))
-    for module in (machines, campaign):
+    for module in (labs, campaign):
         monkeypatch.setattr(module, "require_host", lambda *_, **__: None)
     return provider
 

@@ -14,6 +14,7 @@ import pytest
 from tests.fake_machines import FakeProvider
 from tests.measure.analysis.forged import power_loss
 from tests.ui.cli.conftest import Tuchanka, everything
+from tuchanka.api import running
 from tuchanka.errors import InputError
 from tuchanka.machines.base import Latency
 from tuchanka.machines.providers.nspawn import provider
@@ -25,7 +26,7 @@ from tuchanka.trials.campaign.plan import INTERRUPTED
 from tuchanka.trials.campaign.runner import Todo
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.targets import unfit
-from tuchanka.ui.cli import campaign, context
+from tuchanka.ui.cli import campaign
 from tuchanka.ui.cli.campaign import command_line
 from tuchanka.ui.cli.options import seconds_of
 
@@ -185,6 +186,6 @@ def test_sigterm_ends_like_ctrl_c_when_everything_is_cleaned_up():
             cleaned.append(True)
 
     with pytest.raises(KeyboardInterrupt):
-        context.run(work())
+        running.run(work())
     assert cleaned == [True]
     assert signal.getsignal(signal.SIGTERM) is before

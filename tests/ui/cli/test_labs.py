@@ -321,7 +321,7 @@ def test_another_topology_than_the_labs(made: Made, tmp_path: Path):
     assert made.run("topology", "--diff").status == 0
     instance = "[clusters.tuchanka2.instances.krogan2]\n"
     other.write_text(default_text().replace(instance, f"{instance}settings = {{ max_connections = 200 }}\n"))
-    made.unchanged("status", "--topology", str(other), status=3, words="shows what differs")
+    made.unchanged("status", "--topology", str(other), status=3, words="to see the differences")
 
 
 @pytest.mark.parametrize("command", [["up"], ["snapshots"], ["destroy", "--yes"]])

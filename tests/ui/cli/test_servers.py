@@ -8,7 +8,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.docs.commands import COMMANDS
 from tests.ui.cli.conftest import Tuchanka
-from tuchanka.ui.cli.context import ADOPTED, DEPLOYED
+from tuchanka.api.opening import ADOPTED, DEPLOYED
 
 TOPOLOGY = """
 name = "prod"

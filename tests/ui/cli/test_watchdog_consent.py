@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from tuchanka.ui.cli.apply import Request, _wants_measurement
+from tuchanka.ui.cli.apply import TerminalReviewer
 
 
 class Terminal(io.StringIO):
@@ -13,18 +13,16 @@ class Terminal(io.StringIO):
 
 
 @pytest.mark.parametrize(
-    ("stdin", "agreed", "option", "measures"),
+    ("stdin", "agreed", "measures"),
     [
-        (Terminal("y\n"), (), False, True),
-        (Terminal("\n"), (), False, False),
-        (Terminal("y\n"), ("prod",), False, False),
-        (io.StringIO("y\n"), (), False, False),
-        (io.StringIO(), ("prod",), True, True),
+        (Terminal("y\n"), (), True),
+        (Terminal("\n"), (), False),
+        (Terminal("y\n"), ("prod",), False),
+        (io.StringIO("y\n"), (), False),
     ],
 )
-def test_only_the_option_or_an_answer_at_a_terminal_is_consent(
-    monkeypatch: pytest.MonkeyPatch, stdin: io.StringIO, agreed: tuple[str, ...], option: bool, measures: bool
+def test_without_the_option_only_an_answer_at_a_terminal_is_consent(
+    monkeypatch: pytest.MonkeyPatch, stdin: io.StringIO, agreed: tuple[str, ...], measures: bool
 ):
     monkeypatch.setattr("sys.stdin", stdin)
-    request = Request("", agreed, take_over=False, prune=False, renew=(), measure_watchdogs=option, dry_run=False)
-    assert _wants_measurement(["pg1"], request) == measures
+    assert TerminalReviewer(as_json=False, is_unattended=bool(agreed)).offer_measurement(["pg1"]) == measures

@@ -52,14 +52,14 @@ from tuchanka.machines.base import Completed
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.servers import Server
 from tuchanka.topology.types import Topology
-from tuchanka.waiting import apart, wait_until
+from tuchanka.waiting import apart, together, wait_until
 
 __all__ = ["STATE", "GuardedServer", "Hold", "LockLost", "NoMajority", "fetch_state", "server_of"]
 
 T = TypeVar("T")
 LET_GO_S = 3.0
 """A command that was killed has lost its logins by then."""
-WATCH_S, RELOCK_S = 0.25, 10.0
+WATCH_S, RELOCK_S, UNLOCK_S = 0.25, 10.0, 10.0
 ONLY_IF = f"if no other administrator is working on the cluster, repeat the command with {OVERRIDE}"
 
 
@@ -338,8 +338,20 @@ class Hold:
             raise
         self._versions[name] = version
 
+    async def unlock(self) -> None:
+        """Release the locks in a process that continues. Where that fails, end the login, which ends its lock."""
+
+        async def unlock(machine: Server, login: str) -> None:
+            argv = ["sh", "-ec", STATE_SCRIPT, "unlock", self._scope(machine.name), login]
+            try:
+                await machine.run(argv, timeout=UNLOCK_S)
+            except TuchankaError:
+                await machine.disconnect()
+
+        await together(*(unlock(*self._logins[name]) for name in self._held()))
+
     def close(self) -> None:
-        """Release the copy, and remove it if no deployment was begun in it. The locks end with this process."""
+        """Release the copy, and remove it if no deployment was begun in it. Locks end with ``unlock`` or exit."""
         if self._reservation:
             if not self.folder.exists:
                 shutil.rmtree(self.folder.path)

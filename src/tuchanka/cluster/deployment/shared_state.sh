@@ -28,6 +28,11 @@ lock)
     else echo "$2 $3" > "$holder"
     fi
     ;;
+unlock)
+    # Releases the lock if this login holds it. Further argument: the mark of the login.
+    serialize
+    if read -r mark who < "$holder" && [ "$mark" = "$2" ]; then true > "$holder"; fi
+    ;;
 keep-state)
     # Replaces the state with standard input, if the lock is held and the version is as expected. Run with sh -e.
     # Further arguments: the mark of the login, the old version, the new version, and the size of the input.

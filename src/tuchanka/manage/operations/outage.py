@@ -133,6 +133,7 @@ async def watch_outage(
     progress: Progress,
     *,
     measure: bool = True,
+    must_measure: bool = False,
 ) -> Watched[T]:
     """Do something to the cluster while the heartbeat of the instance runs, and return what it cost.
 
@@ -140,6 +141,7 @@ async def watch_outage(
 
     Raises:
         DeadlineExceeded: the service was not there before, or did not come back.
+        NoWay: no way leads to the servers, and ``must_measure`` is set.
     """
     if not measure:
         began = time.monotonic()
@@ -166,6 +168,8 @@ async def watch_outage(
         try:
             await recorder.enter_async_context(recording(deployment, config, sink))
         except NoWay as why:
+            if must_measure:
+                raise
             with progress.step("heartbeat", instance.name) as note:
                 note(f"not measured: {why}")
             return await watch_outage(deployment, cluster, instance, act, progress, measure=False)

@@ -5,7 +5,7 @@ import contextlib
 import os
 import signal
 import tempfile
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 from tuchanka.errors import HostError, TuchankaError
@@ -27,7 +27,9 @@ class Rounds:
     the session ends that, but never ``--heal``.
     """
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, execute: Callable[[str], Awaitable[None]] | None = None) -> None:
+        """``execute`` runs the options' command; by default a shell does."""
+        self._execute = execute or _do
         self.session, self.options = session, session.options
         self.enough = asyncio.Event()
         self.owed = False
@@ -91,7 +93,7 @@ class Rounds:
                 self.session.screen.say(words.round_begins(number, self.options.rounds, name))
                 self.session.trials.hit(_now(), self.session.primary, name)
                 self.owed = bool(self.options.heal)
-                await _do(self.options.command)
+                await self._execute(self.options.command)
                 await self._steady("after the command")
                 self.session.trials.stable(_now())
                 if self.owed:

@@ -7,13 +7,15 @@ from typing import Annotated
 
 import typer
 
+from tuchanka.api.opening import load_topology, open_as_described, open_lab
+from tuchanka.api.running import run
 from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.system import hosts as hosts_file
 from tuchanka.errors import InputError
 from tuchanka.files import write_atomically
 from tuchanka.machines.base import ENVIRONMENT
-from tuchanka.ui.cli.context import open_deployment, open_lab, read_topology, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
 
@@ -44,7 +46,7 @@ def execute(
     words = _words(command)
     if not words:
         raise InputError("there is no command after --", hint="tuchanka exec NODE -- COMMAND…")
-    deployment = open_deployment(context)
+    deployment = open_as_described(call_of(context))
     environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
     inside = run(deployment.machine(node).command(words))
     raise typer.Exit(_status(subprocess.run(inside, env=environment, check=False).returncode))
@@ -65,7 +67,7 @@ def ssh(
     command: Annotated[list[str] | None, typer.Argument(help="A command, after --.", show_default="a shell")] = None,
 ) -> None:
     """Log in to a machine with the lab's key, in a terminal of its own."""
-    lab = open_lab(context)
+    lab = open_lab(call_of(context))
     lab.machine(node)
     config = lab.folder.ssh / "config"
     if not (lab.folder.ssh / "id_ed25519").exists():
@@ -83,16 +85,16 @@ def logs(
 ) -> None:
     """Show a machine's journal: [bold]tuchanka logs tuchanka2a --follow[/]."""
     if console:
-        typer.echo(open_lab(context).machine(node).console_log(), nl=False)
+        typer.echo(open_lab(call_of(context)).machine(node).console_log(), nl=False)
         return
-    machine = open_deployment(context).machine(node)
+    machine = open_as_described(call_of(context)).machine(node)
     command = run(machine.command(["journalctl", "--no-pager", *(["--follow"] if follow else [])]))
     raise typer.Exit(_status(subprocess.run(command, env=ENVIRONMENT, check=False).returncode))
 
 
 def hosts(context: typer.Context) -> None:
     """Print the lab's names and addresses in the format of /etc/hosts."""
-    topology, _ = read_topology(context)
+    topology, _ = load_topology(call_of(context))
     if settings(context).json:
         vips = [vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips]
         show_json({named.name: str(named.address) for named in (*topology.machines, *vips)})
@@ -102,4 +104,4 @@ def hosts(context: typer.Context) -> None:
 
 def ssh_config(context: typer.Context) -> None:
     """Print an ssh_config for the lab's machines: [bold]tuchanka ssh-config >> ~/.ssh/config[/]."""
-    typer.echo(_config(open_lab(context)), nl=False)
+    typer.echo(_config(open_lab(call_of(context))), nl=False)

@@ -6,10 +6,10 @@ from typing import Annotated
 
 import typer
 
+from tuchanka.api.running import run
 from tuchanka.errors import InputError
 from tuchanka.manage.adopt.survey import survey
 from tuchanka.topology.values import SSH_HOST
-from tuchanka.ui.cli.context import run
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
 from tuchanka.ui.cli.progress import TerminalProgress

@@ -9,6 +9,7 @@ from tuchanka.errors import InputError
 from tuchanka.measure.client.target import Target
 from tuchanka.postgres.identity import STOP_IT, describe_other_server
 from tuchanka.postgres.readiness import Reason
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 
 
@@ -20,9 +21,9 @@ def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None
     """
     if settings(context).topology is None:
         return conninfo, nodes
-    from tuchanka.ui.cli.context import read_topology  # noqa: PLC0415 - without a topology the first figure comes sooner
+    from tuchanka.api.opening import load_topology  # noqa: PLC0415 - without a topology the first figure comes sooner
 
-    topology, _ = read_topology(context)
+    topology, _ = load_topology(call_of(context))
     if not topology.on_servers:
         return conninfo, nodes
     instances = {instance.name: instance for cluster in topology.clusters for instance in cluster.instances}
@@ -49,12 +50,16 @@ def find_neighbours(context: typer.Context) -> tuple[Reason, ...]:
     """Return what SSH shows of deployed servers and SQL can't: programs that have a port, or take one at a boot."""
     if settings(context).topology is None:
         return ()
-    from tuchanka.ui.cli.context import open_deployment, read_topology, run  # noqa: PLC0415 - as above
+    from tuchanka.api.opening import (  # noqa: PLC0415 - as above
+        load_topology,
+        open_as_described,
+    )
+    from tuchanka.api.running import run  # noqa: PLC0415 - as above
 
-    topology, _ = read_topology(context)
+    topology, _ = load_topology(call_of(context))
     if not topology.on_servers or topology.adopted:
         return ()
-    servers, found = open_deployment(context), []
+    servers, found = open_as_described(call_of(context)), []
     for cluster in topology.clusters:
         for instance in run(servers.stack_of(cluster).observe(servers, cluster, thorough=True)).instances:
             for copy in instance.copies:

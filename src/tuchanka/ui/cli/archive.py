@@ -10,6 +10,8 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
+from tuchanka.api.opening import lock_deployment, open_as_deployed
+from tuchanka.api.running import run
 from tuchanka.cluster.archive import pgbackrest
 from tuchanka.cluster.archive.contents import ArchiveStatus
 from tuchanka.cluster.archive.restore import Aside, Target, make_target
@@ -20,7 +22,7 @@ from tuchanka.manage.operations import archive
 from tuchanka.manage.operations.archive import archived_instances
 from tuchanka.sizes import size
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.ui.cli.context import held_deployment, open_made, run, tell
+from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
@@ -41,7 +43,7 @@ def add_to(app: typer.Typer) -> None:
 @archive_app.command("status")
 def archive_status(context: typer.Context, instance: AnyInstance = None) -> None:
     """Show what the archive has, what waits for it, and its gaps; exit status 1 if it isn't whole."""
-    deployment = open_made(context)
+    deployment = open_as_deployed(call_of(context))
     seen, failed = run(
         apart(*(archive.read_status(deployment, *pair) for pair in archived_instances(deployment, instance)))
     )
@@ -103,7 +105,7 @@ def archive_backup(
 ) -> None:
     """Make a backup now: [bold]tuchanka archive backup krogan2 --full[/]."""
     # The lab isn't held: a backup may take hours, and a node may have to be repaired meanwhile.
-    deployment = open_made(context)
+    deployment = open_as_deployed(call_of(context))
     cluster, kept = archived_instances(deployment, instance)[0]
     node = run(primary_node(deployment, cluster, kept))
     kind: pgbackrest.Kind = "full" if full else "diff"
@@ -122,7 +124,7 @@ def archive_backup(
 @archive_app.command("verify")
 def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None:
     """Read everything that the archive has, compare it with its hashes, and look for gaps; exit status 1 if any."""
-    deployment = open_made(context)
+    deployment = open_as_deployed(call_of(context))
     with TerminalProgress() as progress:
         found = run(archive.verify(deployment, instance, progress))
     seen, damaged, failed = found.seen, found.damaged, found.failed
@@ -161,7 +163,11 @@ def archive_restore(
     With --aside the service goes on, and a server beside it has that state. Without it, the whole instance goes back.
     """
     # Beside the cluster, the lab isn't held: the copy may take hours, and a node may have to be repaired meanwhile.
-    with held_deployment(context) if aside is None else nullcontext(open_made(context)) as deployment:
+    with (
+        lock_deployment(call_of(context))
+        if aside is None
+        else nullcontext(open_as_deployed(call_of(context))) as deployment
+    ):
         zone = deployment.topology.timezone
         target = make_target(at=at, position=lsn, latest=latest, timezone=zone, timeline=timeline)
         cluster, kept = archived_instances(deployment, instance)[0]
@@ -242,7 +248,7 @@ def archive_discard(
     node: Annotated[str, typer.Argument(help="The node where it stands.")],
 ) -> None:
     """Delete a server that was restored with --aside: [bold]tuchanka archive discard krogan2 tuchanka2b[/]."""
-    with held_deployment(context) as deployment:
+    with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
         cluster.node(node)
         kept = cluster.instance(instance)

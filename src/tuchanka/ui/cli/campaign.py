@@ -13,10 +13,14 @@ from typing import Annotated
 import typer
 from rich.table import Table
 
+from tuchanka.api.checking import refuse_errors
+from tuchanka.api.injecting import explain_unavailable, require_available
+from tuchanka.api.opening import is_built_from, load_topology, locate_lab, lock_deployment, lock_lab, select_clusters
+from tuchanka.api.running import run
 from tuchanka.cluster.contract.stack import journal_rules
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import HostError, InputError
+from tuchanka.errors import InputError
 from tuchanka.files import write_atomically
 from tuchanka.machines.doctor import require_host
 from tuchanka.machines.providers import registry
@@ -49,12 +53,10 @@ from tuchanka.trials.faults import drills
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import find
 from tuchanka.trials.faults.targets import ROLES, kind_of, resolve, unfit
-from tuchanka.ui.cli.context import choose, held_deployment, held_lab, is_built_from, lab_path, read_topology, run
-from tuchanka.ui.cli.faults import why_not
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import called, lab_options, seconds_of, settings
 from tuchanka.ui.cli.output import Agreed, confirm, new_folder, show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
-from tuchanka.ui.cli.refuse import refuse_errors
 from tuchanka.ui.cli.reports import LoadText, Out, show_report
 from tuchanka.ui.cli.watchers import on_the_page
 from tuchanka.ui.report.patience import limit_lines, patience_chart
@@ -122,15 +124,15 @@ def add_to(app: typer.Typer) -> None:
 def demo(context: typer.Context, out: Out = None) -> None:
     """Build tuchanka2, cut its primary's power, watch it fail over, repair it, and report."""
     folder = new_folder(out, "demo")
-    topology, _ = read_topology(context)
-    choose(topology, [DEMO_CLUSTER])
-    refuse_errors(topology, existing=is_built_from(context, topology))
-    require_host(topology.provider, state=lab_path(context))
+    topology, _ = load_topology(call_of(context))
+    select_clusters(topology, [DEMO_CLUSTER])
+    refuse_errors(call_of(context), topology, existing=is_built_from(call_of(context), topology))
+    require_host(topology.provider, state=locate_lab(call_of(context)))
     options = CampaignOptions((DEMO_CLUSTER,), ("power-off",), "primary", seed=0)
     plan = make_plan(topology, CATALOGUE, options)
     recovered = _carry_out(context, Todo(options, plan, "tuchanka demo"), folder)
     if not settings(context).json:
-        show(f"\nThe lab is still running; its state is in {lab_path(context)}. Go on with:")
+        show(f"\nThe lab is still running; its state is in {locate_lab(call_of(context))}. Go on with:")
         here = lab_options(settings(context))
         once = _options_of(topology, [DEMO_CLUSTER], None, "primary", 1, None, 0, None)
         every = make_plan(topology, CATALOGUE, once)
@@ -175,8 +177,8 @@ def try_faults(
     out: Out = None,
 ) -> None:
     """Measure faults, from healthy to healthy: [bold]tuchanka test tuchanka2 --fault power-off --rounds 5[/]."""
-    topology, _ = read_topology(context)
-    refuse_errors(topology, existing=is_built_from(context, topology))
+    topology, _ = load_topology(call_of(context))
+    refuse_errors(call_of(context), topology, existing=is_built_from(call_of(context), topology))
     if resume_:
         if out is None or any(
             one is not None for one in (clusters, fault, target, rounds, duration, seed, load_, workload, isolation)
@@ -203,7 +205,7 @@ def try_faults(
         confirm(todo.options.clusters, yes or (), f"try {', '.join(todo.options.faults)} on")
         todo = replace(todo, stop_on_failure=True)
     else:
-        require_host(topology.provider, state=lab_path(context))
+        require_host(topology.provider, state=locate_lab(call_of(context)))
     if not _carry_out(context, todo, folder, plan=True):
         raise typer.Exit(1)
 
@@ -223,7 +225,7 @@ def _options_of(
     Raises:
         UnknownName: there is no such cluster, fault or target.
     """
-    chosen = choose(topology, clusters or _around(topology, target))
+    chosen = select_clusters(topology, clusters or _around(topology, target))
     names = _available(topology, faults)
     for cluster in chosen if target not in ROLES else ():
         for fault in map(CATALOGUE.__getitem__, names):
@@ -251,9 +253,10 @@ def _available(topology: Topology, named: list[str] | None) -> tuple[str, ...]:
         return tuple(dict.fromkeys(find(CATALOGUE, name).name for name in named or topology.drills.allow))
     lacking = registry.kind(topology.provider).missing()
     for name in named or ():
-        if absent := why_not(find(CATALOGUE, name), lacking):
-            raise HostError(f"not on this host: {absent}", where=name, hint="see 'tuchanka fault list'")
-    return tuple(dict.fromkeys(named or (one.name for one in CATALOGUE.values() if not why_not(one, lacking))))
+        require_available(find(CATALOGUE, name), lacking)
+    return tuple(
+        dict.fromkeys(named or (one.name for one in CATALOGUE.values() if not explain_unavailable(one, lacking)))
+    )
 
 
 def _around(topology: Topology, target: str) -> list[str] | None:
@@ -287,7 +290,7 @@ def _left_of(folder: Path, topology: Topology, *, stop_on_failure: bool) -> Todo
     events = load(folder / FILE)
     options, plan = plan_of(events, where=str(folder))
     check_clock(events, time.monotonic(), where=str(folder))
-    choose(topology, list(options.clusters))
+    select_clusters(topology, list(options.clusters))
     for name in options.faults:
         find(CATALOGUE, name)
     command = next(event.command for event in events if isinstance(event, CampaignPlanned))
@@ -296,16 +299,16 @@ def _left_of(folder: Path, topology: Topology, *, stop_on_failure: bool) -> Todo
 
 def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool = False) -> bool:
     """Run the trials and write and show the reports; return whether all of them recovered."""
-    on_servers = read_topology(context)[0].on_servers
+    on_servers = load_topology(call_of(context))[0].on_servers
     with (
-        held_deployment(context) if on_servers else held_lab(context, make=True) as lab,
+        lock_deployment(call_of(context)) if on_servers else lock_lab(call_of(context), create=True) as lab,
         TerminalProgress() as progress,
     ):
         if on_servers:  # by what all administrators share
             drills.refuse_forbidden(lab.topology, todo.options.faults, datetime.now(UTC))
         if plan and todo.trials and not settings(context).json:
             show_plan(context, lab.topology, todo, load(folder / FILE) if (folder / FILE).exists() else [])
-        clusters = choose(lab.topology, list(todo.options.clusters))
+        clusters = select_clusters(lab.topology, list(todo.options.clusters))
         if todo.trials and isinstance(lab, Lab):
             run(_make(lab, clusters, progress))
         time_left = todo.options.duration_s and todo.options.duration_s - todo.used_s
@@ -353,7 +356,7 @@ def patience(
     """
     kinds = (kind,) if kind else KINDS
     wanted = None if load is None else Load.of(load)
-    with held_lab(context) as lab, TerminalProgress() as progress:
+    with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
         chosen = lab.topology.cluster(cluster)
         folder = out if resume and out else new_folder(out, "patience")
         folder.mkdir(parents=True, exist_ok=True)

@@ -6,16 +6,14 @@ from typing import Annotated
 
 import typer
 
-from tuchanka.cluster.contract.stack import ColdStart, PlannedStep
-from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import InputError
-from tuchanka.manage.operations import archive, up
-from tuchanka.manage.operations import restore as restoring
-from tuchanka.manage.operations.restore import RestoreWish
-from tuchanka.topology.types import Cluster
-from tuchanka.ui.cli.context import held_deployment, run
+from tuchanka.api.opening import lock_deployment
+from tuchanka.api.operating import confirm_cold_start, report_absent_nodes, restore_target
+from tuchanka.api.running import run
+from tuchanka.cluster.contract.stack import PlannedStep
+from tuchanka.manage.operations import up
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
@@ -31,52 +29,18 @@ def restore(
     ] = False,
 ) -> None:
     """Bring a failed node back as a standby: [bold]tuchanka restore tuchanka2a --dry-run[/] says how."""
-    with held_deployment(context) as deployment:
-        whole = any(cluster.name == node for cluster in deployment.topology.clusters)
-        cluster = deployment.topology.cluster(node) if whole else deployment.topology.cluster_of(node)
-        if whole and instance is not None:
-            raise InputError(f"{node} is a cluster, so no instance can follow", hint="tuchanka restore NODE INSTANCE")
-        if from_archive and not whole:
-            raise InputError(f"{node} is a node; --from-archive is for clusters", hint=f"say {cluster.name}")
-        wish = RestoreWish(cluster, None if whole else node, instance, force)
-        if from_archive:
-            _from_archive(context, deployment, wish, dry_run=dry_run, yes=yes)
-        elif dry_run:
-            with TerminalProgress() as progress:
-                steps = run(restoring.preview(deployment, wish, progress))
-            _print_steps(context, node, steps, dry_run=True)
-        else:
-            _restore(context, deployment, wish, yes=yes)
+    announced: list[PlannedStep] = []
 
+    def announce(steps: Sequence[PlannedStep]) -> None:
+        announced.extend(steps)
+        _print_steps(context, node, steps, dry_run=False)
 
-def _restore(context: typer.Context, deployment: Deployment, wish: RestoreWish, *, yes: bool) -> None:
-    name = wish.node or wish.cluster.name
-    with TerminalProgress() as progress:
-        plan = run(restoring.plan_restore(deployment, wish, progress))
-    _agree(wish.cluster, plan.cold, yes=yes)
-    all_from_nothing = plan.cold is not None and wish.node is None
-    # Where work is done without steps, "nothing to do" would be wrong.
-    tells = settings(context).json or (deployment.stack_of(wish.cluster).plans_restores and not all_from_nothing)
-    known = plan.of_node.steps if plan.of_node else ()
-    if known:
-        _print_steps(context, name, known, dry_run=False)
-    with TerminalProgress() as progress:
-        steps = run(restoring.restore(deployment, plan, progress))
-    if all_from_nothing:
-        _name_absent(wish.cluster, plan.cold)
-    if tells and not known:
-        _print_steps(context, name, steps, dry_run=False)
-
-
-def _agree(cluster: Cluster, cold: ColdStart | None, *, yes: bool) -> None:
-    if cold is not None:
-        what = f"start {cluster.name}, where nothing serves, with {cold.choice}: what only other copies have is lost"
-        sure(what, yes=yes)
-
-
-def _name_absent(cluster: Cluster, cold: ColdStart | None) -> None:
-    if cold is not None and cold.away:
-        typer.echo(f"{cluster.name} runs without {', '.join(cold.away)}: restore it once it can be reached", err=True)
+    call = call_of(context, yes=yes)
+    done = restore_target(
+        call, node, instance, force=force, from_archive=from_archive, dry_run=dry_run, announce=announce
+    )
+    if not announced and (done.is_complete or settings(context).json):
+        _print_steps(context, node, done.steps, dry_run=dry_run)
 
 
 def _print_steps(context: typer.Context, name: str, steps: Sequence[PlannedStep], *, dry_run: bool) -> None:
@@ -88,20 +52,6 @@ def _print_steps(context: typer.Context, name: str, steps: Sequence[PlannedStep]
     elif dry_run:
         for number, step in enumerate(steps, 1):
             show(f"{number}. {step.text}")
-
-
-def _from_archive(
-    context: typer.Context, deployment: Deployment, wish: RestoreWish, *, dry_run: bool, yes: bool
-) -> None:
-    """Bring a cluster back of which nothing is left."""
-    name = wish.cluster.name
-    with TerminalProgress() as progress:
-        plan = run(archive.plan_total_loss(deployment, wish.cluster, progress, force=wish.force))
-    if not dry_run:
-        sure(f"restore {name} from its archive; this gives up {plan.discards}", yes=yes)
-        with TerminalProgress() as progress:
-            run(archive.recover(deployment, plan, progress))
-    _print_steps(context, name, plan.steps, dry_run=dry_run)
 
 
 cluster_app = typer.Typer(no_args_is_help=True, help="Start and stop whole clusters.")
@@ -120,14 +70,14 @@ def cluster_start(
     yes: Annotated[bool, typer.Option("--yes", help="Don't ask, where newer data may be missing.")] = False,
 ) -> None:
     """Switch a cluster's machines on, start it on every node, and wait until it is healthy."""
-    with held_deployment(context) as deployment:
+    with lock_deployment(call_of(context)) as deployment:
         chosen = deployment.topology.cluster(cluster)
         with TerminalProgress() as progress:
             cold = run(up.plan_start(deployment, chosen, progress))
-        _agree(chosen, cold, yes=yes)
+        confirm_cold_start(call_of(context, yes=yes), chosen, cold)
         with TerminalProgress() as progress:
             run(up.start(deployment, chosen, cold, progress))
-        _name_absent(chosen, cold)
+        report_absent_nodes(call_of(context), chosen, cold)
     if settings(context).json:
         show_json({"cluster": cluster, "running": True})
 
@@ -135,7 +85,7 @@ def cluster_start(
 @cluster_app.command("stop")
 def cluster_stop(context: typer.Context, cluster: Annotated[str, typer.Argument(help="A cluster.")]) -> None:
     """Stop a cluster on every node, resources first; the machines stay on."""
-    with held_deployment(context) as deployment:
+    with lock_deployment(call_of(context)) as deployment:
         chosen = deployment.topology.cluster(cluster)
         with TerminalProgress() as progress:
             run(up.stop(deployment, chosen, progress))

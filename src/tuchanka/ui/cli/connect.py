@@ -6,12 +6,14 @@ from typing import Annotated
 
 import typer
 
+from tuchanka.api.opening import load_topology, open_as_deployed
+from tuchanka.api.running import run
 from tuchanka.cluster.contract.stack import primary_node
 from tuchanka.errors import InputError
 from tuchanka.machines.base import ENVIRONMENT
 from tuchanka.postgres.clients import Place
 from tuchanka.postgres.psql import AS_POSTGRES
-from tuchanka.ui.cli.context import open_made, read_topology, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
 
@@ -35,7 +37,7 @@ def uri(
 
     Passwords aren't known to it. The address is one of the lab's network.
     """
-    topology, _ = read_topology(context)
+    topology, _ = load_topology(call_of(context))
     found = topology.cluster_with_instance(instance).instance(instance)
     if read and not found.standby_vips:
         raise InputError("has no address of its standbys", where=instance, hint="leave out --read")
@@ -64,7 +66,7 @@ def psql(
     ] = None,
 ) -> None:
     """Open psql on an instance's primary, as its superuser: [bold]tuchanka psql krogan2 -- -c 'select now()'[/]."""
-    deployment = open_made(context)
+    deployment = open_as_deployed(call_of(context))
     cluster = deployment.topology.cluster_with_instance(instance)
     found = cluster.instance(instance)
     node = deployment.machine(run(primary_node(deployment, cluster, found)))

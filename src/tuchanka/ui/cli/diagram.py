@@ -7,11 +7,13 @@ from typing import Annotated
 
 import typer
 
+from tuchanka.api.opening import load_topology, open_as_described, select_clusters
+from tuchanka.api.running import run
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.health import problems
 from tuchanka.errors import InputError
 from tuchanka.topology.types import Cluster
-from tuchanka.ui.cli.context import Clusters, choose, open_deployment, read_topology, run
+from tuchanka.ui.cli.context import Clusters, call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, write_files
 from tuchanka.ui.diagram.draw import svg
@@ -35,15 +37,15 @@ def diagram(
     live: Annotated[bool, typer.Option("--live", help="As it is now, not as planned.")] = False,
 ) -> None:
     """Draw clusters as SVG: [bold]tuchanka diagram tuchanka4 > tuchanka4.svg[/]; --json says the same as data."""
-    topology, _ = read_topology(context)
-    chosen = choose(topology, clusters)
+    topology, _ = load_topology(call_of(context))
+    chosen = select_clusters(topology, clusters)
     as_data = settings(context).json
     if out is None and len(chosen) != 1 and not as_data:
         raise InputError(
             f"{len(chosen)} pictures don't fit one output", hint="name one cluster, or a folder with --out"
         )
     drawn = [planned(topology, cluster) for cluster in chosen]
-    pictures = run(_seen(open_deployment(context), chosen)) if live else drawn
+    pictures = run(_seen(open_as_described(call_of(context)), chosen)) if live else drawn
     files = _write(out, pictures) if out else []
     if as_data:
         show_json([asdict(picture) for picture in pictures])

@@ -13,6 +13,9 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
+from tuchanka.api.opening import open_as_described
+from tuchanka.api.running import run as run_to_end
+from tuchanka.api.watching import omit_uncreated
 from tuchanka.cluster.contract.stack import journal_rules
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import InputError, UnknownName
@@ -20,11 +23,9 @@ from tuchanka.manage.adopt.failover import Entry, read_failovers
 from tuchanka.manage.operations.losses import find_losses
 from tuchanka.measure.events.history import FILE
 from tuchanka.postgres.lost_commits import Loss
-from tuchanka.ui.cli.context import open_deployment
-from tuchanka.ui.cli.context import run as run_to_end
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import UNITS, settings
 from tuchanka.ui.cli.output import show, show_json
-from tuchanka.ui.cli.status import made_clusters
 from tuchanka.ui.report.runs import ReportedTrial, read_report
 from tuchanka.ui.report.story import SAID, Happening, Story, story
 from tuchanka.ui.report.wording import clean, title
@@ -93,8 +94,8 @@ async def _find_losses(deployment: Deployment, instance: str, since: float) -> l
 
 
 def _explain_failovers(context: typer.Context, since: float) -> None:
-    deployment = open_deployment(context)
-    clusters = made_clusters(deployment, deployment.topology.clusters)
+    deployment = open_as_described(call_of(context))
+    clusters = omit_uncreated(deployment, deployment.topology.clusters)
     data = []
     for failovers, failed in run_to_end(
         together(*(read_failovers(deployment, cluster, since) for cluster in clusters))

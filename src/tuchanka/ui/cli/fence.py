@@ -7,11 +7,13 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
+from tuchanka.api.opening import lock_deployment
+from tuchanka.api.running import run
 from tuchanka.cluster.contract.stack import DeviceAnswer
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.operations import fence as fencing
 from tuchanka.measure.events.journal import Fencing
-from tuchanka.ui.cli.context import held_deployment, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
@@ -29,7 +31,7 @@ def fence(
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
 ) -> None:
     """Fence a node through Pacemaker, or try its device: [bold]tuchanka fence tuchanka2a --dry-run[/]."""
-    with held_deployment(context) as deployment:
+    with lock_deployment(call_of(context)) as deployment:
         deployment.topology.cluster_of(node)
         holds = _try(context, deployment, node) if dry_run else _fence(context, deployment, node, yes=yes)
     if not holds:

@@ -4,9 +4,11 @@ from typing import Annotated
 
 import typer
 
+from tuchanka.api.opening import lock_deployment
+from tuchanka.api.running import run
 from tuchanka.manage.apply import kept
 from tuchanka.sizes import size
-from tuchanka.ui.cli.context import held_deployment, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
@@ -23,7 +25,7 @@ def forget(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list it.")] = False,
 ) -> None:
     """Delete the data that [bold]apply[/] has kept aside, and a lab's machines that have left."""
-    with held_deployment(context) as deployment:
+    with lock_deployment(call_of(context)) as deployment:
         found = run(kept.find(deployment))
         if settings(context).json:
             copies = [{"machine": one.machine, "folder": one.folder, "bytes": one.size_bytes} for one in found.copies]

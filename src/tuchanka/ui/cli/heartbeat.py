@@ -12,12 +12,14 @@ import typer
 from rich.console import Console
 from rich.live import Live
 
+from tuchanka.api.opening import open_as_deployed
+from tuchanka.api.running import run
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.measure.events import WORDS, Event, Read, Write
 from tuchanka.measure.events.history import to_json
 from tuchanka.measure.heartbeat.config import Config
-from tuchanka.ui.cli.context import open_made, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import seconds_of, settings
 from tuchanka.ui.cli.output import show
 from tuchanka.ui.tui.heartbeat import Beats, heartbeat_view
@@ -92,7 +94,7 @@ def heartbeat(
 ) -> None:
     """Write and read through the VIPs and show the answers; --json prints every event."""
     duration_s = None if duration is None else seconds_of(duration)
-    deployment = open_made(context)
+    deployment = open_as_deployed(call_of(context))
     every = [instance.name for cluster in deployment.topology.clusters for instance in cluster.instances]
     names = list(dict.fromkeys(instances or every))
     pairs = [(deployment.topology.cluster_with_instance(name), name) for name in names]

@@ -12,6 +12,9 @@ from rich.table import Table
 from rich.text import Text
 
 from tuchanka import __version__
+from tuchanka.api.checking import check_topology
+from tuchanka.api.opening import borrow_files, load_applied, load_topology, locate_lab
+from tuchanka.api.running import run
 from tuchanka.cluster.contract.blueprint import blueprint_of, clusters_by_stack
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.recorded import with_recorded_factors
@@ -29,16 +32,15 @@ from tuchanka.topology.schema import schema as make_schema
 from tuchanka.topology.types import Topology
 from tuchanka.topology.values import SSH_HOST
 from tuchanka.trials.faults.catalogue import reactions
-from tuchanka.ui.cli import refuse
-from tuchanka.ui.cli.context import borrow_files, built_from, lab_path, read_topology, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show, show_json, write_files
 
 
 def timing(context: typer.Context) -> None:
     """Print every timeout, the rules they keep, and the reactions to faults that follow from them."""
-    read = with_recorded_factors(read_topology(context)[0])
-    folder = StateFolder(lab_path(context))
+    read = with_recorded_factors(load_topology(call_of(context))[0])
+    folder = StateFolder(locate_lab(call_of(context)))
     if settings(context).topology is None and folder.exists and folder.profile_was is None:
         sys.stderr.write(
             f"tuchanka: warning: {folder.path}: an earlier version made the lab, maybe with other timeouts than "
@@ -133,7 +135,7 @@ def add_to(app: typer.Typer) -> None:
 
 def doctor(context: typer.Context) -> None:
     """Show what this host lacks, and the command that installs it."""
-    checks = examine(read_topology(context)[0].provider)
+    checks = examine(load_topology(call_of(context))[0].provider)
     if settings(context).json:
         show_json(doctor_console.as_json(checks))
     else:
@@ -161,7 +163,7 @@ def topology(
         raise InputError("--ssh-config needs --from", hint="add --from HOST")
     if diff and host is not None:
         raise InputError("--diff can't be used with --from", hint="'tuchanka plan' shows what differs")
-    read, text = read_topology(context) if host is None else _download(context, host, ssh_config)
+    read, text = load_topology(call_of(context)) if host is None else _download(context, host, ssh_config)
     if diff:
         _differ(context, read)
         return
@@ -186,7 +188,7 @@ def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tup
         raise InputError(f"{host!r} is no host", hint="pass NAME or USER@NAME; a port belongs in ~/.ssh/config")
     config = str(ssh_config.absolute()) if ssh_config else None
     if settings(context).topology is not None:
-        ssh = read_topology(context)[0].ssh
+        ssh = load_topology(call_of(context))[0].ssh
         host, config = ssh.hosts.get(host, host), config or ssh.config
     text = run(download_topology(host, config))
     return parse(text, host, Path(), existing=True), text
@@ -194,7 +196,7 @@ def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tup
 
 def _differ(context: typer.Context, read: Topology) -> None:
     """Print a line for every key that differs from the lab's copy; exit status 1 if one does."""
-    lines = differences(built_from(StateFolder(lab_path(context))), read)
+    lines = differences(load_applied(StateFolder(locate_lab(call_of(context)))), read)
     if settings(context).json:
         show_json(lines)
     else:
@@ -218,7 +220,7 @@ def check(
     if form != "text":
         _check_for(context, form, offline=offline)
         return
-    read, _ = read_topology(context)
+    read, _ = load_topology(call_of(context))
     findings = _findings(context, read, offline=offline)
     errors = [finding for finding in findings if finding.severity == "error"]
     if settings(context).json:
@@ -235,14 +237,14 @@ def check(
 def _findings(context: typer.Context, read: Topology, *, offline: bool) -> tuple[Finding, ...]:
     """Return those of the file, and of its servers."""
     if not offline:
-        borrow_files(context)
-    return (*refuse.findings(read), *(run(survey.findings(read)) if read.adopted and not offline else ()))
+        borrow_files(call_of(context))
+    return (*check_topology(read), *(run(survey.findings(read)) if read.adopted and not offline else ()))
 
 
 def _check_for(context: typer.Context, form: Literal["github", "sarif"], *, offline: bool) -> None:
     """Print the findings for a program; a file without a meaning is one, too."""
     try:
-        read, text = read_topology(context)
+        read, text = load_topology(call_of(context))
         findings = _findings(context, read, offline=offline)
     except TopologyError as error:
         text = settings(context).text or ""
@@ -258,7 +260,7 @@ def _check_for(context: typer.Context, form: Literal["github", "sarif"], *, offl
 
 def render(context: typer.Context, folder: Annotated[Path, typer.Argument(help="A new or empty folder.")]) -> None:
     """Write every file of every node, and the pcs scripts, below a folder; secrets are not among them."""
-    read, _ = read_topology(context)
+    read, _ = load_topology(call_of(context))
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         raise InputError("is not an empty folder", where=str(folder), hint="name a new one")
     files = tree(read)

@@ -8,6 +8,8 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
+from tuchanka.api.opening import open_as_deployed
+from tuchanka.api.running import run
 from tuchanka.cluster.contract.stack import primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import DeploymentError
@@ -15,7 +17,7 @@ from tuchanka.postgres.jobs import JobStatus
 from tuchanka.postgres.jobs import jobs as look
 from tuchanka.services.extensions import CRON
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.ui.cli.context import open_made, run, tell
+from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
 from tuchanka.waiting import apart
@@ -31,7 +33,7 @@ def jobs(
     instance: Annotated[str | None, typer.Argument(help="An instance.", show_default="all with pg_cron")] = None,
 ) -> None:
     """Show the jobs of the last 24 hours; exit status 1 if one failed, or was due and did not run."""
-    deployment = open_made(context)
+    deployment = open_as_deployed(call_of(context))
     chosen = _chosen(deployment, instance)
 
     async def one(cluster: Cluster, kept: Instance) -> tuple[JobStatus, ...]:

@@ -1,50 +1,36 @@
 """Commands that make, keep and take away machines."""
 
 import os
-from collections.abc import Callable, Coroutine
-from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 import typer
 
+from tuchanka.api.labs import bring_up_clusters, build_lab, destroy_lab
+from tuchanka.api.opening import (
+    load_topology,
+    locate_lab,
+    lock_lab,
+    open_lab,
+)
+from tuchanka.api.running import run
 from tuchanka.cluster.contract.blueprint import watchdog_s, with_topology
-from tuchanka.cluster.deployment.folder import STAGES, StateFolder, recall_topology, topology_at
+from tuchanka.cluster.deployment.folder import STAGES, recall_topology, topology_at
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeploymentError, HostError, InputError
 from tuchanka.machines.base import Machine
-from tuchanka.machines.doctor import require_host
 from tuchanka.machines.providers import images, registry
-from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.manage.apply import changes
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.moves import record
 from tuchanka.manage.operations import power
-from tuchanka.manage.operations.up import bring_up
-from tuchanka.manage.operations.up import up as clusters_up
-from tuchanka.topology.types import Cluster
-from tuchanka.trials.faults.injection import heal_all, heal_injected
+from tuchanka.trials.faults.injection import heal_all
 from tuchanka.trials.faults.marks import forget
-from tuchanka.ui.cli.context import (
-    Clusters,
-    Targets,
-    choose,
-    held_deployment,
-    held_lab,
-    is_built_from,
-    lab_path,
-    lab_paths,
-    need_root,
-    open_lab,
-    read_topology,
-    refuse_servers,
-    run,
-)
+from tuchanka.ui.cli.context import Clusters, Targets, call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
-from tuchanka.ui.cli.refuse import refuse_errors
 
 Yes = Annotated[bool, typer.Option("--yes", help="Don't ask.")]
 
@@ -55,21 +41,6 @@ def add_to(app: typer.Typer) -> None:
         app.command()(command)
     for name, command in (("power-on", power_on), ("shut-down", shut_down), ("power-off", power_off)):
         app.command(name)(command)
-
-
-def _do(
-    context: typer.Context,
-    names: list[str] | None,
-    stages: Callable[[Lab, tuple[Cluster, ...], Progress], Coroutine[Any, Any, None]],
-) -> None:
-    """Do the stages on clusters, whose names are looked up before anything is made."""
-    topology, _ = read_topology(context)
-    refuse_servers(settings(context), topology)
-    chosen = choose(topology, names)
-    refuse_errors(topology, existing=is_built_from(context, topology))
-    require_host(topology.provider, state=lab_path(context))
-    with held_lab(context, make=True) as lab, TerminalProgress() as progress:
-        run(stages(lab, chosen, progress))
 
 
 def up(
@@ -83,13 +54,11 @@ def up(
     ] = None,
 ) -> None:
     """Bring clusters up to healthy, from wherever they are: [bold]tuchanka up tuchanka2[/]."""
-    if read_topology(context)[0].on_servers and not until:
-        with held_deployment(context) as servers, TerminalProgress() as progress:
-            for cluster in choose(servers.topology, clusters):
-                run(bring_up(servers, cluster, progress))
-        return
     stages = {"create": pipeline.create, "install": pipeline.install, "setup": pipeline.setup}
-    _do(context, clusters, stages[until] if until else partial(clusters_up, heal=heal_injected))
+    if until:
+        build_lab(call_of(context), clusters, stages[until])
+    else:
+        bring_up_clusters(call_of(context), clusters)
 
 
 def image(
@@ -103,10 +72,10 @@ def image(
     if (file is None) != (do == "build"):
         hint = "name the file to write or to read" if file is None else "'tuchanka image' alone builds it"
         raise InputError(f"'image {do}' takes {'a file' if file is None else 'no file'}", hint=hint)
-    topology, _ = read_topology(context)
+    topology, _ = load_topology(call_of(context))
     if do != "build" and os.geteuid() != 0:
         raise HostError("only root can read and make all that is in an image", hint="run it with sudo")
-    provider = registry.make(lab_path(context), topology, watchdog_s=watchdog_s(topology))
+    provider = registry.make(locate_lab(call_of(context)), topology, watchdog_s=watchdog_s(topology))
     if do == "load" and file is not None:
         run(images.look_into(provider.recipes, file))
     with TerminalProgress() as progress, progress.step("image" if file is None else do) as note:
@@ -125,22 +94,22 @@ def image(
 
 def create(context: typer.Context, clusters: Clusters = None) -> None:
     """Do the stages up to [bold]create[/]: machines with a name, a network and SSH."""
-    _do(context, clusters, pipeline.create)
+    build_lab(call_of(context), clusters, pipeline.create)
 
 
 def install(context: typer.Context, clusters: Clusters = None) -> None:
     """Do the stages up to [bold]install[/]: every package and file in its place."""
-    _do(context, clusters, pipeline.install)
+    build_lab(call_of(context), clusters, pipeline.install)
 
 
 def setup(context: typer.Context, clusters: Clusters = None) -> None:
     """Do the stages up to [bold]setup[/]: clusters that only have to be started."""
-    _do(context, clusters, pipeline.setup)
+    build_lab(call_of(context), clusters, pipeline.setup)
 
 
 def snapshots(context: typer.Context) -> None:
     """List the snapshots of every machine, oldest first."""
-    with held_lab(context) as lab:
+    with lock_lab(call_of(context)) as lab:
         found = {name: list(lab.machine(name).snapshots()) for name in (m.name for m in lab.topology.machines)}
     if settings(context).json:
         show_json(found)
@@ -157,7 +126,7 @@ def snapshot(
     """Take a snapshot of all machines: they are shut down, saved, and brought back to the same state."""
     if not name.replace("-", "").replace("_", "").isalnum() or len(name) > 40:
         raise InputError(f"{name!r} is no name for a snapshot", hint="use letters, digits, - and _, 40 at most")
-    with held_lab(context) as lab, TerminalProgress() as progress:
+    with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
         run((pipeline.snapshot_running if as_it_runs else pipeline.take_snapshot)(lab, name, progress))
 
 
@@ -170,7 +139,7 @@ def rollback(
 
     Those that were kept running go on from there.
     """
-    with held_lab(context) as lab:
+    with lock_lab(call_of(context)) as lab:
         then, newer = _lab_at(lab, name)
         targets = pipeline.rollback_targets(then, name)
         for cluster in pipeline.made_later(lab, name):
@@ -181,7 +150,7 @@ def rollback(
             changed = recall_topology(lab.folder, name, then.snapshots())
             run(pipeline.roll_back(lab, dict.fromkeys(newer), progress))
             changes.drop_notes(lab.path)
-            run(_go_on(open_lab(context) if changed else lab, targets, progress))
+            run(_go_on(open_lab(call_of(context)) if changed else lab, targets, progress))
 
 
 def _lab_at(lab: Lab, snapshot: str) -> tuple[Lab, list[str]]:
@@ -216,24 +185,11 @@ def destroy(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")] = False,
 ) -> None:
     """Delete the lab: its machines, network, processes and folder. Images and reports stay."""
-    known_as = lab_paths(context)
-    folder = StateFolder(known_as[0].resolve())
-    need_root(folder.provider if folder.exists else read_topology(context)[0].provider, "destroying a lab")
-    folder.must_be_a_lab()
-    if not folder.path.exists() and not any(LabPaths(path).run.exists() for path in known_as):
-        show(f"there is no lab in {folder.path}")
-        return
-    provider = registry.kind(folder.provider)
-    if dry_run:
-        for trace in (*(trace for path in known_as for trace in provider.traces(path)), str(folder.path)):
-            show(f"would take away {trace}")
-        return
-    if folder.exists:
-        sure(f"destroy the lab in {folder.path} with all its data", yes=yes)
-    with folder.locked("destroy"), TerminalProgress() as progress, progress.step("destroy", folder.path.name):
-        for path in known_as:
-            run(provider.destroy(path))
-        folder.remove()
+    path, traces = destroy_lab(call_of(context, yes=yes), dry_run=dry_run)
+    if traces is None:
+        show(f"there is no lab in {path}")
+    for trace in traces or ():
+        show(f"would take away {trace}")
 
 
 def _machines(lab: Lab, names: list[str] | None) -> tuple[Machine, ...]:
@@ -251,7 +207,7 @@ def _machines(lab: Lab, names: list[str] | None) -> tuple[Machine, ...]:
 
 def power_on(context: typer.Context, targets: Targets = None) -> None:
     """Switch machines on; their clusters stay stopped."""
-    with held_lab(context) as lab, TerminalProgress() as progress:
+    with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
         run(power.power_on(lab, _machines(lab, targets), progress))
         _say_power(context, lab, targets)
 
@@ -268,13 +224,13 @@ def _say_power(context: typer.Context, lab: Lab, names: list[str] | None) -> Non
 
 def shut_down(context: typer.Context, targets: Targets = None) -> None:
     """Shut machines down cleanly: first the cluster on them, then the systems."""
-    with held_lab(context) as lab, TerminalProgress() as progress:
+    with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
         run(power.shut_down(lab, _machines(lab, targets), progress))
         _say_power(context, lab, targets)
 
 
 def power_off(context: typer.Context, targets: Targets = None) -> None:
     """Cut the power of machines, without a clean shutdown."""
-    with held_lab(context) as lab, TerminalProgress() as progress:
+    with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
         run(power.power_off(_machines(lab, targets), progress))
         _say_power(context, lab, targets)

@@ -19,8 +19,6 @@ from tuchanka.errors import HostError, InputError, TuchankaError
 from tuchanka.ui.cli.options import Globals, settings, worded
 
 HELP = ["--help", "-h"]
-# Of commands that are about no lab.
-USERS_LOGS = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "tuchanka" / "command-logs"
 
 # As in docs/reference/commands.md: heading → module → the commands that it adds.
 COMMANDS: Mapping[str, Mapping[str, str]] = {
@@ -144,6 +142,8 @@ You want one (on this machine, as containers):
 # Clearer words for what there is.
 WORDS: Mapping[tuple[str, ...], tuple[str, ...]] = {
     ("rejoin",): ("restore",),
+    ("purge",): ("forget",),
+    ("pause-test",): ("patience",),
     ("start",): ("cluster", "start"),
     ("stop",): ("cluster", "stop"),
     ("power", "on"): ("power-on",),
@@ -165,7 +165,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     if not arguments:
         sys.stdout.write(BEGIN)
         return InputError.exit_status
-    with logbook.keeping(_command_of(arguments), USERS_LOGS):
+    with logbook.keeping(_command_of(arguments), logbook.USERS_LOGS):
         return _outcome(arguments)
 
 
@@ -207,7 +207,7 @@ def _run_command(arguments: list[str], ours: Globals) -> int:
     gc.freeze()  # see ``entry``
     gc.enable()
     try:
-        with command.make_context("tuchanka", arguments, obj=ours) as context:
+        with ours.resources, command.make_context("tuchanka", arguments, obj=ours) as context:
             command.invoke(context)
     except Exit as end:
         return end.exit_code

@@ -7,13 +7,13 @@ import shutil
 import signal
 import sys
 import uuid
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from tuchanka.api.measuring import record_session
 from tuchanka.errors import InputError
 from tuchanka.measure.client.identity import About
 from tuchanka.measure.client.target import Target
@@ -23,8 +23,6 @@ from tuchanka.measure.heartbeat.serve import Lines
 from tuchanka.measure.session import words
 from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.session import MeasureOptions, Session
-from tuchanka.measure.transactions.beside import FILE as FILE_OF_WORK
-from tuchanka.measure.transactions.beside import Beside
 from tuchanka.measure.transactions.clients import Work
 from tuchanka.measure.transactions.work import wanted_by
 from tuchanka.trials.campaign.history import History
@@ -230,7 +228,7 @@ def as_node(text: str) -> tuple[str, Target]:
 
 async def _measure(session: Session, rounds: Rounds, about: About, work: Work | None, folder: Path) -> None:
     """Measure until it is over, or somebody ends it; undo what was done, and leave nothing in the database."""
-    loop, options = asyncio.get_running_loop(), session.options
+    loop = asyncio.get_running_loop()
 
     def end() -> None:
         if session.stop.is_set():
@@ -242,72 +240,7 @@ async def _measure(session: Session, rounds: Rounds, about: About, work: Work | 
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(number, end)
-    if not options.read_only:
-        await session.visit.make(about.user)
-        table = session.visit.table
-        session.screen.say(words.measures(options.rate, table.name, about, own=table.own))
-    clearing = asyncio.create_task(_clear(session))
-    try:
-        async with _transacting(session, work, folder):
-            working = asyncio.create_task(rounds.run()) if options.command else None
-            try:
-                await session.measure(about)
-            finally:
-                session.stop.set()
-                if working:
-                    await working
-    finally:
-        clearing.cancel()
-        await _leave(session, rounds)
-    for line in words.summary(
-        session.commits,
-        session.over,
-        session.reads,
-        still_away=session.outages.since is not None,
-        counted=session.counted,
-        wrote=not options.read_only,
-    ):
-        session.screen.say(line)
-    if not (options.reconnect or options.read_only or session.over or session.outages.since):
-        session.screen.say(words.STANDING)
-
-
-async def _leave(session: Session, rounds: Rounds) -> None:
-    """Count once more, and leave nothing in the database, nor what ``--run`` did."""
-    if not session.trials.number:  # the transactions could not begin, so nothing was measured
-        await session.visit.leave(LAST_LINES_S)
-        await session.visit.close()
-        return
-    gone = await session.finish()
-    await rounds.take_back()
-    if not gone:
-        session.screen.say(words.still_there(session.visit.table, session.options.target.shown))
-
-
-@asynccontextmanager
-async def _transacting(session: Session, work: Work | None, folder: Path) -> AsyncIterator[None]:
-    """Have transactions run beside the beats, if any are wanted, and say what they have shown."""
-    if work is None:
-        yield
-        return
-    run, visit = session.options.run, session.visit
-    beside = Beside(work, folder / FILE_OF_WORK, visit.table.schema, run, visit.table.owner)
-    try:
-        await beside.begin()
-        yield
-        session.screen.show("reading what the transactions left, and judging them")
-    finally:
-        if not await beside.end(session.hurry):
-            session.screen.say(words.work_still_there(beside.names, session.options.target.shown))
-        for found in beside.judge(session.trials.number, session.options.name):
-            session.judged(found)
-
-
-async def _clear(session: Session) -> None:
-    """Remove what killed measurements of this machine left."""
-    removed, _ = await session.visit.clear() if not session.options.read_only else ([], [])
-    for name in removed:
-        session.screen.say(f"{name}: left by a measurement that was killed, and removed now")
+    await record_session(session, rounds, about, work, folder)
 
 
 async def _clean(options: MeasureOptions, screen: Terminal) -> None:

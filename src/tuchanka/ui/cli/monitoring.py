@@ -12,6 +12,9 @@ from prometheus_client import generate_latest
 from rich.table import Table
 from rich.text import Text
 
+from tuchanka.api.opening import open_as_described, select_clusters
+from tuchanka.api.running import run
+from tuchanka.api.watching import ClusterWatch, omit_uncreated
 from tuchanka.cluster.alarms import Figure, figures_of, judged
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.monitoring.dashboard import dashboard
@@ -23,10 +26,9 @@ from tuchanka.postgres.psql import NOT_CONNECTED
 from tuchanka.services.extensions import CRON
 from tuchanka.services.zabbix.service import template
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.ui.cli.context import Clusters, choose, open_deployment, run
+from tuchanka.ui.cli.context import Clusters, call_of
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show, show_json
-from tuchanka.ui.cli.status import ClusterWatch, made_clusters
 from tuchanka.waiting import together
 
 JOBS_S = 3.0
@@ -40,12 +42,12 @@ def add_to(app: typer.Typer) -> None:
 
 
 def _watch(context: typer.Context, clusters: list[str] | None) -> ClusterWatch:
-    deployment = open_deployment(context)
+    deployment = open_as_described(call_of(context))
     return ClusterWatch(
         deployment,
-        choose(deployment.topology, clusters)
+        select_clusters(deployment.topology, clusters)
         if clusters
-        else made_clusters(deployment, deployment.topology.clusters),
+        else omit_uncreated(deployment, deployment.topology.clusters),
     )
 
 

@@ -9,6 +9,8 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
+from tuchanka.api.opening import load_topology, locate_lab, lock_deployment, open_as_deployed
+from tuchanka.api.running import run
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import DeploymentBusy
@@ -21,7 +23,7 @@ from tuchanka.manage.moves.side import PATIENCE_S
 from tuchanka.manage.operations import move as moving
 from tuchanka.sizes import size
 from tuchanka.topology.remarks import counted
-from tuchanka.ui.cli.context import held_deployment, lab_path, open_made, read_topology, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
@@ -51,7 +53,7 @@ def move_plan(
     context: typer.Context, what: What, to: Annotated[str, typer.Option(help="The instance that gets it.")]
 ) -> None:
     """Show what a move does, and what stands in its way: [bold]tuchanka move plan krogan2.shop --to krogan4[/]."""
-    deployment = open_made(context)
+    deployment = open_as_deployed(call_of(context))
     asked = run(find_request(deployment, what, to))
     points = run(examine(asked))
     if settings(context).json:
@@ -85,12 +87,12 @@ def _held_in_turn(context: typer.Context) -> Iterator[Deployment]:
     with ExitStack() as stack:
         while True:
             try:
-                held = stack.enter_context(held_deployment(context))
+                held = stack.enter_context(lock_deployment(call_of(context)))
                 break
             except DeploymentBusy as busy:
-                if COPYING not in busy.what or read_topology(context)[0].on_servers:
+                if COPYING not in busy.what or load_topology(call_of(context))[0].on_servers:
                     raise
-                free = truth(StateFolder(lab_path(context)).free)
+                free = truth(StateFolder(locate_lab(call_of(context))).free)
                 with TerminalProgress() as progress, progress.step("wait", busy.what):
                     run(wait_until(free, deadline_s=PATIENCE_S, interval_s=1.0, what="the end of another copy"))
         yield held
@@ -99,7 +101,7 @@ def _held_in_turn(context: typer.Context) -> Iterator[Deployment]:
 @move_app.command("status")
 def move_status(context: typer.Context) -> None:
     """Show the moves that are under way; exit status 1 if a copy has to start again."""
-    deployment = open_made(context)
+    deployment = open_as_deployed(call_of(context))
     seen = [run(engine.standing(deployment, move)) for move in record.read_all(deployment.path)]
     if settings(context).json:
         show_json([asdict(standing) for standing in seen])
@@ -153,7 +155,7 @@ def move_back(context: typer.Context, what: What, budget: Budget = 2.0) -> None:
 
 
 def _hand(context: typer.Context, what: str, budget: float, *, back: bool, take_vip: bool = False) -> None:
-    with held_deployment(context) as deployment, TerminalProgress() as progress:
+    with lock_deployment(call_of(context)) as deployment, TerminalProgress() as progress:
         done = run(moving.cut_over(deployment, what, budget, progress, back=back, take_vip=take_vip))
     if done.handed is None:
         _print(context, done.move, f"{what}: nothing to do, {done.move.serving} serves")
@@ -187,7 +189,7 @@ def show_comparison(rows: int, differences: Sequence[Difference]) -> None:
 @move_app.command("finish")
 def move_finish(context: typer.Context, what: What, yes: Yes = False) -> None:
     """End the move, and remove the copy that does not serve: [bold]tuchanka move finish krogan2.shop[/]."""
-    with held_deployment(context) as held, TerminalProgress() as progress:
+    with lock_deployment(call_of(context)) as held, TerminalProgress() as progress:
         deployment, move = run(moving.settle(held, record.find(held.path, what), progress))
         sure(f"remove {', '.join(move.databases)} from {move.following}; {move.serving} serves on", yes=yes)
         run(moving.finish(deployment, move, progress))

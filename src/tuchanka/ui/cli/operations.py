@@ -5,11 +5,13 @@ from typing import Annotated, Literal
 
 import typer
 
-from tuchanka.manage.operations.outage import Gap
+from tuchanka.api.opening import lock_deployment
+from tuchanka.api.operating import switch_primary
+from tuchanka.api.running import run
+from tuchanka.cluster.contract.stack import Switch
+from tuchanka.manage.operations.outage import Gap, Watched
 from tuchanka.manage.operations.standby import put_in_standby, set_maintenance, take_out_of_standby
-from tuchanka.manage.operations.switchover import switch_over
-from tuchanka.manage.operations.up import wait_healthy
-from tuchanka.ui.cli.context import held_deployment, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
@@ -29,10 +31,8 @@ def switchover(
     to: Annotated[str | None, typer.Option(help="The new primary's node.", show_default="the best standby")] = None,
 ) -> None:
     """Move an instance's primary to a standby and measure the write outage: [bold]tuchanka switchover krogan2[/]."""
-    with held_deployment(context) as deployment:
-        cluster = deployment.topology.cluster_with_instance(instance)
-        with TerminalProgress() as progress:
-            done = run(switch_over(deployment, cluster, cluster.instance(instance), progress, to=to))
+
+    def report(done: Watched[Switch]) -> None:
         switch, gap = done.result, done.gap
         if settings(context).json:
             show_json(
@@ -48,12 +48,10 @@ def switchover(
             show(f"{instance}: nothing to do, {switch.target} is the primary")
         else:
             show(f"{instance}: {switch.source} → {switch.target}, {words(gap) if gap else 'not measured'}")
-        # What was measured is told before, for the old primary may not come back.
-        with TerminalProgress() as progress:
-            run(wait_healthy(deployment, cluster, progress))
-        # The service came back, or this would not be reached; what is lost, is a finding.
-        if gap is not None and gap.lost:
-            raise typer.Exit(1)
+
+    gap = switch_primary(call_of(context), instance, to, report).gap
+    if gap is not None and gap.lost:
+        raise typer.Exit(1)
 
 
 def words(gap: Gap) -> str:
@@ -67,7 +65,7 @@ def words(gap: Gap) -> str:
 
 def standby(context: typer.Context, node: Node) -> None:
     """Move everything off a node, and wait until that is done: [bold]tuchanka standby tuchanka2a[/]."""
-    with held_deployment(context) as deployment:
+    with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_of(node)
         with TerminalProgress() as progress:
             state = run(put_in_standby(deployment, cluster, node, progress))
@@ -81,7 +79,7 @@ def standby(context: typer.Context, node: Node) -> None:
 
 def unstandby(context: typer.Context, node: Node) -> None:
     """End a node's standby, and wait until it is back: [bold]tuchanka unstandby tuchanka2a[/]."""
-    with held_deployment(context) as deployment:
+    with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_of(node)
         with TerminalProgress() as progress:
             state = run(take_out_of_standby(deployment, cluster, node, progress))
@@ -103,7 +101,7 @@ def maintenance(
     cluster: Annotated[str, typer.Argument(help="A cluster.")],
 ) -> None:
     """Switch a cluster's maintenance mode on or off: [bold]tuchanka maintenance on tuchanka2[/]."""
-    with held_deployment(context) as deployment:
+    with lock_deployment(call_of(context)) as deployment:
         chosen = deployment.topology.cluster(cluster)
         with TerminalProgress() as progress:
             run(set_maintenance(deployment, chosen, mode, progress))

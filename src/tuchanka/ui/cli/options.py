@@ -9,6 +9,7 @@ from pathlib import Path
 
 import typer
 
+from tuchanka.api.call import Call, by_hand
 from tuchanka.errors import InputError
 
 # In the installed package, or in the checkout.
@@ -18,27 +19,11 @@ UNITS = {"h": 3600, "m": 60, "s": 1, "": 1}
 
 
 @dataclass
-class Globals:
-    """The program's own options, and whether a warning about the lab's topology has been printed.
+class Globals(Call):
+    """The call of a command, with the options that precede the command's name."""
 
-    ``text`` is that of the topology file, once it was read: a pipe gives it only once.
-    """
-
-    lab: Path | None = None
-    topology: Path | None = None
     json: bool = False
-    warned: bool = False
-    text: str | None = None
-    command: str = ""
-    adopted: bool = False
-    without_majority: bool = False
-
-    @property
-    def topology_folder(self) -> Path | None:
-        """Where relative paths in the topology file begin; for what comes through a pipe of the shell's, here."""
-        if self.topology is None:
-            return None
-        return Path() if self.topology.is_relative_to("/dev") else self.topology.parent
+    ends_process: bool = True
 
 
 def called() -> str:
@@ -55,17 +40,6 @@ def lab_options(ours: Globals) -> str:
     """Return the program's own options that a command needs to be about the same lab, with a space before each."""
     named = (("--lab", ours.lab), ("--topology", ours.topology))
     return "".join(f" {name} {shlex.quote(str(value))}" for name, value in named if value is not None)
-
-
-def by_hand(text: str) -> str:
-    """Return a text as it holds for an adopted cluster, where no command of ours repairs anything."""
-    text = re.sub(r"'tuchanka logs [^']+'", "its journal", text)
-    text = re.sub(r"^a server that failed is tried again[^;]*; ", "", text)  # by a lab's failure-timeout
-    return re.sub(
-        r"'tuchanka (?:restore|up|unstandby|maintenance|switchover|fence)\b[^']*'[^;\n]*",
-        "put that right by hand",
-        text,
-    )
 
 
 def worded(ours: Globals, text: str) -> str:

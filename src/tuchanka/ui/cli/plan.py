@@ -7,31 +7,19 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
-from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.errors import DeploymentError
-from tuchanka.manage.apply import words
-from tuchanka.manage.apply.adopted import plan_adopted
-from tuchanka.manage.apply.changes import read_changes, successor, unfinished_topologies
-from tuchanka.manage.apply.model import Plan
-from tuchanka.manage.apply.steps import Step, decide
-from tuchanka.manage.apply.watchdogs import survey
-from tuchanka.topology.differ import differences
-from tuchanka.topology.types import Topology
-from tuchanka.ui.cli.context import (
-    borrow_files,
-    built_from,
-    lab_path,
-    need_root,
-    open_deployment,
-    open_lab,
+from tuchanka.api.opening import (
+    load_topology,
+    locate_lab,
     open_servers,
-    read_topology,
-    run,
 )
+from tuchanka.api.planning import Proposal, plan_changes
+from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.manage.apply import words
+from tuchanka.manage.apply.changes import read_changes
+from tuchanka.manage.apply.model import Difference
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show, show_json
-from tuchanka.ui.cli.progress import TerminalProgress
-from tuchanka.ui.cli.refuse import refuse_errors
 
 STYLES = {"    ---": "dim", "    +++": "dim", "    @@": "dim", "    -": "red", "    +": "green", " ": "", "": "bold"}
 """By the beginning of a line."""
@@ -53,63 +41,26 @@ def plan(
     if log:
         _show_log(context)
         return
-    topology, _ = read_topology(context)
-    if topology.adopted:
-        with TerminalProgress() as progress, progress.step("compare", topology.name):
-            found = run(plan_adopted(open_deployment(context)))
-        _report(context, found, topology, (), "")
-        return
-    turn_to_deployment(context, topology)
-    lab = open_servers(context) if topology.on_servers else open_lab(context)
-    with TerminalProgress() as progress, progress.step("compare", topology.name):
-        surveyed = run(survey(lab, successor(lab, topology)))
-    topology, found = surveyed.topology, surveyed.plan
-    steps: tuple[Step, ...] = ()
-    try:
-        steps, refusal = decide(found, lab.topology, topology, unfinished_topologies(lab), prune=True).steps, ""
-    except DeploymentError as error:
-        refusal = str(error)
-    _report(context, found, topology, steps, refusal)
-
-
-def _report(context: typer.Context, found: Plan, topology: Topology, steps: tuple[Step, ...], refusal: str) -> None:
+    proposal = plan_changes(call_of(context))
+    found = proposal.plan
     if settings(context).json:
-        show_json(plan_data(found, steps, topology) | {"refusal": refusal or None})
+        show_json(plan_data(proposal) | {"refusal": proposal.refusal or None})
     else:
-        show_plan(found, steps, topology)
-        if refusal and not found.obstacles:
-            show(Text(worded(settings(context), f"apply would refuse: {refusal}")))
+        show_plan(proposal)
+        if proposal.refusal and not found.obstacles:
+            show(Text(worded(settings(context), f"apply would refuse: {proposal.refusal}")))
     if not found.empty:
         raise typer.Exit(1)
     if found.silent or found.unseen:
         raise typer.Exit(3)
 
 
-def turn_to_deployment(context: typer.Context, topology: Topology) -> None:
-    """Go on as without ``--topology``: the lab opens as it was last applied, also for commands that hints suggest.
-
-    Raises:
-        DeploymentError: there is no lab.
-        TopologyError: the topology is a new one, and ``check`` finds an error.
-    """
-    if topology.on_servers:  # the file is the only way to them
-        borrow_files(context)
-        refuse_errors(topology, existing=False)
-        return
-    ours, path = settings(context), lab_path(context)
-    need_root(topology.provider, "touching a lab's machines")
-    if differences(built_from(StateFolder(path)), topology):
-        refuse_errors(topology, existing=False)
-    if ours.topology is not None:
-        ours.lab, ours.topology, ours.text = path, None, None
-
-
-def plan_data(found: Plan, steps: tuple[Step, ...], topology: Topology) -> dict[str, Any]:
+def plan_data(proposal: Proposal) -> dict[str, Any]:
     """Return a plan as JSON has it."""
-    shown = ("where", "kind", "subject", "instance", "origin", "consequence", "lines")
+    found, steps, topology = proposal.plan, proposal.steps, proposal.topology
     return {
         "topology": found.keys,
-        "differences": [{key: getattr(difference, key) for key in shown} for difference in found.differences],
+        "differences": differences_data(found.differences),
         "bare": found.bare,
         "obstacles": [asdict(obstacle) for obstacle in found.obstacles],
         "warnings": [asdict(warning) for warning in found.warnings],
@@ -118,28 +69,31 @@ def plan_data(found: Plan, steps: tuple[Step, ...], topology: Topology) -> dict[
             {"cluster": cluster, "title": migration.title, "consequence": migration.consequence}
             for cluster, migration in found.migrations
         ],
-        "not_compared": _not_compared(found),
+        "not_compared": proposal.list_uncompared(),
         "steps": [words.step_line(step, topology) for step in steps],
         "writes": words.outages(found, steps, topology),
     }
 
 
-def show_plan(found: Plan, steps: tuple[Step, ...], topology: Topology) -> None:
+def differences_data(differences: Iterable[Difference]) -> list[dict[str, Any]]:
+    """Return differences for JSON output."""
+    shown = ("where", "kind", "subject", "instance", "origin", "consequence", "lines")
+    return [{key: getattr(difference, key) for key in shown} for difference in differences]
+
+
+def show_plan(proposal: Proposal) -> None:
     """Print the differences, the steps, and what clients would notice."""
+    found, steps, topology = proposal.plan, proposal.steps, proposal.topology
     _show_lines(words.plan_lines(found, topology))
     if steps:
         numbered = (f"  {number}. {words.step_line(step, topology)}" for number, step in enumerate(steps, 1))
         _show_lines(("steps of apply", *numbered, ""))
-    for line in _not_compared(found):
+    for line in proposal.list_uncompared():
         show(Text(f"not compared: {line}", "yellow"))
     for cluster, outage in words.outages(found, steps, topology).items():
         show(f"{cluster}: {outage}")
     if found.empty and not steps:
-        show("nothing differs" + (" in what was compared" if _not_compared(found) else ""))
-
-
-def _not_compared(found: Plan) -> list[str]:
-    return [*(f"{machine}: {why}" for machine, why in found.silent.items()), *(what for _, what in found.unseen)]
+        show("nothing differs" + (" in what was compared" if proposal.list_uncompared() else ""))
 
 
 def _show_lines(lines: Iterable[str]) -> None:
@@ -148,11 +102,11 @@ def _show_lines(lines: Iterable[str]) -> None:
 
 
 def _show_log(context: typer.Context) -> None:
-    changes, (topology, _) = [], read_topology(context)
+    changes, (topology, _) = [], load_topology(call_of(context))
     if topology.on_servers:
-        changes = [] if topology.adopted else read_changes(open_servers(context).path)
+        changes = [] if topology.adopted else read_changes(open_servers(call_of(context)).path)
     else:
-        folder = StateFolder(lab_path(context))
+        folder = StateFolder(locate_lab(call_of(context)))
         folder.read_marker()
         changes = read_changes(folder.path)
     if settings(context).json:

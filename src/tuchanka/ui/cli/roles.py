@@ -5,6 +5,8 @@ from typing import Annotated
 
 import typer
 
+from tuchanka.api.opening import open_as_deployed
+from tuchanka.api.running import run
 from tuchanka.cluster.contract.stack import primary_node
 from tuchanka.cluster.deployment import secrets
 from tuchanka.errors import DeploymentError, InputError
@@ -12,7 +14,7 @@ from tuchanka.files import write_atomically
 from tuchanka.postgres.accounts.sync import DRY_RUN, YES
 from tuchanka.services.accounts.names import ROLES_PROGRAM
 from tuchanka.topology.values import ROLE
-from tuchanka.ui.cli.context import open_made, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
 
@@ -34,7 +36,7 @@ def sync(
     yes: Annotated[bool, typer.Option("--yes", help="Go on even if many people lose their login at once.")] = False,
 ) -> None:
     """Synchronise an instance's roles with the directory: [bold]tuchanka roles sync krogan2 --dry-run[/]."""
-    deployment = open_made(context)
+    deployment = open_as_deployed(call_of(context))
     cluster = deployment.topology.cluster_with_instance(instance)
     if not deployment.topology.accounts.directory:
         raise DeploymentError(
@@ -69,7 +71,7 @@ def certificate(
     """Write the certificate and the key with which a service logs in: [bold]tuchanka roles certificate app[/]."""
     if not ROLE.fullmatch(role):
         raise InputError("isn't a role", where=repr(role), hint="write lower-case letters, digits and underscores")
-    deployment = open_made(context)
+    deployment = open_as_deployed(call_of(context))
     made, key = secrets.role_certificate(deployment.folder, deployment.topology, role)
     try:
         write_atomically(into / f"{role}.key", key, mode=0o600)

@@ -3,22 +3,26 @@
 import asyncio
 import os
 from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from tuchanka.api.call import by_hand
+from tuchanka.api.opening import load_topology, locate_lab, open_as_described, open_lab, select_clusters
+from tuchanka.api.watching import omit_uncreated
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import HostError, InputError
 from tuchanka.machines.providers import registry
 from tuchanka.topology.types import Cluster
-from tuchanka.ui.cli.context import Clusters, choose, lab_path, open_deployment, open_lab, read_topology
+from tuchanka.ui.cli.context import Clusters, call_of
 from tuchanka.ui.cli.monitoring import stuck_jobs
-from tuchanka.ui.cli.options import by_hand, settings, worded
+from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show_json
-from tuchanka.ui.cli.status import made_clusters
 from tuchanka.ui.serve.access import read_place
 from tuchanka.waiting import PACE
 
@@ -85,15 +89,15 @@ def serve(
 
 def _deployment(context: typer.Context, names: list[str] | None) -> tuple[StateFolder, Callable[[], Opened]]:
     """Return the state folder, and what opens the deployment; a lab need not be there yet."""
-    topology, _ = read_topology(context)
-    chosen = choose(topology, names)
+    topology, _ = load_topology(call_of(context))
+    chosen = select_clusters(topology, names)
     if topology.on_servers:
-        servers = open_deployment(context)
+        servers = open_as_described(call_of(context))
         servers.machines_of(chosen)  # without ssh or its configuration there is nothing to wait for
         return StateFolder(servers.path), lambda: (servers, chosen, 1.0)
-    folder = StateFolder(lab_path(context))
+    folder = StateFolder(locate_lab(call_of(context)))
     if folder.exists:
-        open_lab(context)  # where that needs root, sudo is asked now
+        open_lab(call_of(context))  # where that needs root, sudo is asked now
     return folder, partial(_open, context, folder, names)
 
 
@@ -102,7 +106,10 @@ def _open(context: typer.Context, folder: StateFolder, names: list[str] | None) 
     folder.read_marker()
     if os.geteuid() != 0 and registry.needs_root(folder.provider):
         raise HostError("there is a lab now, and watching it needs root", hint="start 'tuchanka serve' again")
-    inner = typer.Context(context.command, parent=context)
-    with inner:
-        lab = open_lab(inner)
-        return lab, choose(lab.topology, names) if names else made_clusters(lab, lab.topology.clusters), PACE.get()
+    with ExitStack() as resources:
+        lab = open_lab(replace(call_of(context), resources=resources))
+        return (
+            lab,
+            select_clusters(lab.topology, names) if names else omit_uncreated(lab, lab.topology.clusters),
+            PACE.get(),
+        )

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import math
 import signal
 import sys
 import time
@@ -14,24 +13,17 @@ import typer
 from rich.console import Console
 from rich.live import Live
 
-from tuchanka.cluster.deployment import service_health
-from tuchanka.cluster.deployment.model import Deployment, Lab
-from tuchanka.cluster.deployment.service_health import MachineHealth
-from tuchanka.cluster.health import against, problems, with_findings_of
-from tuchanka.cluster.state import ClusterState
-from tuchanka.manage.operations.losses import with_losses
-from tuchanka.topology.types import Cluster
-from tuchanka.ui.cli.context import Clusters, choose, open_deployment, run
-from tuchanka.ui.cli.options import by_hand, settings, worded
+from tuchanka.api.running import run
+from tuchanka.api.watching import Seen, watch_clusters
+from tuchanka.cluster.health import against
+from tuchanka.ui.cli.context import Clusters, call_of
+from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.tui.cluster_state import service_table, state_view
-from tuchanka.ui.tui.mon import HANG_UP, INTERVAL_S, MARKS, Changes, Look, Mon, Seen, keys_pressed
-from tuchanka.waiting import both, together
+from tuchanka.ui.tui.mon import HANG_UP, INTERVAL_S, MARKS, Changes, Look, Mon, keys_pressed
 
 # Not a key: something else is to be shown.
 _REDRAW = ""
-THOROUGH_S = 10.0
-AGAIN_S = 2.0
 
 
 def add_to(app: typer.Typer) -> None:
@@ -40,72 +32,10 @@ def add_to(app: typer.Typer) -> None:
         app.command()(command)
 
 
-class ClusterWatch:
-    """Looks at clusters each time; now and then also whether each copy is ready, and at the services around them.
-
-    ``say`` words the reasons why something isn't as it should be.
-    """
-
-    def __init__(self, deployment: Deployment, chosen: tuple[Cluster, ...], say: Callable[[str], str] = str) -> None:
-        self.deployment, self.chosen, self.say = deployment, chosen, say
-        self.here: Callable[[str], str] = by_hand if deployment.topology.adopted else str
-        self._problems: dict[str, tuple[str, ...]] = {}
-        self._services: tuple[MachineHealth, ...] = ()
-        self._looked = -math.inf
-        self._states: dict[str, ClusterState] = {}
-        self.reasons: dict[str, tuple[str, ...]] = {}
-
-    async def look(self) -> Seen:
-        """Return what there is to see now, and why it isn't as it should be."""
-        thorough = time.monotonic() - self._looked >= THOROUGH_S
-        looks = together(
-            *(self.deployment.stack_of(one).observe(self.deployment, one, thorough=thorough) for one in self.chosen)
-        )
-        if thorough:
-            names = [name for cluster in self.chosen for name in service_health.around(self.deployment, cluster)]
-            states, self._problems = await both(looks, service_health.problems(self.deployment, names))
-            states = await together(*map(partial(with_losses, self.deployment), self.chosen, states))
-            self._services = await service_health.machines(self.deployment, self._problems)
-            self._states = {state.name: state for state in states}
-            self._looked = time.monotonic()
-        else:
-            states = [with_findings_of(self._states.get(state.name), state) for state in await looks]
-        self.reasons = {
-            cluster.name: (
-                *(self.say(self.here(line)) for line in problems(state, cluster)),
-                *(line for name in service_health.around(self.deployment, cluster) for line in self._problems[name]),
-            )
-            for cluster, state in zip(self.chosen, states, strict=True)
-        }
-        return Seen(states, self.reasons, self._services, self._problems)
-
-    async def look_twice(self) -> Seen:
-        """Look again where something is wrong, and somebody may only have been too busy to answer in time."""
-        seen = await self.look()
-        unreached = any(node.why_silent for state in seen.states for node in state.nodes)  # that took its time
-        if not unreached and any(state.late and seen.reasons[state.name] for state in seen.states):
-            await asyncio.sleep(AGAIN_S)
-            self._looked = -math.inf
-            seen = await self.look()
-        return seen
-
-
-def made_clusters(deployment: Deployment, chosen: tuple[Cluster, ...]) -> tuple[Cluster, ...]:
-    """Leave out the clusters of which nothing is made, unless that leaves none."""
-    if not isinstance(deployment, Lab):
-        return chosen
-    made = tuple(c for c in chosen if any(deployment.made(node.name) for node in c.nodes))
-    return made or chosen
-
-
 def status(context: typer.Context, clusters: Clusters = None) -> None:
     """Show the live clusters, and whether they are healthy or why not; exit status 1 if one isn't."""
-    deployment = open_deployment(context)
-    chosen = (
-        choose(deployment.topology, clusters) if clusters else made_clusters(deployment, deployment.topology.clusters)
-    )
     ours = settings(context)
-    watching = ClusterWatch(deployment, chosen, str if ours.json else partial(worded, ours))
+    watching = watch_clusters(call_of(context), clusters, str if ours.json else partial(worded, ours))
     seen = run(watching.look_twice())
     if ours.json:
         services = [asdict(machine) for machine in seen.services]
@@ -143,13 +73,9 @@ def status(context: typer.Context, clusters: Clusters = None) -> None:
 
 def mon(context: typer.Context, clusters: Clusters = None) -> None:
     """Watch the clusters live, and what changes; without a terminal, or with --json, a line for each change."""
-    deployment = open_deployment(context)
-    chosen = (
-        choose(deployment.topology, clusters) if clusters else made_clusters(deployment, deployment.topology.clusters)
-    )
     ours = settings(context)
-    watching = ClusterWatch(deployment, chosen, str if ours.json else partial(worded, ours))
-    watch(watching.look, [cluster.name for cluster in chosen], as_json=ours.json)
+    watching = watch_clusters(call_of(context), clusters, str if ours.json else partial(worded, ours))
+    watch(watching.look, [cluster.name for cluster in watching.chosen], as_json=ours.json)
 
 
 def watch(look: Look, names: list[str], *, as_json: bool) -> None:
@@ -226,6 +152,3 @@ def _print_change(cluster: str, text: str, tone: str, *, as_json: bool) -> None:
     else:
         typer.echo(f"{when} {MARKS[tone]} {cluster}: {text}")
     sys.stdout.flush()
-
-
-# The command that restores: one node, or all of a cluster, also where nothing of it is left running.

@@ -6,12 +6,14 @@ from typing import Annotated
 
 import typer
 
+from tuchanka.api.opening import lock_deployment
+from tuchanka.api.running import run
 from tuchanka.errors import InputError
 from tuchanka.machines.systems.debian import Change
 from tuchanka.manage.operations import update as rolling_update
 from tuchanka.manage.operations.outage import Gap
 from tuchanka.manage.operations.reboot import refuse_without_spare_vote
-from tuchanka.ui.cli.context import held_deployment, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.operations import words
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
@@ -32,7 +34,7 @@ def update(
     witness: Annotated[bool, typer.Option("--witness", help="Update the witness, too, as the last one.")] = False,
 ) -> None:
     """Upgrade the packages of a cluster, node by node, the primary last: [bold]tuchanka update tuchanka2[/]."""
-    with held_deployment(context) as deployment, TerminalProgress() as progress:
+    with lock_deployment(call_of(context)) as deployment, TerminalProgress() as progress:
         chosen = deployment.topology.cluster(cluster)
         voters = [deployment.topology.witness.name] if chosen.witness and deployment.topology.witness else []
         included, skipped = (voters, []) if witness else ([], voters)
@@ -89,7 +91,7 @@ def reboot(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that the cluster can spare it.")] = False,
 ) -> None:
     """Reboot a node while the others serve, and bring it back: [bold]tuchanka reboot tuchanka2a[/]."""
-    with held_deployment(context) as deployment, TerminalProgress() as progress:
+    with lock_deployment(call_of(context)) as deployment, TerminalProgress() as progress:
         topology, gaps = deployment.topology, dict[str, Gap]()
         if topology.is_node(node):
             cluster = topology.cluster_of(node)

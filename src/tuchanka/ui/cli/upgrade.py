@@ -7,11 +7,13 @@ from typing import Annotated, Literal
 import typer
 from rich.text import Text
 
+from tuchanka.api.opening import lock_deployment
+from tuchanka.api.running import run
 from tuchanka.cluster.deployment.folder import version_key
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.operations import upgrade as upgrading
 from tuchanka.manage.operations.upgrade import UpgradeWish
-from tuchanka.ui.cli.context import held_deployment, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.moves import show_comparison
 from tuchanka.ui.cli.operations import words
 from tuchanka.ui.cli.options import settings
@@ -46,7 +48,7 @@ def upgrade(
     yes: Annotated[bool, typer.Option("--yes", help="Don't ask.")] = False,
 ) -> None:
     """Upgrade an instance to a newer major version: [bold]tuchanka upgrade shop1 --to 17[/]."""
-    with held_deployment(context) as deployment:
+    with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
         wish = UpgradeWish(cluster, cluster.instance(instance), to, method, budget)
         if not settings(context).json:

@@ -8,6 +8,8 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
+from tuchanka.api.opening import load_topology, lock_deployment, open_as_deployed
+from tuchanka.api.running import run
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.watchdogs import factors_of, read_record
 from tuchanka.errors import InputError
@@ -15,7 +17,7 @@ from tuchanka.manage.apply import watchdog_rules as rules
 from tuchanka.manage.apply import watchdogs
 from tuchanka.manage.apply.apply import settle
 from tuchanka.manage.apply.watchdog_rules import NodeWatchdog
-from tuchanka.ui.cli.context import held_deployment, open_made, read_topology, run
+from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
@@ -39,14 +41,14 @@ def show_watchdogs(
 
     The exit status is 1 if a watchdog can't be used, or is slower than the timeouts allow for.
     """
-    topology, _ = read_topology(context)
+    topology, _ = load_topology(call_of(context))
     if not topology.on_servers:
         hint = "machine.watchdog_factor sets how late it resets"
         raise InputError("a lab's watchdog needs no measurement", where=topology.source, hint=hint)
     if measure is None:
-        _report(context, open_made(context))
+        _report(context, open_as_deployed(call_of(context)))
         return
-    with held_deployment(context) as servers:
+    with lock_deployment(call_of(context)) as servers:
         with TerminalProgress() as progress:
             run(settle(servers, progress, only_wait=dry_run))
             absence = run(watchdogs.plan_measurement(servers, measure))

@@ -6,15 +6,16 @@ import re
 import sys
 import termios
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from rich.console import Console, Group, RenderableType
 from rich.rule import Rule
 from rich.segment import Segment, SegmentLines
 from rich.text import Text
 
+from tuchanka.api.watching import Seen
 from tuchanka.cluster.changes import Change, changes
 from tuchanka.cluster.deployment.service_health import MachineHealth
 from tuchanka.cluster.state import ClusterState
@@ -77,19 +78,6 @@ def keys_pressed(take: Callable[[str], None]) -> Iterator[None]:
 INTERVAL_S = 1.0
 STYLES = {"good": "green", "bad": "bold red", "plain": ""}
 MARKS = {"good": "✓", "bad": "✗", "plain": "·"}
-
-
-@dataclass(frozen=True, slots=True)
-class Seen:
-    """One look: each cluster, why it isn't healthy (by its name; empty: it is), and the machines for services.
-
-    ``found`` maps a machine, a node too, to what its services say is wrong.
-    """
-
-    states: Sequence[ClusterState]
-    reasons: Mapping[str, Sequence[str]]
-    services: Sequence[MachineHealth] = ()
-    found: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
 
 Look = Callable[[], Awaitable[Seen]]

@@ -1,0 +1,60 @@
+"""tuchanka's Python interface; docs/reference/api.md describes it.
+
+Only the names in ``__all__`` are kept from release to release. The modules of this package are internal: the commands
+share them with ``Deployment``. A name is imported at its first use, so that a command loads only what it needs.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+from tuchanka.errors import DeploymentBusy, InputError, NotConfirmed, TuchankaError
+
+if TYPE_CHECKING:
+    from tuchanka.api.deployment import Deployment, measure_outages, open_deployment
+    from tuchanka.api.events import Event
+    from tuchanka.api.results import (
+        Applied,
+        ClusterStatus,
+        Difference,
+        Downtime,
+        InstanceStatus,
+        Measurement,
+        Plan,
+        Restored,
+        Status,
+        Switchover,
+    )
+    from tuchanka.api.workers import run_async
+
+__all__ = [
+    "Applied",
+    "ClusterStatus",
+    "Deployment",
+    "DeploymentBusy",
+    "Difference",
+    "Downtime",
+    "Event",
+    "InputError",
+    "InstanceStatus",
+    "Measurement",
+    "NotConfirmed",
+    "Plan",
+    "Restored",
+    "Status",
+    "Switchover",
+    "TuchankaError",
+    "measure_outages",
+    "open_deployment",
+    "run_async",
+]
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        modules = (import_module(f"{__name__}.{module}") for module in ("events", "workers", "results", "deployment"))
+        return next(getattr(module, name) for module in modules if hasattr(module, name))
+
+    def __dir__() -> list[str]:
+        return __all__

@@ -1,0 +1,174 @@
+"""The sequence of ``apply``: lock, plan, confirm, rehearse, and change."""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Protocol
+
+from tuchanka.api.call import Call
+from tuchanka.api.opening import load_topology, lock_lab, lock_servers
+from tuchanka.api.planning import Proposal, prepare_change
+from tuchanka.api.running import run
+from tuchanka.cluster.contract.blueprint import profile_timeouts
+from tuchanka.cluster.deployment.disk_sizes import record_sizes
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.cluster.deployment.watchdogs import factors_of, record_applied, record_begun
+from tuchanka.manage.apply.apply import Outcome, apply_topology, settle
+from tuchanka.manage.apply.changes import successor, unfinished, unfinished_topologies
+from tuchanka.manage.apply.course import course_of
+from tuchanka.manage.apply.model import Difference
+from tuchanka.manage.apply.rehearsal import rehearse
+from tuchanka.manage.apply.steps import Work, decide
+from tuchanka.manage.apply.watchdogs import Survey, measure_server, survey
+from tuchanka.manage.install.renewal import Renewable
+from tuchanka.manage.operations.outage import Gap
+from tuchanka.topology.types import Topology
+
+
+@dataclass(frozen=True, slots=True)
+class ApplyOptions:
+    """The options of ``apply``; ``confirmed`` are the clusters that may be changed without a question."""
+
+    confirmed: tuple[str, ...] = ()
+    take_over: bool = False
+    prune: bool = False
+    renew: tuple[Renewable, ...] = ()
+    measure_watchdogs: bool = False
+    dry_run: bool = False
+
+
+class Reviewer(Protocol):
+    """Sees each plan of an ``apply`` and decides whether it is carried out."""
+
+    def show_plan(self, proposal: Proposal) -> None:
+        """Show a plan; ``apply`` may still refuse it."""
+
+    def confirm_plan(self, proposal: Proposal, clusters: Sequence[str], confirmed: Sequence[str]) -> bool:
+        """Raise unless all ``clusters`` may be changed. Return whether that took a question, and therefore time."""
+
+    def offer_measurement(self, nodes: Sequence[str]) -> bool:
+        """Return whether these bare servers may be reset once, to measure their watchdogs."""
+
+
+@dataclass(frozen=True, slots=True)
+class ApplyResult:
+    """The confirmed ``proposal``, the differences that are ``left``, and the ``outcome`` if anything was changed."""
+
+    proposal: Proposal
+    left: tuple[Difference, ...]
+    outcome: Outcome | None
+
+    @property
+    def gaps(self) -> Mapping[str, Gap]:
+        """The downtime of each instance that was measured."""
+        return self.outcome.gaps if self.outcome else {}
+
+
+def apply_changes(call: Call, options: ApplyOptions, reviewer: Reviewer) -> ApplyResult:
+    """Change the call's deployment to match its topology, under the lock and with the reviewer's consent.
+
+    Raises:
+        DeploymentError: the change is unsafe or unsupported, or a step has failed.
+        NotConfirmed: the reviewer has not confirmed the plan.
+    """
+    topology, text = load_topology(call)
+    for name in options.confirmed:
+        topology.cluster(name)  # refuses an unknown name
+    prepare_change(call, topology)
+    with lock_servers(call) if topology.on_servers else lock_lab(call) as deployment:
+        change = _Change(call, reviewer, deployment, successor(deployment, topology), text)
+        with call.frontend.show_progress() as progress:
+            run(settle(deployment, progress, only_wait=options.dry_run))
+        found, work, outcome = change.apply_once(options)
+        if outcome and found.is_postponed and not options.renew:
+            *_, last = replace(change, deployment=deployment.at(found.topology)).apply_once(options)
+            outcome = Outcome(last.plan, _pick_worst_gaps(outcome.gaps, last.gaps)) if last else outcome
+    left = outcome.plan.differences if outcome else work.left
+    return ApplyResult(Proposal(found.topology, found.plan, work.steps), left, outcome)
+
+
+@dataclass(frozen=True, slots=True)
+class _Change:
+    """A locked deployment, and the topology that it is to get, with the text of its file."""
+
+    call: Call
+    reviewer: Reviewer
+    deployment: Lab | Servers
+    topology: Topology
+    text: str
+
+    def apply_once(self, options: ApplyOptions) -> tuple[Survey, Work, Outcome | None]:
+        """Have one plan confirmed, rehearse it, and carry it out; without a change there is no outcome."""
+        deployment, frontend = self.deployment, self.call.frontend
+        found, work = self._review_plan(options)
+        with frontend.show_progress() as progress:
+            run(rehearse(course_of(deployment, found.topology), found.plan, work, progress))
+        if options.dry_run:
+            return found, work, None
+        if found.measurable and (options.measure_watchdogs or self.reviewer.offer_measurement(found.measurable)):
+            for node in found.measurable:
+                with frontend.show_progress() as progress:
+                    measurement = run(measure_server(deployment.at(found.topology), node, progress))
+                frontend.inform(f"{node}: {measurement.identity}: {measurement.summary}")
+            confirmed = (*options.confirmed, *work.clusters)
+            found, work = self._review_plan(replace(options, confirmed=confirmed, measure_watchdogs=False))
+        topology, plan = found.topology, found.plan
+        if not (work.steps or plan.keys or unfinished(deployment.path)):
+            if isinstance(deployment, Servers) and not (plan.silent or plan.unseen):  # they have these timeouts
+                record_applied(deployment.path, factors_of(topology))
+            return found, work, None
+        if isinstance(deployment, Servers):
+            if not deployment.is_deployed:
+                deployment.begin_with(self.text, self.call.topology_folder, profile_timeouts(topology))
+                record_applied(deployment.path, factors_of(topology))
+            record_begun(deployment.path, self.text, topology)
+            record_sizes(deployment.path, topology)
+        with frontend.show_progress() as progress:
+            return found, work, run(apply_topology(deployment, topology, self.text, plan, work, progress))
+
+    def _review_plan(self, options: ApplyOptions) -> tuple[Survey, Work]:
+        """Have the plan confirmed, and repeat that until the plan is the same before and after the question."""
+        found = self._compare(options)
+        while True:
+            if found.plan.obstacles[1:]:  # ``decide`` names only the first
+                self.reviewer.show_plan(Proposal(found.topology, found.plan))
+            work = decide(
+                found.plan,
+                self.deployment.topology,
+                found.topology,
+                unfinished_topologies(self.deployment),
+                take_over=options.take_over,
+                prune=options.prune,
+                renew=options.renew,
+            )
+            proposal = Proposal(found.topology, found.plan, work.steps)
+            self.reviewer.show_plan(proposal)
+            if options.dry_run or not self.reviewer.confirm_plan(proposal, work.clusters, options.confirmed):
+                return found, work
+            found = self._compare(options)
+            if found.plan == proposal.plan:
+                return found, work
+            self.call.frontend.inform(
+                "tuchanka: the deployment has changed since the plan was shown; the new plan is:"
+            )
+
+    def _compare(self, options: ApplyOptions) -> Survey:
+        with self.call.frontend.show_progress() as progress, progress.step("compare", self.topology.name):
+            return run(
+                survey(
+                    self.deployment,
+                    self.topology,
+                    postpone=bool(options.renew),
+                    take_over=options.take_over,
+                    measure=options.measure_watchdogs,
+                )
+            )
+
+
+def _pick_worst_gaps(first: Mapping[str, Gap], second: Mapping[str, Gap]) -> dict[str, Gap]:
+    def rate_gravity(item: tuple[str, Gap]) -> tuple[int, float]:
+        gap = item[1]
+        return gap.lost, math.inf if gap.write_s is None else gap.write_s
+
+    return dict(sorted((*first.items(), *second.items()), key=rate_gravity))

@@ -1,0 +1,75 @@
+"""The context of one command or API call: which deployment it is about, and how it talks to its caller."""
+
+import re
+from contextlib import AbstractContextManager, ExitStack, nullcontext
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tuchanka.cluster.deployment.progress import Progress, Silent
+from tuchanka.errors import NotConfirmed
+
+
+class Frontend:
+    """Receives progress, warnings and questions. This base class shows nothing and refuses every question."""
+
+    def show_progress(self) -> AbstractContextManager[Progress]:
+        """Return the receiver of the steps inside a ``with`` block; questions are asked only outside of it."""
+        return nullcontext(Silent())
+
+    def warn(self, text: str) -> None:
+        """Report a problem that doesn't stop the call."""
+
+    def inform(self, text: str) -> None:
+        """Report an intermediate result."""
+
+    def confirm(self, action: str) -> None:
+        """Return only if the caller accepts an action that may lose data, such as "start prod with pg1's copy".
+
+        Raises:
+            NotConfirmed: the caller doesn't accept it.
+        """
+        raise NotConfirmed(f"this would {action}", hint="pass confirm=True to proceed")
+
+    def become_root(self, purpose: str) -> None:
+        """Restart the program as root if that is possible; otherwise return."""
+
+
+@dataclass
+class Call:
+    """The arguments and the state of one command or API call.
+
+    ``lab`` is a lab's state directory and ``topology`` the topology file. ``command`` decides whether the call is
+    permitted on servers; ``lock_name`` is what other users see while it holds the lock. ``text`` caches the
+    topology file, because a pipe can be read only once. ``resources`` are released when the call ends; the lock on
+    servers is among them unless the call ``ends_process``.
+    """
+
+    lab: Path | None = None
+    topology: Path | None = None
+    command: str = ""
+    lock_name: str = ""
+    without_majority: bool = False
+    ends_process: bool = False
+    frontend: Frontend = field(default_factory=Frontend)
+    resources: ExitStack = field(default_factory=ExitStack)
+    text: str | None = None
+    adopted: bool = False
+    warned: bool = False
+
+    @property
+    def topology_folder(self) -> Path | None:
+        """The base of relative paths in the topology: the file's directory, or for a pipe the working directory."""
+        if self.topology is None:
+            return None
+        return Path() if self.topology.is_relative_to("/dev") else self.topology.parent
+
+
+def by_hand(text: str) -> str:
+    """Rewrite a message for an adopted cluster, which tuchanka's commands can't repair."""
+    text = re.sub(r"'tuchanka logs [^']+'", "its journal", text)
+    text = re.sub(r"^a server that failed is tried again[^;]*; ", "", text)  # by a lab's failure-timeout
+    return re.sub(
+        r"(?:\brun )?'tuchanka (?:restore|up|unstandby|maintenance|switchover|fence)\b[^']*'[^;\n]*",
+        "put that right by hand",
+        text,
+    )

@@ -1,0 +1,55 @@
+"""Injects a fault into a lab, and heals faults."""
+
+from tuchanka.api.call import Call
+from tuchanka.api.opening import lock_lab
+from tuchanka.api.running import run
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.errors import HostError
+from tuchanka.machines.base import Missing
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.fault import Fault, find
+from tuchanka.trials.faults.injection import forget_injected, heal, heal_all, inject
+from tuchanka.trials.faults.targets import check_target, make_target
+
+
+def explain_unavailable(fault: Fault, lacking: Missing) -> str:
+    """Return why a host that lacks these capabilities can't inject the fault; empty if it can."""
+    return next((lacking[need] for need in fault.needs if need in lacking), "")
+
+
+def require_available(fault: Fault, lacking: Missing) -> None:
+    """Raise ``HostError`` if a host that lacks these capabilities can't inject the fault."""
+    if reason := explain_unavailable(fault, lacking):
+        raise HostError(f"not on this host: {reason}", where=fault.name, hint="see 'tuchanka fault list'")
+
+
+def inject_fault(call: Call, name: str, target: str) -> None:
+    """Inject a fault into a node, a site, a cluster or the witness of a lab; return when it has taken effect."""
+    fault = find(CATALOGUE, name)
+    with lock_lab(call) as lab:
+        check_target(fault, lab.topology, target)
+        require_available(fault, lab.provider.missing())
+        with call.frontend.show_progress() as progress, progress.step(name, target):
+            run(_inject(lab, fault, target))
+
+
+async def _inject(lab: Lab, fault: Fault, target: str) -> None:
+    primary = None
+    if fault.scope == "cluster":
+        cluster = lab.topology.cluster(target)
+        state = await lab.stack_of(cluster).observe(lab, cluster)
+        primary = next((instance.primary for instance in state.instances), None)
+    await inject(fault, make_target(lab, None, None, fault, target, primary))
+
+
+def heal_faults(call: Call, target: str | None) -> None:
+    """Undo all faults on a target, or in the whole lab."""
+    with lock_lab(call) as lab:
+        healed = make_target(lab, None, None, None, target, None) if target else None
+        with call.frontend.show_progress() as progress, progress.step("heal", target or "everything"):
+            run(heal(healed) if healed else _heal_everything(lab))
+
+
+async def _heal_everything(lab: Lab) -> None:
+    await heal_all(lab)
+    await forget_injected(lab)

@@ -1,0 +1,80 @@
+"""Brings a deployment up, and destroys a lab."""
+
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from tuchanka.api.call import Call
+from tuchanka.api.checking import refuse_errors
+from tuchanka.api.opening import (
+    is_built_from,
+    list_lab_paths,
+    load_topology,
+    locate_lab,
+    lock_deployment,
+    lock_lab,
+    refuse_servers,
+    require_root,
+    select_clusters,
+)
+from tuchanka.api.running import run
+from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.machines.doctor import require_host
+from tuchanka.machines.providers import registry
+from tuchanka.machines.providers.paths import LabPaths
+from tuchanka.manage.operations import up
+from tuchanka.topology.types import Cluster
+from tuchanka.trials.faults.injection import heal_injected
+
+Stages = Callable[[Lab, tuple[Cluster, ...], Progress], Coroutine[Any, Any, None]]
+
+
+def bring_up_clusters(call: Call, names: Sequence[str] | None) -> None:
+    """Make the named clusters, or all clusters, healthy; in a lab, create what is missing first."""
+    if not load_topology(call)[0].on_servers:
+        build_lab(call, names, partial(up.up, heal=heal_injected))
+        return
+    with lock_deployment(call) as servers, call.frontend.show_progress() as progress:
+        for cluster in select_clusters(servers.topology, names):
+            run(up.bring_up(servers, cluster, progress))
+
+
+def build_lab(call: Call, names: Sequence[str] | None, stages: Stages) -> None:
+    """Check the clusters' names, the topology and the host, and then run stages for these clusters of a lab."""
+    topology, _ = load_topology(call)
+    refuse_servers(call, topology)
+    clusters = select_clusters(topology, names)
+    refuse_errors(call, topology, existing=is_built_from(call, topology))
+    require_host(topology.provider, state=locate_lab(call))
+    with lock_lab(call, create=True) as lab, call.frontend.show_progress() as progress:
+        run(stages(lab, clusters, progress))
+
+
+def destroy_lab(call: Call, *, dry_run: bool = False) -> tuple[Path, tuple[str, ...] | None]:
+    """Delete a lab's machines, network, processes and state directory, after the frontend has confirmed that.
+
+    Return the directory, and what a ``dry_run`` would delete; ``None`` if there is no lab.
+    """
+    paths = list_lab_paths(call)
+    folder = StateFolder(paths[0].resolve())
+    require_root(call, folder.provider if folder.exists else load_topology(call)[0].provider, "destroying a lab")
+    folder.must_be_a_lab()
+    if not folder.path.exists() and not any(LabPaths(path).run.exists() for path in paths):
+        return folder.path, None
+    provider = registry.kind(folder.provider)
+    if dry_run:
+        return folder.path, (*(trace for path in paths for trace in provider.traces(path)), str(folder.path))
+    if folder.exists:
+        call.frontend.confirm(f"destroy the lab in {folder.path} with all its data")
+    with (
+        folder.locked("destroy"),
+        call.frontend.show_progress() as progress,
+        progress.step("destroy", folder.path.name),
+    ):
+        for path in paths:
+            run(provider.destroy(path))
+        folder.remove()
+    return folder.path, ()

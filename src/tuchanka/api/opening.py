@@ -1,0 +1,334 @@
+"""Finds the topology of a call, opens its lab or its servers, and locks them."""
+
+import asyncio
+import os
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+
+from tuchanka import logbook
+from tuchanka.api.call import Call
+from tuchanka.api.running import HOLD, run
+from tuchanka.cluster.contract.blueprint import profile_timeouts, read_timeouts, watchdog_s
+from tuchanka.cluster.deployment.causes import log_causes
+from tuchanka.cluster.deployment.folder import StateFolder, labs_root
+from tuchanka.cluster.deployment.hold import Hold
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.recorded import as_applied
+from tuchanka.cluster.deployment.revision import read_stamp, refuse_newer
+from tuchanka.cluster.deployment.secrets import hide_secrets
+from tuchanka.cluster.deployment.servers import Servers, folder_of
+from tuchanka.cluster.deployment.shared_state import fetch_state, node_names, reach_like, server_of
+from tuchanka.errors import (
+    DeadlineExceeded,
+    DeploymentBusy,
+    DeploymentError,
+    HostError,
+    MachineError,
+    TopologyError,
+    TuchankaError,
+)
+from tuchanka.machines.providers import registry
+from tuchanka.machines.providers.paths import folders_of
+from tuchanka.manage.install.borrowed_files import borrow_missing
+from tuchanka.manage.install.own_files import missing_files
+from tuchanka.manage.lint.instances import outdated
+from tuchanka.manage.lint.topology import usable
+from tuchanka.topology.differ import differences, in_short
+from tuchanka.topology.load import default_text, load, parse, read
+from tuchanka.topology.types import Cluster, Topology
+from tuchanka.waiting import at_pace
+
+ADOPTED = frozenset(
+    {"status", "mon", "alarms", "metrics", "diagram", "explain", "ready", "measure"}
+    | {"topology", "check", "timing", "plan", "hosts", "serve"}
+)
+"""The commands that accept an adopted cluster; they don't change it."""
+DEPLOYED = ADOPTED | {
+    *("apply", "forget", "up", "restore", "cluster", "switchover", "standby", "unstandby", "maintenance", "fence"),
+    *("update", "upgrade", "move", "jobs", "test", "heartbeat", "exec", "logs", "psql", "uri", "render"),
+    *("archive", "roles", "watchdog", "reboot"),
+}
+"""The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""
+LAB_ACCESS = "access to a lab's machines"
+_CHANGING: dict[str, threading.Lock] = {}
+"""By the name of a deployment. The lock on servers excludes other processes only; these exclude other threads."""
+
+
+# --- The topology
+
+
+def locate_lab(call: Call) -> Path:
+    """Return the lab's state directory: the call's ``lab``, or the directory named after the topology."""
+    return list_lab_paths(call)[0]
+
+
+def list_lab_paths(call: Call) -> tuple[Path, ...]:
+    """Return every path of the lab's state directory under which its processes may run; see ``folders_of``."""
+    if call.lab is not None:
+        return folders_of(call.lab)
+    try:
+        topology = _parse_file(call)
+    except TopologyError:
+        topology = _parse_file(call, existing=True)
+    return folders_of(labs_root(topology.provider) / topology.name)
+
+
+def load_topology(call: Call) -> tuple[Topology, str]:
+    """Return the call's topology and its text: the given file, else the lab's copy, else the built-in topology."""
+    if call.topology is not None:
+        return _load_given(call), call.text or ""
+    folder = StateFolder(locate_lab(call))
+    if folder.topology_file.exists():
+        topology = _load_copy(folder)
+        _warn_outdated(call, topology)
+        return topology, folder.topology_file.read_text(encoding="utf-8")
+    return usable(load(None)), default_text()
+
+
+def _load_given(call: Call) -> Topology:
+    """Load the call's topology file; outdated settings are accepted if the lab was built with them."""
+    try:
+        return _parse_file(call)
+    except TopologyError:
+        topology = _parse_file(call, existing=True)
+        if not is_built_from(call, topology):
+            raise
+        _warn_outdated(call, topology)
+        return topology
+
+
+def _parse_file(call: Call, *, existing: bool = False) -> Topology:
+    """Parse the call's topology file, or the built-in topology if it names none."""
+    if call.topology is None:
+        return usable(load(None))
+    if call.text is None:
+        call.text = read(call.topology)
+    topology = usable(parse(call.text, str(call.topology), call.topology_folder, existing=existing))
+    call.adopted = topology.adopted
+    if call.command not in (ADOPTED if topology.adopted else DEPLOYED):
+        refuse_servers(call, topology)
+    return topology
+
+
+def _warn_outdated(call: Call, topology: Topology) -> None:
+    settings = outdated(topology)
+    if settings and not call.warned:
+        call.warned = True
+        call.frontend.warn(
+            f"{topology.source}: new labs can't have the settings {', '.join(settings)}, "
+            "which tuchanka manages; this lab keeps them"
+        )
+
+
+def is_built_from(call: Call, topology: Topology) -> bool:
+    """Return whether the call's lab exists and was built from this topology."""
+    folder = StateFolder(locate_lab(call))
+    return folder.exists and folder.topology_file.exists() and not differences(load_applied(folder), topology)
+
+
+def load_applied(folder: StateFolder) -> Topology:
+    """Return the topology that was applied last, from the copy in a deployment's state directory.
+
+    Raises:
+        DeploymentError: the directory contains no deployment.
+    """
+    folder.read_marker()
+    return _load_copy(folder)
+
+
+def _load_copy(folder: StateFolder) -> Topology:
+    return as_applied(folder, usable(load(folder.topology_file, folder.topology_folder, existing=True)))
+
+
+def select_clusters(topology: Topology, names: Sequence[str] | None) -> tuple[Cluster, ...]:
+    """Return the named clusters, or all clusters if no name is given."""
+    return tuple(topology.cluster(name) for name in dict.fromkeys(names)) if names else topology.clusters
+
+
+def refuse_servers(call: Call, topology: Topology) -> None:
+    """Raise ``DeploymentError`` unless the topology describes a lab."""
+    if topology.adopted:
+        what = f"'{call.command}' needs a lab: servers without a [network] are adopted, and only read"
+        raise DeploymentError(
+            what, where=topology.source, hint="see docs/how-to/servers.md for the supported commands"
+        )
+    if topology.on_servers:
+        what = f"'{call.command}' needs a lab, not servers"
+        raise DeploymentError(
+            what, where=topology.source, hint="see docs/how-to/deploy.md for the supported commands"
+        )
+
+
+def require_root(call: Call, provider: str, purpose: str) -> None:
+    """Raise ``HostError`` if the provider needs root, the user isn't root, and the frontend can't become root."""
+    if os.geteuid() != 0 and registry.needs_root(provider):
+        call.frontend.become_root(purpose)
+        raise HostError(f"{purpose} needs root", hint="run it with sudo")
+
+
+# --- Opening without the lock
+
+
+def open_as_described(call: Call) -> Lab | Servers:
+    """Return the lab, or the servers as the topology file describes them; no server is contacted."""
+    topology, _ = load_topology(call)
+    return Servers(topology, copy=folder_of(topology)) if topology.on_servers else open_lab(call)
+
+
+def open_as_deployed(call: Call) -> Lab | Servers:
+    """Return the lab, or the servers with the topology that was applied last.
+
+    Raises:
+        DeploymentError: nothing is deployed.
+    """
+    topology, _ = load_topology(call)
+    return _require_deployed(call, open_servers(call), topology) if topology.on_servers else open_lab(call)
+
+
+def _require_deployed(call: Call, servers: Servers, wanted: Topology) -> Servers:
+    """A cluster must be repairable while its file has unapplied changes, so these cause only a warning."""
+    if not servers.is_deployed:
+        raise DeploymentError(
+            "nothing is deployed on these servers", where=wanted.source, hint="run 'tuchanka apply'"
+        )
+    if differing := differences(servers.topology, replace(wanted, ssh=servers.topology.ssh)):
+        call.frontend.warn(f"{wanted.source} waits for 'apply': {in_short(differing)}")
+    return servers
+
+
+def open_servers(call: Call, hold: Hold | None = None) -> Servers:
+    """Return the servers with the topology that was applied last, or before the first ``apply`` with the call's.
+
+    Raises:
+        MachineError: no node answers.
+        DeploymentError: the servers belong to another deployment.
+    """
+    wanted, _ = load_topology(call)
+    if hold:
+        run(hold.take(node_names(wanted)))
+        folder = hold.folder
+    else:
+        folder = run(fetch_state(folder_of(wanted), [server_of(wanted, name) for name in node_names(wanted)]))
+    hide_secrets(folder)
+    servers = Servers(wanted, hold=hold, copy=folder)
+    if not servers.is_deployed:
+        return servers
+    folder.keep_beside(call.topology_folder)
+    applied = load_applied(folder)
+    if applied.name != wanted.name:
+        what, hint = f"these servers were deployed as {applied.name!r}", "set that name, or list other servers"
+        raise DeploymentError(what, where=f"{wanted.source}: name", hint=hint)
+    servers = servers.at(reach_like(applied, wanted))
+    if missing_files(servers.topology):
+        run(borrow_missing(replace(servers, hold=None)))
+    return servers
+
+
+def borrow_files(call: Call) -> None:
+    """Read from the deployed nodes the files that the topology names and this host lacks."""
+    topology, _ = load_topology(call)
+    if topology.on_servers and not topology.adopted and missing_files(topology):
+        with suppress(TuchankaError):  # the files are then reported as missing
+            open_servers(call)
+
+
+def open_lab(call: Call, *, create: bool = False) -> Lab:
+    """Return the call's lab; ``create`` makes its state directory if there is none.
+
+    Raises:
+        DeploymentError: there is no lab, or it was built from another topology.
+        TopologyError: the provider doesn't support the topology.
+        HostError: the user isn't root.
+    """
+    topology, text = load_topology(call)
+    refuse_servers(call, topology)
+    require_root(call, topology.provider, LAB_ACCESS)
+    folder = StateFolder(locate_lab(call))
+    registry.refuse_impossible(topology)
+    if create:
+        folder.found(text, topology.provider, call.topology_folder, profile_timeouts(topology))
+    if differing := differences(load_applied(folder), topology):
+        raise DeploymentError(
+            f"the lab was built from another topology: {in_short(differing)}",
+            where=topology.source,
+            hint="run 'tuchanka plan' to see the differences and 'tuchanka apply' to apply them, or omit --topology",
+        )
+    logbook.prefer(folder.logs)
+    hide_secrets(folder)
+    call.resources.enter_context(at_pace(registry.kind(topology.provider).pace(topology)))
+    topology = as_applied(folder, topology)
+    provider = registry.make(folder.path, topology, watchdog_s=watchdog_s(topology))
+    return Lab(folder, topology, provider)
+
+
+# --- Opening with the lock
+
+
+@contextmanager
+def lock_deployment(call: Call) -> Iterator[Lab | Servers]:
+    """Lock and open the lab, or the servers with the topology that was applied last.
+
+    Raises:
+        DeploymentBusy: another command or call holds the lock.
+    """
+    topology, _ = load_topology(call)
+    if topology.on_servers:
+        with lock_servers(call) as servers:
+            yield _require_deployed(call, servers, topology)
+    else:
+        with lock_lab(call) as lab:
+            yield lab
+
+
+@contextmanager
+def lock_servers(call: Call) -> Iterator[Servers]:
+    """Lock the servers against all other administrators and open them; they need not be deployed yet."""
+    wanted, _ = load_topology(call)
+    hold = Hold(folder_of(wanted), wanted, call.lock_name, override=call.without_majority)
+    with ExitStack() as cleanup:
+        changing = _CHANGING.setdefault(wanted.name, threading.Lock())
+        if not changing.acquire(blocking=False):
+            what = "another call of this process is working on this deployment"
+            raise DeploymentBusy(what, where=wanted.name, hint="wait for it to end")
+        cleanup.callback(changing.release)
+        if not call.ends_process:
+            cleanup.callback(lambda: asyncio.run(hold.unlock()))
+        cleanup.callback(hold.close)
+        servers = open_servers(call, hold)
+        hold.topology = servers.topology
+        refuse_newer(read_stamp(servers.path), wanted.name)
+        if hold.overridden:
+            call.frontend.warn(f"{wanted.name}: {hold.overridden}; continuing as requested")
+        outer = HOLD.set(hold)
+        try:
+            with log_causes(servers):
+                yield servers
+        finally:
+            HOLD.reset(outer)
+            with suppress(MachineError, DeadlineExceeded):  # this user's next command then publishes the state
+                asyncio.run(hold.publish())
+
+
+@contextmanager
+def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
+    """Lock and open the lab, and end the processes that a killed command has left in its machines."""
+    require_root(call, load_topology(call)[0].provider, LAB_ACCESS)
+    folder = StateFolder(locate_lab(call))
+    # A directory that isn't a lab's is not even locked.
+    if create:
+        folder.must_be_a_lab()
+    else:
+        folder.read_marker()
+    with folder.locked(call.lock_name):
+        refuse_newer(read_stamp(folder.path), str(folder.path))
+        lab = open_lab(call, create=create)
+        asyncio.run(lab.provider.tidy())
+        # An earlier version has built the lab without recording its timeouts.
+        if folder.profile_was is None and (timeouts := asyncio.run(read_timeouts(lab))):
+            folder.keep_profile(profile_timeouts(lab.topology) | timeouts)
+            lab = open_lab(call)
+        with log_causes(lab):
+            yield lab

@@ -1,0 +1,110 @@
+"""Switches an instance over, and restores nodes and clusters."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from tuchanka.api.call import Call
+from tuchanka.api.opening import lock_deployment
+from tuchanka.api.running import run
+from tuchanka.cluster.contract.stack import ColdStart, PlannedStep, Switch
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import InputError
+from tuchanka.manage.operations import archive, restore
+from tuchanka.manage.operations.outage import Watched
+from tuchanka.manage.operations.restore import RestoreWish
+from tuchanka.manage.operations.switchover import switch_over
+from tuchanka.manage.operations.up import wait_healthy
+from tuchanka.topology.types import Cluster
+
+
+def switch_primary(
+    call: Call, instance: str, to: str | None, report: Callable[[Watched[Switch]], object] = lambda _: None
+) -> Watched[Switch]:
+    """Move an instance's primary to the node ``to`` or to the best standby, and wait until the cluster is healthy.
+
+    ``report`` gets the result before that wait, which fails if the former primary doesn't return as a standby.
+    """
+    with lock_deployment(call) as deployment:
+        cluster = deployment.topology.cluster_with_instance(instance)
+        with call.frontend.show_progress() as progress:
+            done = run(switch_over(deployment, cluster, cluster.instance(instance), progress, to=to))
+        report(done)
+        with call.frontend.show_progress() as progress:
+            run(wait_healthy(deployment, cluster, progress))
+    return done
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreResult:
+    """The steps of a restore. ``is_complete``: they are all that was done, so no step means that nothing was done."""
+
+    steps: tuple[PlannedStep, ...]
+    is_complete: bool = True
+
+
+def restore_target(
+    call: Call,
+    target: str,
+    instance: str | None = None,
+    *,
+    force: bool = False,
+    from_archive: bool = False,
+    dry_run: bool = False,
+    announce: Callable[[tuple[PlannedStep, ...]], object] = lambda _: None,
+) -> RestoreResult:
+    """Restore a node as a standby, or all nodes of a cluster that need it.
+
+    The frontend has to confirm a restore that may lose data. ``announce`` gets a node's steps if they are known
+    before the restore starts.
+
+    Raises:
+        RestoreRefused: the restore could destroy the only copy of some data; ``force`` overrides that.
+    """
+    with lock_deployment(call) as deployment:
+        is_cluster = any(cluster.name == target for cluster in deployment.topology.clusters)
+        cluster = deployment.topology.cluster(target) if is_cluster else deployment.topology.cluster_of(target)
+        if is_cluster and instance is not None:
+            what = f"{target} is a cluster, so no instance can follow"
+            raise InputError(what, hint="use tuchanka restore NODE INSTANCE")
+        if from_archive and not is_cluster:
+            raise InputError(f"{target} is a node; --from-archive is for clusters", hint=f"pass {cluster.name}")
+        wish = RestoreWish(cluster, None if is_cluster else target, instance, force)
+        if from_archive:
+            return _restore_from_archive(call, deployment, wish, dry_run=dry_run)
+        with call.frontend.show_progress() as progress:
+            if dry_run:
+                return RestoreResult(run(restore.preview(deployment, wish, progress)))
+            plan = run(restore.plan_restore(deployment, wish, progress))
+        confirm_cold_start(call, cluster, plan.cold)
+        if plan.of_node and plan.of_node.steps:
+            announce(plan.of_node.steps)
+        with call.frontend.show_progress() as progress:
+            steps = run(restore.restore(deployment, plan, progress))
+        starts_cluster = is_cluster and plan.cold is not None
+        if starts_cluster:
+            report_absent_nodes(call, cluster, plan.cold)
+        return RestoreResult(steps, deployment.stack_of(cluster).plans_restores and not starts_cluster)
+
+
+def _restore_from_archive(call: Call, deployment: Deployment, wish: RestoreWish, *, dry_run: bool) -> RestoreResult:
+    with call.frontend.show_progress() as progress:
+        plan = run(archive.plan_total_loss(deployment, wish.cluster, progress, force=wish.force))
+    if not dry_run:
+        call.frontend.confirm(f"restore {wish.cluster.name} from its archive; this gives up {plan.discards}")
+        with call.frontend.show_progress() as progress:
+            run(archive.recover(deployment, plan, progress))
+    return RestoreResult(tuple(plan.steps))
+
+
+def confirm_cold_start(call: Call, cluster: Cluster, cold: ColdStart | None) -> None:
+    """Have the frontend confirm which copies become the primaries of a cluster that has none."""
+    if cold is not None:
+        loss = "commits that only other copies have are lost"
+        call.frontend.confirm(f"start {cluster.name}, which has no primary, with {cold.choice}: {loss}")
+
+
+def report_absent_nodes(call: Call, cluster: Cluster, cold: ColdStart | None) -> None:
+    """Report the nodes that were unreachable during a cold start."""
+    if cold is not None and cold.away:
+        absent = ", ".join(cold.away)
+        call.frontend.inform(f"{cluster.name} runs without {absent}: run restore when the node is reachable again")

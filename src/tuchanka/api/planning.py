@@ -1,0 +1,78 @@
+"""Compares a topology with its deployment: the work of ``plan``."""
+
+from dataclasses import dataclass
+
+from tuchanka.api.call import Call
+from tuchanka.api.checking import refuse_errors
+from tuchanka.api.opening import (
+    LAB_ACCESS,
+    borrow_files,
+    load_applied,
+    load_topology,
+    locate_lab,
+    open_as_described,
+    open_lab,
+    open_servers,
+    require_root,
+)
+from tuchanka.api.running import run
+from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.errors import DeploymentError
+from tuchanka.manage.apply.adopted import plan_adopted
+from tuchanka.manage.apply.changes import successor, unfinished_topologies
+from tuchanka.manage.apply.model import Plan
+from tuchanka.manage.apply.steps import Step, decide
+from tuchanka.manage.apply.watchdogs import survey
+from tuchanka.topology.differ import differences
+from tuchanka.topology.types import Topology
+
+
+@dataclass(frozen=True, slots=True)
+class Proposal:
+    """How a deployment differs from ``topology``, and the ``steps`` of ``apply`` or else its ``refusal``."""
+
+    topology: Topology
+    plan: Plan
+    steps: tuple[Step, ...] = ()
+    refusal: str = ""
+
+    def list_uncompared(self) -> list[str]:
+        """Return the machines and subjects that could not be compared, each with the reason."""
+        silent = (f"{machine}: {why}" for machine, why in self.plan.silent.items())
+        return [*silent, *(what for _, what in self.plan.unseen)]
+
+
+def plan_changes(call: Call) -> Proposal:
+    """Compare the call's topology with its deployment, without a lock and without changing anything."""
+    topology, _ = load_topology(call)
+    if topology.adopted:
+        with call.frontend.show_progress() as progress, progress.step("compare", topology.name):
+            return Proposal(topology, run(plan_adopted(open_as_described(call))))
+    prepare_change(call, topology)
+    deployment = open_servers(call) if topology.on_servers else open_lab(call)
+    with call.frontend.show_progress() as progress, progress.step("compare", topology.name):
+        found = run(survey(deployment, successor(deployment, topology)))
+    try:
+        work = decide(found.plan, deployment.topology, found.topology, unfinished_topologies(deployment), prune=True)
+    except DeploymentError as error:
+        return Proposal(found.topology, found.plan, refusal=str(error))
+    return Proposal(found.topology, found.plan, work.steps)
+
+
+def prepare_change(call: Call, topology: Topology) -> None:
+    """Check a new topology, and make the call refer to the lab by its directory, so that it opens as last applied.
+
+    Raises:
+        DeploymentError: there is no lab.
+        TopologyError: the topology is new and has an error.
+    """
+    if topology.on_servers:  # only the file says how to reach them
+        borrow_files(call)
+        refuse_errors(call, topology, existing=False)
+        return
+    path = locate_lab(call)
+    require_root(call, topology.provider, LAB_ACCESS)
+    if differences(load_applied(StateFolder(path)), topology):
+        refuse_errors(call, topology, existing=False)
+    if call.topology is not None:
+        call.lab, call.topology, call.text = path, None, None
