@@ -10,12 +10,11 @@ CLUSTERS = (
     "two nodes",
     "four nodes",
     "a load adds",
-    "three nodes, no witness",
     "two nodes with BMCs",
     "four nodes with BMCs",
     "two nodes without helpers",
 )
-# Those of the page on choosing a stack.
+# The columns of the table that compares the stacks.
 STACKS = (
     "three nodes without helpers",
     "three nodes",
@@ -62,14 +61,14 @@ def outages(clusters: Sequence[str] = CLUSTERS, faults: Iterable[str] = ()) -> s
 
 
 def losses(clusters: Sequence[str], faults: Sequence[str]) -> str:
-    """Return what asynchronous and synchronous clusters of each kind lost to clients: seconds, and commits."""
+    """Return the write outage with synchronous replication, and the commits lost in each replication mode."""
     found = {(one.table, one.row): one.figures for one in RESULTS}
-    lines = [_line("fault", "cluster", "asynchronous", "lost", "synchronous", "lost")]
-    lines.append(_line("---", "---", "---:", "---:", "---:", "---:"))
+    lines = [_line("fault", "cluster", "write outage, synchronous", "lost, synchronous", "lost, asynchronous")]
+    lines.append(_line("---", "---", "---:", "---:", "---:"))
     for fault in faults:
         for name in clusters:
-            both = [found.get((table, fault), {}) for table in (name, f"{name}, synchronous")]
-            cells = [one.get(column, "") for one in both for column in ("write outage", "lost")]
+            asynchronous, synchronous = (found.get((table, fault), {}) for table in (name, f"{name}, synchronous"))
+            cells = [synchronous.get("write outage", ""), synchronous.get("lost", ""), asynchronous.get("lost", "")]
             lines.append(_line(f"`{fault}`", name, *cells))
     return "\n".join(lines)
 

@@ -14,6 +14,7 @@ from typer.core import TyperArgument
 from tests.docs.commands import COMMANDS, PROGRAM
 from tests.docs.figures import COMPARED, STACKS, losses, measured, outages
 from tests.docs.keys import topology_keys
+from tests.docs.support import COLUMNS, list_support
 from tuchanka.cluster.alarms import ALARMS, HELP
 from tuchanka.manage.install.machines import tree
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
@@ -90,13 +91,13 @@ def options(command: Any) -> str:
 def timeouts() -> str:
     hints = get_type_hints(Timing, include_extras=True)
     rows = ([f"`{key}`", *(str(getattr(one, key)) for one in PROFILES.values())] for key in KEYS)
-    return table(["key", *PROFILES, "what it is"], ([*row, hints[row[0].strip("`")].__metadata__[0]] for row in rows))
+    return table(["key", *PROFILES, "meaning"], ([*row, hints[row[0].strip("`")].__metadata__[0]] for row in rows))
 
 
 def rules() -> str:
     results = ((rule, rule(CAUTIOUS)) for rule in (*RULES, *SUSE_RULES))
     return table(
-        ["rule", "what must hold", "source"],
+        ["rule", "requirement", "source"],
         ([one.name, said(SOURCE.sub("", inspect.getdoc(rule) or "")), one.source] for rule, one in results),
     )
 
@@ -110,9 +111,9 @@ def seconds(prediction: Prediction | None) -> str:
 def power_loss(timings: Mapping[str, Timing]) -> str:
     rows = {
         "`stonith_watchdog_timeout_ms`": lambda timing: str(timing.stonith_watchdog_timeout_ms),
-        "predicted reaction": lambda timing: seconds(predict_power_off(timing)),
+        "predicted write outage": lambda timing: seconds(predict_power_off(timing)),
         "safety margin": lambda timing: f"{safety_margin_s(timing):.1f} s",
-        "a paused node is fenced after about": lambda timing: f"{fenced_when_paused_s(timing):.1f} s",
+        "pause after which a node is fenced": lambda timing: f"{fenced_when_paused_s(timing):.1f} s",
     }
     return table(
         ["", *timings], ([name, *map(cell, timings.values())] for name, cell in rows.items()), right=len(timings)
@@ -155,11 +156,11 @@ def families() -> str:
 def faults(family: str) -> str:
     """Return a family's faults; links lead to the anchor of each."""
     return table(
-        ["fault", "of a", "does", "should happen"],
+        ["fault", "target", "action", "expected result"],
         (
             [
                 f'<a id="{one.name}"></a>`{one.name}`',
-                one.scope.replace("service", "machine for services"),
+                one.scope.replace("service", "service machine"),
                 one.does,
                 one.expect,
             ]
@@ -179,7 +180,7 @@ def weakening() -> str:
             setting = f"`{name}`, other than 0" if word == "some" else f"`{name} = {word}`"
             where = " (where replication is synchronous)" * one.synchronous
             rows.append([setting + where, loss.consequence, ", ".join(f"*{check}*" for check in checks) or "none"])
-    return table(["setting", "what it gives up", "checks that no trial makes"], rows)
+    return table(["setting", "consequence", "checks that trials skip"], rows)
 
 
 def postgresql_conf() -> str:
@@ -197,7 +198,7 @@ def anomalies() -> str:
     """Return each anomaly with its meaning and the plain models that exclude it."""
     plain = [name for name in MODELS if name not in STRONG]
     return table(
-        ["name", "what it means", "excluded by"],
+        ["anomaly", "meaning", "forbidden by"],
         (
             [
                 f"`{name}`",
@@ -211,6 +212,7 @@ def anomalies() -> str:
 
 TABLES: Mapping[str, Callable[[], str]] = {
     "anomalies": anomalies,
+    "support": lambda: table(COLUMNS, list_support()),
     "topology": topology_keys,
     "controlled parameters": lambda: ", ".join(f"`{name}`" for name in sorted(CONTROLLED)),
     "weakening settings": weakening,
@@ -222,11 +224,11 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "reactions": reactions,
     "families": families,
     **{f"faults of {family}": partial(faults, family) for family in get_args(Family)},
-    "checks": lambda: table(["check", "promise"], ([one.name, one.promise] for one in EXAMINERS)),
-    "events": lambda: table(["kind", "says"], events()),
-    "figures": lambda: table(["figure", "says"], ([f"`{name}`", text] for name, text in HELP.items())),
+    "checks": lambda: table(["check", "guarantee"], ([one.name, one.promise] for one in EXAMINERS)),
+    "events": lambda: table(["kind", "meaning"], events()),
+    "figures": lambda: table(["metric", "meaning"], ([f"`{name}`", text] for name, text in HELP.items())),
     "alarms": lambda: table(
-        ["alarm", "severity", "after", "says", "what to do"],
+        ["alarm", "severity", "after", "condition", "remedy"],
         ([f"`{one.name}`", one.severity, f"{one.seconds} s", one.says, one.todo] for one in ALARMS),
     ),
     "write outages": outages,

@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "reference" / "commands.md").read_text(encoding="utf-8")
 PARTS = re.split(r"^### `tuchanka ([a-z -]+)`$", PAGE, flags=re.MULTILINE)
 SECTIONS = dict(zip(PARTS[1::2], PARTS[2::2], strict=True))
-CODE = re.compile(r"^```\w*\n(.*?)^```|((?:^    .*\n)+)", re.DOTALL | re.MULTILINE)
+CODE = re.compile(r"^```\w*\n(.*?)^```|((?:^    [^\n]*\n)+)", re.DOTALL | re.MULTILINE)
 COMMAND = re.compile(r"^ *(?:sudo |source <?\()?(?:[\w./]*/)?tuchanka (.*)$", re.MULTILINE)
 # What shows how a command line is made up is none.
 PATTERN = re.compile(r"[…\[]")

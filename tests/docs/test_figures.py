@@ -28,7 +28,9 @@ def rows(text: str, section: str) -> list[list[str]]:
 def test_every_phase_and_point_is_in_the_documentation() -> None:
     text = page("reference/history.md")
     assert [row[0] for row in rows(text, "Phases")] == list(PHASES)
-    assert [row[:2] for row in rows(text, "Points")] == [[one, PART_OF.get(one, "after all")] for one in POINTS]
+    assert [row[:2] for row in rows(text, "Points")] == [
+        [one, PART_OF.get(one, "after the outage")] for one in POINTS
+    ]
 
 
 def test_every_helper_has_its_row() -> None:

@@ -66,7 +66,8 @@ def test_the_lab_is_where_the_page_says():
 
 
 def test_the_versions_of_every_program_around_a_cluster_are_told():
-    rows = re.findall(r"^\| (.+) \| (.+) \| (.+) \|$", page("reference/programs.md"), re.MULTILINE)[1:]
-    told = {name: run for names, _, run in rows for name in names.split(", ")}
+    text = page("reference/support.md").partition("## Tested versions")[2]
+    rows = re.findall(r"^\| (.+) \| (.+) \|$", text, re.MULTILINE)[1:]
+    told = {name: run for names, run in rows for name in names.split(", ")}
     assert USED - told.keys() == set()
-    assert [name for name, run in told.items() if not re.search(r"\d+\.\d+|^not run", run)] == []
+    assert [name for name, run in told.items() if not re.search(r"\d+\.\d+|^not tested", run)] == []

@@ -46,3 +46,31 @@ def test_only_words_that_a_dba_would_use():
         for match in word.finditer(text)
     ]
     assert found == []
+
+
+MANUAL = sorted(
+    [ROOT / "README.md", ROOT / "SECURITY.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("README.md")]
+)
+# Code and quoted output are not the manual's prose, and generated tables are written in the source.
+NOT_PROSE = re.compile(r"^<!-- made: [^>]* -->\n.*?^<!-- end -->|^```.*?^```|`[^`]*`", re.DOTALL | re.MULTILINE)
+# Informal wording → the term that the manual uses.
+INFORMAL = {
+    r"(no|some|any|every)body|no one|someone": "the program or the role that acts",
+    r"folders?": "directory",
+    r"(no|make|makes|needs?|more|free|little) room": "disk space",
+    r"for good": "permanently",
+    r"anew": "again",
+    r"(writes|reads) (are|were) away": "write outage",
+    r"(that|this|the other|the new|the old) one(?=[.,;:]| is| has)": "the noun",
+}
+
+
+def test_the_manual_uses_no_informal_words():
+    found = [
+        f"{file.relative_to(ROOT)}: {match[0]!r}; write {instead}"
+        for file in MANUAL
+        for prose in [" ".join(NOT_PROSE.sub("", file.read_text(encoding="utf-8")).lower().split())]
+        for words, instead in INFORMAL.items()
+        for match in re.finditer(rf"\b(?:{words})\b", prose)
+    ]
+    assert found == []

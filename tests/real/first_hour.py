@@ -1,4 +1,4 @@
-"""Somebody at a terminal who copies each command of the first pages, and answers what is asked."""
+"""A reader at a terminal who copies each command of the first pages, and answers what is asked."""
 
 import os
 import re
@@ -24,7 +24,7 @@ def section(page: str, heading: str = "") -> str:
 
 def first_pages() -> str:
     """Return the tutorial, with *Connect* where it sends its readers there."""
-    before, heading, after = section("tutorial/README.md").partition("## Take it away")
+    before, heading, after = section("tutorial/README.md").partition("## Remove the lab")
     return f"{before}{section('how-to/connect.md')}\n{heading}{after}"
 
 

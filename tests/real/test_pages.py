@@ -32,7 +32,7 @@ def reader(disturbed: RealLab, tmp_path: Path) -> Reader:
 def test_the_tutorial_and_connect(reader: Reader, lab: RealLab):
     lab.run("switchover", INSTANCE, "--to", NODES[0])
     try:
-        reader.follow(first_pages().partition("## Take it away")[0])
+        reader.follow(first_pages().partition("## Remove the lab")[0])
     finally:
         lab.repair()
         for statement in ("drop database if exists shop", "drop role if exists app"):
@@ -50,7 +50,7 @@ def test_only_one_node_is_left(reader: Reader, lab: RealLab, primary: str):
     lab.run("power-off", "witness", lost, left)
     lab.run("power-on", left)
     wait_for(lambda: lab.is_booted(left), "the boot")
-    for _, command in commands(section("how-to/trouble.md", "Only one node is left")):
+    for _, command in commands(section("how-to/site-loss.md", "Run the last node without Pacemaker")):
         status, shown = reader.run(command)
         assert status == 0, shown
         if "pg_promote" in command:
