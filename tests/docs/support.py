@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from importlib import import_module
 
 from tests.docs.commands import PROGRAM
+from tuchanka.api.opening import ADOPTED, DEPLOYED
 from tuchanka.topology.traits import NAMES
-from tuchanka.ui.cli.context import ADOPTED, DEPLOYED
 
 WITHOUT_TOPOLOGY = frozenset({"adopt", "anomalies", "completion", "report"})
 ONLY_SERVERS = frozenset({"watchdog"})
