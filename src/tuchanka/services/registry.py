@@ -6,6 +6,7 @@ from tuchanka.errors import TopologyError
 from tuchanka.files import File
 from tuchanka.services.accounts.nodes import AccountsService
 from tuchanka.services.accounts.servers import DirectoryService, KdcService
+from tuchanka.services.archive.repository import RepositoryService
 from tuchanka.services.archive.service import ArchiveService
 from tuchanka.services.base import TLS_CERTIFICATE, Service, Sql
 from tuchanka.services.extensions import Extensions, Jobs
@@ -17,7 +18,7 @@ from tuchanka.topology.types import Cluster, Instance, Topology
 
 SERVICES: tuple[Service, ...] = (
     *(Extensions(), Heartbeat(), TlsService()),
-    *(StoreService(), ArchiveService()),
+    *(StoreService(), RepositoryService(), ArchiveService()),
     *(KdcService(), DirectoryService(), AccountsService()),
     *(ZabbixService(), ZabbixAgents()),
     Jobs(),
@@ -142,15 +143,20 @@ def checks(topology: Topology, machine: str) -> tuple[str, ...]:
 
 
 def needed_by(fault: str, topology: Topology) -> str:
-    """Return the name of a service that the fault needs and the topology hasn't; empty if there is none."""
+    """Return the name of a service that the fault needs and the topology hasn't; empty if there is none.
+
+    Of the services that run on machines of their own, any that lists the fault is enough.
+    """
     there = used(topology)
-    return next((one.name for one in SERVICES if fault in one.faults and one not in there), "")
+    has_machine = any(service.on_machines and fault in service.faults for service in there)
+    lacking = (service for service in SERVICES if fault in service.faults and service not in there)
+    return next((service.name for service in lacking if not (service.on_machines and has_machine)), "")
 
 
 def machines_for(fault: str, topology: Topology) -> tuple[str, ...]:
     """Return the machines with a service that the fault needs, the store of the archive first."""
     needed = {one.name for one in SERVICES if one.on_machines and fault in one.faults}
-    own = topology.archive.store if topology.archive else ""
+    own = topology.archive and (topology.archive.store or topology.archive.host)
     found = [machine.name for machine in topology.services if needed.intersection(machine.runs)]
     return tuple(sorted(found, key=lambda name: name != own))
 

@@ -29,6 +29,7 @@ from tuchanka.topology.types import (
     DIRECTORY,
     KDC,
     NO_VIP,
+    REPOSITORY,
     STOCK,
     STORE,
     Cluster,
@@ -72,13 +73,18 @@ DEPLOYED: Words = {
 }
 IN_EVERY_LAB: Words = {
     **DEPLOYED,
-    **dict.fromkeys(("network", "host", "primary_vip"), ("this key is missing", "a lab needs it")),
+    **dict.fromkeys(("network", "network.host", "primary_vip"), ("this key is missing", "a lab needs it")),
 }
 NOT_ADOPTED: Words = dict.fromkeys(
     ("data_directory", "wal_directory"), ("isn't for an adopted cluster", "remove it; found.data names its data")
 )
 LARGEST_LAB_DISK = 2**40
-HTTPS = 443
+HTTPS, PGBACKREST_PORT = 443, 8432
+ON_REPOSITORY_HOST = "/var/lib/postgresql/archive"
+"""The default of ``archive.directory`` on a repository host; a lab's machine has its data disk there."""
+ARCHIVE_PLACES = (
+    "set one of store (a lab's S3 store), endpoint (an S3 service), host (a repository host) and directory"
+)
 BMC_AGENT = "fence_ipmilan"
 BMC_PARAMETERS: Mapping[str, str] = {
     "username": BMC_USER,
@@ -202,8 +208,10 @@ def _contradictions(model: Table) -> Iterator[Problem]:
 
 def _of_servers(model: Table) -> Iterator[Problem]:
     """Yield what only a lab can have, and names of no node."""
-    if "services" in model.model_fields_set:
-        yield Problem("services", "is for labs", "name your own S3 service, directory or KDC instead")
+    only_repository = model.network and all(machine.runs == [REPOSITORY] for machine in model.services.values())
+    if "services" in model.model_fields_set and not only_repository:
+        hint = f'name your own S3 service, directory or KDC instead; a server can run only "{REPOSITORY}"'
+        yield Problem("services", "is for labs", hint)
     if model.network:
         yield from _of_keys(model, NOT_DEPLOYED, DEPLOYED)
         if model.archive and not model.archive.passphrase_file:
@@ -220,12 +228,9 @@ def _of_servers(model: Table) -> Iterator[Problem]:
         for name, own in model.clusters.items()
         if own.found
     }
+    others = [*model.services, *([model.witness.name] if model.witness else [])]
     for key, node in named.items():
-        if (
-            node
-            and node not in nodes
-            and not (key.startswith("ssh") and model.witness and node == model.witness.name)
-        ):
+        if node and node not in nodes and not (key.startswith("ssh") and node in others):
             yield Problem(key, f"there is no node {shown(node)}", f"choose from: {', '.join(nodes)}")
 
 
@@ -235,7 +240,8 @@ def _of_keys(value: Any, barred: Words, needed: Words, path: tuple[str | int, ..
         for key, inner in value.items() if isinstance(value, dict) else enumerate(value):
             yield from _of_keys(inner, barred, needed, (*path, key))
     for name, inner in value if isinstance(value, Table) else ():
-        if words := (barred if inner else needed).get(name):
+        keys = barred if inner else needed
+        if words := keys.get(name) or keys.get(dotted((*path, name))):
             yield Problem(dotted((*path, name)), *words)
         else:
             yield from _of_keys(inner, barred, needed, (*path, name))
@@ -276,22 +282,52 @@ def _archive_contradictions(model: Table) -> Iterator[Problem]:
     """Yield what leaves the archive without a meaning."""
     asked = model.archive
     if asked is None:
+        yield from _of_repository_host(model, "")
         return
-    if (asked.store is None) == (asked.endpoint is None):
-        what = "names no store" if asked.store is None else "names two stores"
-        yield Problem(
-            "archive", what, "write store (a machine of [services]) or endpoint (an S3 service), one of them"
-        )
+    places = [place for place in (asked.store, asked.endpoint, asked.host or asked.directory) if place]
+    if len(places) != 1:
+        yield Problem("archive", "names two stores" if places else "names no store", ARCHIVE_PLACES)
     elif asked.store is not None:
         yield from _of_the_lab(model, asked, asked.store)
+    elif asked.endpoint is None:
+        yield from _of_directory(model, asked)
     else:
         for key in ("bucket", "key_file"):
             if getattr(asked, key) is None:
                 yield Problem(f"archive.{key}", "this key is missing", "an endpoint needs it")
+    yield from _of_repository_host(model, (asked.host or "").partition(":")[0])
     if asked.keep_s % DAY_S:
         yield Problem("archive.keep", "isn't a number of days", 'write it like "14d"')
     if asked.differential_s > asked.full_s:
         yield Problem("archive.differential", "is longer than full", "write at most what full is")
+
+
+def _of_directory(model: Table, asked: Table) -> Iterator[Problem]:
+    """Yield what doesn't fit an archive in a shared directory or on a repository host."""
+    for key in ("bucket", "region", "key_file", "ca_file"):
+        if key in asked.model_fields_set:
+            yield Problem(f"archive.{key}", "belongs to an S3 service", "remove it")
+    if asked.host is None and model.provider != SERVERS:
+        hint = "add host, a machine of [services] that keeps the directory"
+        yield Problem("archive.directory", "the nodes of a lab share no file system", hint)
+    if asked.host and asked.backup_from == "standby" and "backup_from" in asked.model_fields_set:
+        what = "pgBackRest on a node can't use a standby and a repository host in one backup"
+        yield Problem("archive.backup_from", what, "remove it: backups read the primary's disk")
+
+
+def _of_repository_host(model: Table, host: str) -> Iterator[Problem]:
+    """Yield a problem unless ``host``, and no other machine, runs the repository."""
+    if host and host not in model.services:
+        hint = f'add [services.{host}] with runs = ["{REPOSITORY}"]'
+        yield Problem("archive.host", f"there is no machine {shown(host)} in [services]", hint)
+    elif host and REPOSITORY not in model.services[host].runs:
+        yield Problem("archive.host", f"no repository runs on {host}", f'set runs = ["{REPOSITORY}"] there')
+    for name in _running(model, REPOSITORY):
+        key = dotted(("services", name, "runs"))
+        if name != host:
+            yield Problem(key, "no archive uses this repository", f'set host = "{name}" in [archive], or remove it')
+        elif STORE in model.services[name].runs:
+            yield Problem(key, "the store needs the whole data disk", "run the repository on another machine")
 
 
 def _of_the_lab(model: Table, asked: Table, store: str) -> Iterator[Problem]:
@@ -465,11 +501,17 @@ def _archive(model: Table, folder: Path) -> Archive | None:
     asked = model.archive
     if asked is None:
         return None
-    host, _, port = (asked.endpoint or f"{asked.store}.{model.domain}").partition(":")
+    address = f"{asked.store}.{model.domain}" if asked.store else asked.endpoint or asked.host or ""
+    host, _, port = address.partition(":")
+    directory = asked.directory or (ON_REPOSITORY_HOST if asked.host else None)
     made: Archive = _build(
         asked,
-        endpoint=host,
-        port=int(port or HTTPS),
+        endpoint="" if directory else host,
+        host=host if asked.host else None,
+        port=int(port or (PGBACKREST_PORT if asked.host else HTTPS)),
+        directory=directory,
+        path=f"{directory or ''}/{model.name}",
+        backup_from="primary" if asked.host else asked.backup_from,
         bucket=asked.bucket or BUCKET,
         key_file=_file(folder, asked.key_file),
         ca_file=_file(folder, asked.ca_file),

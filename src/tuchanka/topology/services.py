@@ -9,11 +9,14 @@ from tuchanka.topology.key import Key
 
 @dataclass(frozen=True, slots=True)
 class Archive:
-    """Where log and backups go, how often, and for how long.
+    """Where WAL and backups go, how often, and for how long.
 
-    The store is an S3 service at ``endpoint`` (a host) and ``port``; ``store`` is the machine of the lab that runs
-    it, and without one ``key_file`` (access key and secret key, a line each) and ``ca_file`` are absolute paths of
-    the user's files. Times are in seconds. ``limit`` is a share of the data disk, like ``25%``, or a number of bytes.
+    With a ``directory``, the archive is there: on the machine ``host``, whose server listens on ``port``, or else on
+    every node. Otherwise it is in an S3 service at ``endpoint`` (a host) and ``port``; ``store`` is the machine of
+    the lab that runs that service. ``path`` is the archive's own path in the file system or the bucket.
+
+    The user's files have absolute paths. Times are in seconds. ``limit`` is a share of the data disk, like ``25%``,
+    or a number of bytes.
     """
 
     endpoint: Annotated[
@@ -95,14 +98,39 @@ class Archive:
     ]
     backup_from: Annotated[
         Literal["standby", "primary"],
-        Key("whose disk is read for a backup; the primary's, where there is no standby", default="standby"),
+        Key(
+            "whose disk is read for a backup; the primary's, where there is no standby, and always with `host`",
+            default="standby",
+        ),
     ]
     passphrase_file: Annotated[
         str | None,
+        Key("a file with the passphrase that encrypts the archive; not with `store`; servers need it", "FilePath"),
+    ] = None
+    host: Annotated[
+        str | None,
         Key(
-            "a file with the passphrase that encrypts the archive; with `endpoint` only; servers need it", "FilePath"
+            'instead of an S3 service, the repository host: a machine of `[services]` that runs `"repository"`, as '
+            "name or name:port; the port is 8432 by default",
+            "RepositoryHost",
         ),
     ] = None
+    directory: Annotated[
+        str | None,
+        Key(
+            "instead of an S3 service, a directory that all nodes have mounted; with `host`, the directory on the "
+            "repository host, by default `/var/lib/postgresql/archive`",
+            "ArchiveDirectory",
+        ),
+    ] = None
+    processes: Annotated[
+        int,
+        Key("parallel processes for a backup, a restore and asynchronous pushes", least=1, most=64),
+    ] = 2
+    asynchronous: Annotated[
+        bool, Key("push all waiting WAL files in parallel, ahead of PostgreSQL's `archive_command`")
+    ] = False
+    path: str = ""
 
 
 LDAPS = 636

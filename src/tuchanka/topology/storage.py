@@ -41,6 +41,20 @@ def _read_path(value: object) -> str:
     return path
 
 
+def read_archive_directory(value: object) -> str:
+    """Return the path of the archive's directory, without a slash at the end.
+
+    Raises:
+        ValueError: what is wrong, and what to do.
+    """
+    path, example = value.rstrip("/") if isinstance(value, str) else "", 'use a path like "/mnt/archive"'
+    if len(path) > LONGEST or "{" in path or not PATH.fullmatch(f"{path}/name"):
+        raise ValueError("isn't an absolute path in letters, digits and _.@+-", example)
+    if OF_THE_SYSTEM.fullmatch(f"{path}/"):
+        raise ValueError("is a directory of the system", example)
+    return path
+
+
 def find_conflicts(cluster: "Cluster") -> Iterator[tuple[str, str, str]]:
     """Yield the key, what is wrong and what to do, for directories that can't be used together."""
     used = []

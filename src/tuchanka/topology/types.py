@@ -27,7 +27,7 @@ IPMI_AGENTS = frozenset(
 """The names of fence_ipmilan, whose program is ipmitool."""
 BMC_USER = "fence"
 """Who may switch a machine by a BMC of the lab."""
-STORE, DIRECTORY, KDC = "store", "directory", "kdc"
+STORE, REPOSITORY, DIRECTORY, KDC = "store", "repository", "directory", "kdc"
 """The services that a machine of ``[services]`` can run for the archive and for accounts."""
 BUCKET = "archive"
 """The bucket of a store of the lab."""

@@ -23,7 +23,7 @@ from pydantic import (
 )
 from pydantic_core.core_schema import CoreSchema, no_info_before_validator_function
 
-from tuchanka.topology.storage import read_directory
+from tuchanka.topology.storage import read_archive_directory, read_directory
 
 UNITS = {"MiB": 2**20, "GiB": 2**30, "TiB": 2**40}
 
@@ -480,6 +480,10 @@ OwnName = Annotated[str, Matching(_OWN_NAME, "isn't a name", "write letters, dig
 ServerPath = Annotated[str, Matching(_SERVER_PATH, "isn't a path", "write it from /, in letters, digits and _.@+-")]
 Directory = Annotated[
     str | dict[str, str], BeforeValidator(read_directory), WithJsonSchema({"type": ["string", "object"]})
+]
+ArchiveDirectory = Annotated[str, BeforeValidator(read_archive_directory)]
+RepositoryHost = Annotated[
+    str, Matching(_ENDPOINT, "isn't the name of a machine", 'use name or name:port, like "vault"')
 ]
 Url = Annotated[str, Matching(_URL, "isn't an address", 'write one like "http://10.0.0.1:2379"')]
 Duration = Annotated[int, BeforeValidator(_duration), _like(_DURATION)]

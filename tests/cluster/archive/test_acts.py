@@ -218,9 +218,8 @@ def test_a_history_that_the_archive_lacks_is_pushed_first():
     made = machine((" info", says(INFO)), ("repo-ls", says('{"00000002.history":{}}')))
     made.provider.script = [*made.provider.script, ("ls ", says("00000002.history\n00000003.history\n"))]
     clock.run(push_histories(made, "krogan2", "/data"))
-    assert [step.what for step in made.provider.steps if "archive-push" in step.what] == [
-        "pgbackrest --stanza=krogan2 archive-push /data/pg_wal/00000003.history"
-    ]
+    pushed = [step.what.split()[-1] for step in made.provider.steps if "archive-push" in step.what]
+    assert pushed == ["/data/pg_wal/00000003.history"]
 
 
 def test_a_backup_that_fails_says_why():

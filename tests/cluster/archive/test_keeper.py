@@ -119,7 +119,9 @@ class Node:
             found = {"current": self.current, "segment": 1 << 24, "waiting": self.waiting, "failing": False}
             found |= {"history": file.read_text() if file.exists() else "", "archived": "", "age": None}
             return json.dumps(found)
-        self.asked.append(step.stdin or " ".join(words[2:]))
+        if "pgbackrest-probe" in step.what:
+            return ""
+        self.asked.append(step.stdin or step.what.partition("--stanza=k ")[2])
         if words[-2:-1] == ["archive-push"]:
             self.archived.add(Path(words[-1]).name)
         return ""

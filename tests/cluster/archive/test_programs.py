@@ -8,7 +8,7 @@ import pytest
 
 from tests.patience import HANGS_S, state_of, until
 from tests.stacks.pacemaker.helpers.clock import own_clock
-from tuchanka.services.archive.service import _text
+from tuchanka.services.archive.service import read_resource
 
 NAME = "000000010000000000000007"
 CALLED = 'echo "$@" >> {log}\n'
@@ -24,8 +24,8 @@ class Bench:
         (folder / "bin").mkdir()
         self.clock = own_clock(folder / "bin")
         for name in ("push", "fetch"):
-            (folder / name).write_text(_text(f"{name}.pl"))
-        (folder / "pgbackrest-bounded.pl").write_text(_text("bounded.pl"))
+            (folder / name).write_text(read_resource(f"{name}.pl"))
+        (folder / "pgbackrest-bounded.pl").write_text(read_resource("bounded.pl"))
         self.settings(PUSH_TIMEOUT_S=1, FETCH_TIMEOUT_S=1, BREAKER_S=60, LIMIT="1000", WHEN_STUCK="wait")
         self.answers("exit 0")
 

@@ -13,6 +13,7 @@ from tuchanka.machines.base import Runner
 from tuchanka.postgres.controldata import lsn, parse_history
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.wal import Segment, parse_segment, segment_name, segments
+from tuchanka.services.archive.paths import PROBE
 
 NOWHERE = Segment(0, 0)
 
@@ -41,13 +42,21 @@ async def info(machine: Runner, instance: str) -> Info:
     """Return what the archive has of the instance.
 
     Raises:
-        Unavailable: it can't be asked; why.
+        Unavailable: it can't be asked, or its file system is not mounted; why.
     """
     answer = await ask(machine, pgbackrest.info_command(instance))
     try:
-        return pgbackrest.parse_info(answer)
+        found = pgbackrest.parse_info(answer)
     except (ValueError, KeyError, TypeError) as error:
         raise Unavailable(f"pgbackrest info says what isn't known here ({error!r})") from error
+    if not found.exists:  # pgBackRest says the same of an empty mount point
+        await ask(machine, probe_command(instance))
+    return found
+
+
+def probe_command(instance: str) -> list[str]:
+    """Return the command that fails, with a reason, if a node can't use its archive directory or repository host."""
+    return ["sh", "-c", '[ ! -x "$0" ] || exec "$0" "$1"', PROBE, instance]
 
 
 async def must_answer(machine: Runner, node: str, instance: str) -> Info:
@@ -94,7 +103,7 @@ async def way_to(machine: Runner, instance: str, found: Info, *, at: float | Non
     """
     if not found.archive_id:
         return Lineage(timeline or 1)
-    listed = await _listed(machine, pgbackrest.histories_command(instance, found.archive_id))
+    listed = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
     begun = {int(name[:8], 16) for name in listed}
 
     async def way(one: int) -> Lineage:
@@ -127,7 +136,7 @@ async def push_histories(machine: Runner, instance: str, data: str) -> None:
     if not found.archive_id:
         return
     try:
-        there = await _listed(machine, pgbackrest.histories_command(instance, found.archive_id))
+        there = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
     except Unavailable as error:
         raise cannot_ask(machine.name, instance, error) from error
     here = await machine.run(["sh", "-c", HISTORIES, "histories", data], user="postgres", check=False)
@@ -146,15 +155,16 @@ async def last_file(machine: Runner, instance: str, archive_id: str, timeline: i
     Raises:
         Unavailable: the archive can't be asked; why.
     """
-    folder = max(await _listed(machine, pgbackrest.folders_command(instance, archive_id, timeline)), default="")
-    if not folder:
-        return None, 0.0
-    files = await _listed(machine, pgbackrest.list_command(instance, archive_id, folder))
-    last = max((name for name in files if parse_segment(name.partition("-")[0])), default="")
-    return parse_segment(last.partition("-")[0]), float(files[last].get("time", 0)) if last else 0.0
+    folders = await list_folder(machine, pgbackrest.folders_command(instance, archive_id, timeline))
+    for folder in sorted(folders, reverse=True):  # in a file system, the last folder may have no complete file
+        listed = await list_folder(machine, pgbackrest.list_command(instance, archive_id, folder))
+        if files := pgbackrest.complete_files(listed):
+            last = max(files, key=lambda file: file.number)
+            return last, float(files[last].get("time", 0))
+    return None, 0.0
 
 
-async def _listed(machine: Runner, command: Sequence[str]) -> dict[str, Any]:
+async def list_folder(machine: Runner, command: Sequence[str]) -> dict[str, Any]:
     """Return name → what is known of it, of a folder in the archive.
 
     Raises:

@@ -20,6 +20,7 @@ from tuchanka.cluster.archive.pgbackrest import Backup, Info, Kind, Unavailable
 from tuchanka.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.instance_paths import PG_SOCKETS as SOCKETS
 from tuchanka.machines.base import Runner
+from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.psql import NOT_CONNECTED, psql
 from tuchanka.postgres.this_machine import ThisMachine
 from tuchanka.postgres.wal import Segment, parse_segment, segment_name
@@ -79,7 +80,6 @@ def _hours(seconds: float) -> str:
 
 ASK_S = 30.0
 PUSH_S = 60.0
-BACKUP_S = 24 * 3600.0
 MOST_PUSHED = 64
 """Files that one run gives to the archive; the next run goes on."""
 
@@ -140,7 +140,7 @@ async def keep(machine: Runner, kept: KeptInstance) -> None:
     if wanted is not None:
         _note(f"{kept.instance}: a {wanted.kind} backup is due: {wanted.why}")
         await psql(machine, kept.port, pgbackrest.BEFORE)
-        await _do(machine, pgbackrest.backup_command(kept.instance, wanted.kind), BACKUP_S)
+        await _back_up(machine, kept.instance, wanted.kind)
         _tell(kept.instance, "")
 
 
@@ -191,6 +191,14 @@ async def complete_histories(
         name = f"{timeline:08X}.history"
         if timeline > 1 and name not in there and (wal / name).exists():
             await _push(machine, instance, wal / name)
+
+
+async def _back_up(machine: Runner, instance: str, kind: Kind) -> None:
+    """Make a backup, for as long as it makes progress."""
+    try:
+        await run_long(machine, pgbackrest.backup_command(instance, kind), what="the backup")
+    except CommandFailed as error:
+        raise DeploymentError(f"'pgbackrest backup' failed: {pgbackrest.reason(error.output)}") from error
 
 
 async def _push(machine: Runner, instance: str, file: Path) -> None:

@@ -6,16 +6,18 @@ Reference"; the fields of ``info --output=json`` are those of its ``src/command/
 
 import json
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal, TypeAlias
 
 from tuchanka.postgres.wal import SEGMENT_BYTES, Segment, parse_segment
+from tuchanka.services.archive.paths import REPOSITORY_CONF
 
 Kind: TypeAlias = Literal["full", "diff", "incr"]
 KINDS: dict[str, Kind] = {"full": "full", "diff": "diff", "incr": "incr"}
 NO_STANZA = (1, 3)
 """Codes of info: the stanza's path is missing, or its data."""
+TEMPORARY = ".pgbackrest.tmp"
 OTHER = 99
 """Code of info: the store didn't answer, or not with what is expected."""
 
@@ -71,18 +73,14 @@ NOTHING = Info(exists=False, archive_id="", newest="", backups=())
 
 def histories_command(stanza: str, archive_id: str) -> list[str]:
     """Return the command that lists the histories of timelines that the archive has."""
-    return [
-        *("pgbackrest", "--output=json", "repo-ls", "--filter=^[0-9A-F]{8}\\.history$"),
-        f"archive/{stanza}/{archive_id}",
-    ]
+    only = "--filter=^[0-9A-F]{8}\\.history$"
+    return command(stanza, "--output=json", "repo-ls", only, f"archive/{stanza}/{archive_id}")
 
 
 def folders_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
     """Return the command that lists the folders with a timeline's files of the log."""
-    return [
-        *("pgbackrest", "--output=json", "repo-ls", f"--filter=^{timeline:08X}[0-9A-F]{{8}}$"),
-        f"archive/{stanza}/{archive_id}",
-    ]
+    only = f"--filter=^{timeline:08X}[0-9A-F]{{8}}$"
+    return command(stanza, "--output=json", "repo-ls", only, f"archive/{stanza}/{archive_id}")
 
 
 def history_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
@@ -105,7 +103,7 @@ class Unavailable(Exception):
 
 
 def command(stanza: str, *words: str) -> list[str]:
-    """Return a command line of pgBackRest, which reads its secrets from its own files."""
+    """Return a command line of pgBackRest; a repository host refuses a command that names no stanza."""
     return ["pgbackrest", f"--stanza={stanza}", *words]
 
 
@@ -134,13 +132,16 @@ def upgrade_command(stanza: str) -> list[str]:
 
 
 def push_command(stanza: str, path: str) -> list[str]:
-    """Return the command that gives a file of the log to the archive; one that it has, is compared."""
-    return command(stanza, "archive-push", path)
+    """Return the command that pushes a WAL file beside ``archive_command``; a file that is there is compared.
+
+    On a repository host it takes another lock than ``archive_command``. Other archives ignore the variable.
+    """
+    return ["env", f"PGBACKREST_REPO1_HOST_CONFIG={REPOSITORY_CONF}", *command(stanza, "archive-push", path)]
 
 
 def list_command(stanza: str, archive_id: str, folder: str) -> list[str]:
     """Return the command that lists the files of the log whose names begin with the 16 digits ``folder``."""
-    return ["pgbackrest", "--output=json", "repo-ls", f"archive/{stanza}/{archive_id}/{folder}"]
+    return command(stanza, "--output=json", "repo-ls", f"archive/{stanza}/{archive_id}/{folder}")
 
 
 def parse_info(text: str) -> Info:
@@ -192,6 +193,11 @@ def reason(text: str) -> str:
     if code := re.search(r"<Code>(\w+)</Code>", text):
         message = re.search(r"<Message>([^<]*)</Message>", text)
         return f"{ANSWERS.get(code[1]) or (message and message[1]) or 'the store refuses it'} ({code[1]})"
+    if versions := re.search(r"expected value '(.*?)' for greeting key 'version' but got '(.*?)'", text):
+        return (
+            f"pgBackRest is {versions[1]} here and {versions[2]} on the other machine; "
+            "install the same version on both, and restart its server"
+        )
     lines = [line.strip() for line in text.splitlines() if line.strip()]
     first = next((at for at, line in enumerate(lines) if "ERROR:" in line), 0)
     # What ends with a colon says why in the next line.
@@ -203,9 +209,17 @@ def reason(text: str) -> str:
 
 
 def parse_list(text: str, segment_bytes: int = SEGMENT_BYTES) -> frozenset[Segment]:
-    """Read the answer of ``list_command``: files are named ``SEGMENT-HASH.COMPRESSION``."""
-    found = (parse_segment(name.partition("-")[0], segment_bytes) for name in json.loads(text))
-    return frozenset(segment for segment in found if segment is not None)
+    """Read the answer of ``list_command``."""
+    return frozenset(complete_files(json.loads(text), segment_bytes))
+
+
+def complete_files(listed: Mapping[str, Any], segment_bytes: int = SEGMENT_BYTES) -> dict[Segment, Any]:
+    """Return the WAL files of a listing, which are named ``SEGMENT-HASH.COMPRESSION``, with their entries.
+
+    In a file system, a push that is under way or was killed has a temporary file, whose name begins alike.
+    """
+    named = ((name.partition("-")[0], entry) for name, entry in listed.items() if not name.endswith(TEMPORARY))
+    return {segment: entry for name, entry in named if (segment := parse_segment(name, segment_bytes))}
 
 
 def parse_names(text: str) -> frozenset[str]:

@@ -14,6 +14,7 @@ from tuchanka.machines.base import Node, Runner, make_ready
 from tuchanka.postgres import storage, trial_start
 from tuchanka.postgres.controldata import lsn, parse_controldata
 from tuchanka.postgres.data_files import handle
+from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.psql import psql
 from tuchanka.sizes import size
 from tuchanka.topology.types import Cluster, Instance
@@ -21,7 +22,6 @@ from tuchanka.waiting import together
 
 # A copy that was half changed when a restore was killed is none.
 CONTROL = '[ -e "$1" ] || LC_ALL=C "$2/pg_controldata" -D "$3" 2>/dev/null'
-ROOM_S = 600.0
 USABLE = 'test -e "$1/PG_VERSION" || test -z "$(ls -A "$1" 2>/dev/null)"'
 # What is free there, and what the data has that is changed.
 ROOM = """
@@ -92,7 +92,7 @@ async def _plan(deployment: Deployment, instance: Instance, target: Target, disc
         raise DeploymentError(
             f"{paths.data} isn't empty, and isn't a data directory", where=node, hint="move it away"
         )
-    shown = await machine.run(["sh", "-c", ROOM, "room", paths.data], timeout=ROOM_S, check=False)
+    shown = await run_long(machine, ["sh", "-c", ROOM, "room", paths.data], what="the count of the data", check=False)
     free, used = (int(line.split()[0]) for line in shown.stdout.splitlines())
     if free + used < start.backup.size + RESERVE_BYTES:
         raise DeploymentError(

@@ -360,11 +360,12 @@ class Hold:
 
 
 def _witnesses_of(topology: Topology) -> set[str]:
-    return {name for name in needed_by(topology, topology.clusters) if not topology.is_node(name)}
+    return {name for name in _voters_of(topology) if not topology.is_node(name)}
 
 
 def _voters_of(topology: Topology) -> set[str]:
-    return {*needed_by(topology, topology.clusters)}
+    """Return the nodes and the witness; a repository host keeps no state and has no vote."""
+    return {*needed_by(topology, topology.clusters)} - {machine.name for machine in topology.services}
 
 
 class GuardedServer(Executor):

@@ -198,7 +198,7 @@ def certificate_files(folder: StateFolder, topology: Topology, machine: AnyMachi
         extensions = (*OF_MACHINE, f"subjectAltName={_alternative_names(topology, named)}")
         _make_certificate(certificate, key, machine.name, extensions, by=ca)
     ours = File(key.read_text(), mode=0o600)
-    if topology.is_node(machine.name):
+    if topology.is_node(machine.name) or (topology.archive and topology.archive.host == machine.name):
         ours = replace(ours, mode=0o640, group="postgres")
     files = {TLS_CERTIFICATE: File(certificate.read_text() + ca.read_text()), TLS_KEY: ours}
     return files | _patroni_files(folder, topology, machine)

@@ -70,8 +70,9 @@ class Servers:
         return tuple(self.machine(node.name) for node in cluster.nodes)
 
     def machines_of(self, clusters: tuple[Cluster, ...]) -> tuple[Node, ...]:
-        """Return the nodes, and the witness unless it is somebody else's: the nodes tell whether it votes."""
-        names = needed_by(self.topology, clusters)
+        """Return the nodes, and the witness unless the cluster is adopted; no cluster waits for a repository host."""
+        services = {machine.name for machine in self.topology.services}
+        names = (name for name in needed_by(self.topology, clusters) if name not in services)
         return tuple(self.machine(name) for name in names if self.topology.is_node(name) or not self.topology.adopted)
 
     def inside(self, argv: Sequence[str]) -> list[str]:

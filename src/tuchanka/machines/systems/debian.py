@@ -46,6 +46,7 @@ OF_STACKS = "corosync*|pacemaker*|sbd*|pcsd*|postgresql*|patroni*|vip-manager*"
 INSTALL = (
     with_variables(PREPARE_APT, patterns=OF_STACKS) + "$apt --no-download --with-new-pkgs upgrade\napt-get clean\n"
 )
+UPGRADE_ONLY = with_variables(PREPARE_APT, patterns=OF_STACKS) + '$apt --quiet=2 --only-upgrade install "$@"\n'
 # Arguments: packages. PostgreSQL's own would make an instance on the port 5432.
 ADD = f"""\
 case " $* " in *" postgresql-"*)
@@ -157,6 +158,11 @@ async def install_packages(node: Node) -> None:
         CommandFailed, DeadlineExceeded: apt failed; running it again goes on.
     """
     await run_to_its_end(node, "apt-get upgrade", INSTALL, (), INSTALL_S)
+
+
+async def upgrade_packages(server: Node, packages: Sequence[str]) -> None:
+    """Upgrade only these packages, by the server's own apt."""
+    await run_to_its_end(server, "apt-get install", UPGRADE_ONLY, packages, INSTALL_S)
 
 
 async def lacking_packages(server: Node, wanted: Sequence[str]) -> tuple[str, ...]:

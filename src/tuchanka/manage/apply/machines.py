@@ -17,12 +17,15 @@ from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.machines.systems.debian import add_packages, lacking_packages
 from tuchanka.manage.apply import changes, copies
+from tuchanka.manage.apply.archive_place import open_shared_directory
 from tuchanka.manage.apply.node import write_files
 from tuchanka.manage.apply.wanted import instances_on
 from tuchanka.manage.install import machines, pipeline
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.operations import up
 from tuchanka.services import registry
+from tuchanka.services.archive import repository
+from tuchanka.services.archive.paths import PROBE
 from tuchanka.services.archive.service import SERVER
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
@@ -46,6 +49,7 @@ async def make(deployment: Deployment, names: Sequence[str], progress: Progress)
         )
     else:
         await together(*(_install(deployment, name, progress) for name in names))
+        await open_shared_directory(deployment, names)
 
 
 async def _install(servers: Deployment, name: str, progress: Progress) -> None:
@@ -121,6 +125,8 @@ async def equip(deployment: Deployment, earlier: Sequence[Deployment], name: str
     if topology.on_servers:
         await add_packages(machine, await lacking_packages(machine, needs_of(topology, name).packages))
     before = [other for other in earlier if other.topology.has_machine(name)]
+    if PROBE in paths:  # the node begins to use an archive
+        await open_shared_directory(deployment, [name])
     certifies = name in registry.certified(topology) and any(
         one.topology.accounts != topology.accounts for one in before
     )
@@ -138,8 +144,8 @@ async def equip(deployment: Deployment, earlier: Sequence[Deployment], name: str
     await machine.run(["systemctl", "daemon-reload"])
     if units:
         await machine.run(["systemctl", "start", "--no-block", *units])
-    if SERVER in units:  # it reads its configuration when it starts
-        await machine.run(["systemctl", "try-restart", SERVER])
+    for server in {SERVER, repository.UNIT}.intersection(units):  # it reads its configuration when it starts
+        await machine.run(["systemctl", "try-restart", server])
 
 
 async def retire(deployment: Deployment, name: str, change: int) -> None:

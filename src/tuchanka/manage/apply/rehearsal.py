@@ -7,6 +7,7 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeploymentError
 from tuchanka.machines.systems.debian import lacking_packages
 from tuchanka.manage.apply import bare, copies
+from tuchanka.manage.apply.archive_place import refuse_other_versions
 from tuchanka.manage.apply.changes import is_set_up
 from tuchanka.manage.apply.course import Course
 from tuchanka.manage.apply.model import Plan
@@ -97,10 +98,10 @@ async def _refuse_data(course: Course, plan: Plan, step: Step) -> None:
 
 
 async def _refuse_other_passphrase(course: Course, plan: Plan, work: Work) -> None:
-    """What is in a bucket can be read with the first one only."""
+    """Refuse a passphrase other than the one that the archive was begun with."""
     deployment = course.deployment
     now, was = deployment.topology.archive, course.topologies[0].archive
-    if not (now and was and (now.endpoint, now.port, now.bucket) == (was.endpoint, was.port, was.bucket)):
+    if not (now and was and (now.endpoint, now.bucket, now.path) == (was.endpoint, was.bucket, was.path)):
         return
     if not any(step.action in {"equip", "make"} or SECRETS in step.subjects for step in work.steps):
         return
@@ -108,7 +109,7 @@ async def _refuse_other_passphrase(course: Course, plan: Plan, work: Work) -> No
     nodes = [deployment.machine(name) for name in plan.asked if name not in {*plan.silent, *plan.bare}]
     answers = await together(*(node.run(["sh", "-c", PASSPHRASE_IS], stdin=wanted) for node in nodes))
     if {word for done in answers for word in done.stdout.split()} == {"other"}:
-        hint = "write the old one there again, or begin a new archive in another bucket"
+        hint = "put the old passphrase back; it can't be changed"
         what = "isn't the passphrase that the archive is encrypted with"
         raise DeploymentError(what, where=now.passphrase_file or str(deployment.folder.secrets), hint=hint)
 
@@ -128,4 +129,7 @@ async def _try_servers(course: Course, plan: Plan, work: Work, progress: Progres
         with progress.step("apt", name):
             await lacking_packages(deployment.machine(name), needs_of(topology, name).packages)
 
-    await together(*map(ask_apt, {*plan.bare, *(step.where for step in work.steps if step.action == "equip")}))
+    equipped = {*plan.bare, *(step.where for step in work.steps if step.action == "equip")}
+    await together(*map(ask_apt, equipped))
+    if not plan.silent:
+        await refuse_other_versions(deployment, equipped)

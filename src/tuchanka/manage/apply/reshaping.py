@@ -27,6 +27,9 @@ async def _found(course: Course, step: Step, change: int, progress: Progress) ->
 
 async def _replace(course: Course, step: Step, _change: int, progress: Progress) -> None:
     deployment = course.deployment
+    if any(machine.name == step.where for machine in deployment.topology.services):  # no cluster has to admit it
+        changes.keep_note(deployment.path, "machine", step.where, changes.MADE)
+        return
     cluster = deployment.topology.cluster(step.subjects[0])
     with progress.step("admit", step.where):
         await configuration_of(cluster).admit(deployment, cluster, step.where)

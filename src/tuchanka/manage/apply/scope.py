@@ -19,6 +19,7 @@ OF_MEMBERS = re.compile(
 )
 OF_SERVICES = re.compile(
     r"services\.[^.]+|accounts\..+|archive(\.(keep|full|differential|archive_timeout|limit|when_stuck|\w+_file))?"
+    r"|archive\.(processes|asynchronous)"
     rf"|{INSTANCE}\.(extensions|jobs.*)"
 )
 STANDBY_VIP = re.compile(rf"{INSTANCE}\.standby_vips.*")

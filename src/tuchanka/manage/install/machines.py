@@ -20,6 +20,7 @@ from tuchanka.services import registry, store
 from tuchanka.services.accounts.names import DIRECTORY_PASSWORD
 from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
 from tuchanka.services.archive.paths import STORE_CA
+from tuchanka.services.archive.repository import is_repository_host
 from tuchanka.services.archive.service import PASSPHRASE, archived_here, secrets_conf
 from tuchanka.stacks.common.instance import replicator_files
 from tuchanka.stacks.common.replication_tls import prepare_node
@@ -58,6 +59,8 @@ def archive_secrets(deployment: Deployment, archive: Archive) -> dict[str, File]
     """
     secrets = deployment.secrets().services
     passphrase = password_in(Path(archive.passphrase_file)) if archive.passphrase_file else secrets[PASSPHRASE]
+    if archive.directory:
+        return secrets_conf(passphrase=passphrase)
     if archive.store is not None:
         return secrets_conf(key=store.ACCESS_KEY, key_secret=secrets[store.SECRET], passphrase=passphrase)
     assert archive.key_file is not None  # noqa: S101 - an endpoint has one
@@ -161,7 +164,7 @@ def service_files(deployment: Deployment, name: str) -> dict[str, File]:
     topology = deployment.topology
     files = registry.secret_files(topology, name, deployment.secrets().services)
     certified = registry.certified(topology)
-    if certified and (topology.is_node(name) or not topology.on_servers):
+    if certified and (topology.is_node(name) or is_repository_host(topology, name) or not topology.on_servers):
         files |= authority_files(deployment.folder, topology)
     if name in certified:
         files |= certificate_files(deployment.folder, topology, topology.machine(name))

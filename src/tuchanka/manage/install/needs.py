@@ -3,17 +3,20 @@
 from tuchanka.cluster.contract.configuration import Needs, Port, configuration_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.services import registry
-from tuchanka.services.archive.service import LEAST_VERSION, SERVER, SERVER_PORT
+from tuchanka.services.archive.service import SERVER, SERVER_PORT, with_version
 from tuchanka.services.extensions import AUDIT, CRON
 from tuchanka.topology.types import Topology
 
 OF_NODES = ("python3", "perl", "procps", "iproute2")
-AT_LEAST = {"pgbackrest": f"pgbackrest>={LEAST_VERSION}"}
 OF_EXTENSIONS = {CRON: "postgresql-{}-cron", AUDIT: "postgresql-{}-pgaudit"}
 
 
 def needs_of(topology: Topology, machine: str) -> Needs:
     """Return what the stacks, the instances and the services need on a machine."""
+    if topology.on_servers and topology.archive and topology.archive.host == machine:
+        nodes = tuple(node.name for cluster in topology.clusters for node in cluster.nodes)
+        needed = tuple(with_version(topology, name) for name in registry.machine_packages(topology))
+        return Needs(needed, (Port("tcp", topology.archive.port, nodes),), "", watchdog=False)
     if any(server.name == machine for server in topology.services):  # their image has all that they need
         return Needs((), (), "", watchdog=False)
     clusters = [cluster for cluster in topology.clusters if machine in needed_by(topology, [cluster])]
@@ -25,7 +28,7 @@ def needs_of(topology: Topology, machine: str) -> Needs:
         ports.append(Port("tcp", instance.port, instance.nodes))
     if topology.is_node(machine):
         of_services = [name for service in registry.used(topology) for name in service.packages()]
-        packages += (AT_LEAST.get(name, name) for name in (*of_services, "ca-certificates") if of_services)
+        packages += (with_version(topology, name) for name in (*of_services, "ca-certificates") if of_services)
     if SERVER in registry.units(topology, machine):
         ports.append(Port("tcp", SERVER_PORT, tuple(node.name for node in topology.cluster_of(machine).nodes)))
     taken = "".join(dict.fromkeys(needs.taken for needs in every))

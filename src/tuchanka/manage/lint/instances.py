@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from tuchanka.instance_paths import overlap
 from tuchanka.postgres import log_files
 from tuchanka.postgres.effective import GUARDED, guarded, weaknesses
 from tuchanka.postgres.known import objection
@@ -166,8 +167,13 @@ def archive_is_of_use(topology: Topology) -> Iterator[Remark]:
     if archive.keep_s < archive.full_s:
         what = "is shorter than full: a backup would expire before the next one"
         yield Remark("error", "archive.keep", what, "write a longer time, or a shorter one for full")
-    if archive.store is not None:
-        site = topology.machine(archive.store).site
+    if machine := archive.store or archive.host:
+        site = topology.machine(machine).site
         if any(node.site == site for cluster in topology.clusters for node in cluster.nodes):
             what = f"the store is in the site {site}, and is lost with its nodes"
-            yield Remark("warning", f"services.{archive.store}.site", what, "put it into a site of its own")
+            yield Remark("warning", f"services.{machine}.site", what, "put it into a site of its own")
+    elif archive.directory:
+        for instance in (instance for cluster in topology.clusters for instance in cluster.instances):
+            if any(overlap(archive.path, path) for path in instance.paths.storage):
+                what = f"{archive.path} overlaps the data or WAL directory of {instance.name}"
+                yield Remark("error", "archive.directory", what, "use a separate directory")

@@ -18,7 +18,7 @@ from tuchanka.cluster.health import problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.files import write_atomically
 from tuchanka.machines.base import Node, Power
-from tuchanka.machines.systems.debian import AptState, Change, OwnApt, install_packages
+from tuchanka.machines.systems.debian import AptState, Change, OwnApt, install_packages, upgrade_packages
 from tuchanka.manage.operations.outage import Gap, watch_outage
 from tuchanka.manage.operations.reboot import (
     needs_reboot,
@@ -26,8 +26,9 @@ from tuchanka.manage.operations.reboot import (
     refuse_without_spare_vote,
     wait_for_clusters,
 )
+from tuchanka.services.archive import repository
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together
+from tuchanka.waiting import apart, together
 
 
 def order(state: ClusterState, begun: str | None = None) -> tuple[str, ...]:
@@ -81,7 +82,11 @@ async def update(
     gaps: dict[str, Gap] = {}
 
     async def update_nodes(leave: Callable[[Absence], Awaitable[object]]) -> None:
-        for name in names:
+        for count, name in enumerate(names, 1):
+            if planned is not None and count == len(names):
+                # The primary is about to move to an updated node. A repository host that is away stops no update:
+                # its step is shown as failed, and 'status' names the versions.
+                await apart(update_repository_host(deployment, progress))
             await _update_node(deployment, cluster, name, leave, progress, fetch=planned is not None, reboot=reboot)
 
     async def leave_measured(absence: Absence) -> None:
@@ -162,6 +167,27 @@ async def _install(machine: Node, progress: Progress, *, reboot: bool) -> None:
         await install_packages(machine)
     if reboot or (isinstance(machine, Power) and await needs_reboot(machine)):
         await reboot_machine(machine, progress)
+
+
+async def update_repository_host(deployment: Deployment, progress: Progress) -> None:
+    """Upgrade pgBackRest on the archive's repository host, since it serves only nodes of its own version.
+
+    On a server no other package is upgraded.
+    """
+    name = deployment.topology.archive and deployment.topology.archive.host
+    if not name:
+        return
+    machine, apt = deployment.machine(name), _apt_state(deployment, name)
+    with progress.step("packages", name):
+        if all(change.package != "pgbackrest" for change in await apt.changes(machine)):
+            return
+        if isinstance(apt, AptState):
+            await apt.give(machine)
+            await install_packages(machine)
+        else:
+            await upgrade_packages(machine, ["pgbackrest"])
+        await machine.run(["systemctl", "try-restart", repository.UNIT])
+    _drop_apt_state(deployment, name)
 
 
 async def plan_witness(deployment: Deployment, name: str, progress: Progress) -> tuple[Change, ...]:

@@ -9,7 +9,7 @@ use warnings;
 use POSIX qw(WNOHANG);
 use Time::HiRes qw(CLOCK_MONOTONIC clock_gettime sleep);
 
-use constant LOOK_S => 0.01;
+use constant { LOOK_S => 0.01, REAP_LOOKS => 50 };
 
 sub conf { return $ENV{ARCHIVE_CONF} // '/etc/tuchanka/archive.conf' }
 
@@ -83,7 +83,12 @@ sub run {
 
             # By its group: pgBackRest may have children of its own.
             kill 'KILL', -$child, $child;
-            waitpid $child, 0;
+
+            # A process that waits for a hung file system can't end yet.
+            for ( 1 .. REAP_LOOKS ) {
+                last if waitpid $child, WNOHANG;
+                sleep LOOK_S / 5;
+            }
             return ( undef, $ended || "had not ended after $within_s s" );
         }
         sleep LOOK_S;
@@ -97,9 +102,18 @@ sub said {
     my ($file) = @_;
     open my $in, '<', $file or return 'failed';
     my @lines = readline $in;
-    my ($error) = map { /ERROR: (.*)/ ? $1 : () } @lines;
+    if ( my ( $here, $there ) = "@lines" =~ /expected value '(.*?)' for greeting key 'version' but got '(.*?)'/ ) {
+        return "failed: pgBackRest is $here here and $there on the other machine; "
+            . 'install the same version on both, and restart its server';
+    }
+
+    # An error that ends with a colon gives its reason in the next line.
+    my ($error) = join( '', @lines ) =~ /ERROR: (.*:\n.*|.*)/;
+    $error &&= $error =~ s/\n\s*/ /r;
     my ($code)  = map { m{<Code>(\w+)</Code>} ? " $1" : () } @lines;
     return 'failed: ' . ( $error // $lines[0] // 'it says nothing' ) =~ s/\s+$//r . ( $code // '' );
 }
+
+sub describe_missing { return "$_[0] is missing, or hidden from postgres; mount the file system of the archive" }
 
 1;

@@ -15,6 +15,12 @@ PUSH = f"{PROGRAMS}/pgbackrest-push"
 FETCH = f"{PROGRAMS}/pgbackrest-fetch"
 BOUNDED = f"{PROGRAMS}/pgbackrest-bounded.pl"
 """What both share; they look for it beside themselves."""
+SPOOL = f"{PROGRAMS}/pgbackrest-spool.pl"
+PROBE = f"{PROGRAMS}/pgbackrest-probe"
+"""Only the nodes of an archive in a directory, or on a repository host, have this program."""
+MARKER = "tuchanka-archive"
+"""The file that distinguishes such an archive from an empty mount point."""
+REPOSITORY_CONF = "/etc/tuchanka/archive-repository.conf"
 KEEPER = f"{PROGRAMS}/archive-keeper"
 SETTINGS = "/etc/tuchanka/archive.conf"
 KEPT = "/etc/tuchanka/archive-keeper.json"
@@ -22,6 +28,11 @@ REFUSED = "/etc/tuchanka/archive.refused"
 """While it is there nothing is fetched from the archive; its text says why."""
 STORE_CA = "/etc/tuchanka/archive-ca.pem"
 """The user's own certificates for the S3 service."""
+
+
+def pusher_conf(node: str) -> str:
+    """Return the path of the repository host's configuration for the ``archive_command`` of a node."""
+    return f"/etc/tuchanka/archive-from-{node}.conf"
 
 
 def keeper_unit(instance: str) -> str:

@@ -14,17 +14,31 @@
 # More than LIMIT may wait as long as the store takes files, and as much is free on the disk. Otherwise the oldest is
 # dropped: it counts as archived, and is in no archive.
 #
+# With ASYNC, pgBackRest pushes all waiting files in parallel (see pgbackrest-spool.pl). A file is still acknowledged
+# only when it is in the archive. After a failure the pushes are synchronous for a while: pgBackRest gives up an
+# asynchronous push at its archive-timeout, however steadily a slow link carries it.
+#
 # Exit status: 0 archived (or dropped), 1 to be tried again, 200 the server is stopping. PostgreSQL ends its archiver at
 # once for a status above 125 ("archive_command").
 #
 # Settings, NAME=value in /etc/tuchanka/archive.conf: PUSH_TIMEOUT_S (for a push while more than LIMIT waits), BREAKER_S,
-# LIMIT (bytes, or a share of the disk like 25%) and WHEN_STUCK (drop or wait).
+# LIMIT (bytes, or a share of the disk like 25%), WHEN_STUCK (drop or wait), ASYNC (the number of processes), and MARKER
+# and HOST as for pgbackrest-probe.
 use strict;
 use warnings;
 
-require( __FILE__ =~ s{[^/]*$}{}r . 'pgbackrest-bounded.pl' );
+sub load { return require( __FILE__ =~ s{[^/]*$}{}r . "pgbackrest-$_[0].pl" ) }
+load('bounded');
 
-use constant { STOPPING => 200, SEGMENT_BYTES => 16 * 1024 * 1024, MOST_S => 3600, COUNT_S => 1 };
+use constant { STOPPING => 200, SEGMENT_BYTES => 16 * 1024 * 1024, MOST_S => 3600, COUNT_S => 1, SYNC_BREAKERS => 3 };
+
+# Arguments: the marker, its complaint, and the push. The file system may also be unmounted during the push.
+use constant IN_DIRECTORY => <<'SCRIPT';
+marker=$1 complaint=$2
+shift 2
+check() { test -e "$marker" || { echo "ERROR: $complaint"; exit 1; }; }
+check && "$@" && check
+SCRIPT
 
 my ( $stanza, $path ) = @ARGV;
 if ( @ARGV != 2 ) {
@@ -34,17 +48,33 @@ if ( @ARGV != 2 ) {
 my ($file)   = $path =~ m{([^/]+)$};
 my %settings = ( PUSH_TIMEOUT_S => 60, BREAKER_S => 10, LIMIT => '25%', WHEN_STUCK => 'drop', Bounded::settings() );
 my $breaker  = Bounded::until_boot("$stanza.push-failed");
+my ( $spool, $async_failed ) = map { Bounded::until_boot("$stanza.$_") } qw(spool async-failed);
+load('spool') if $settings{ASYNC} || -d $spool;
 
-exit STOPPING if stopping();
+if ( stopping() ) {
+    discard_spool();
+    exit STOPPING;
+}
 # Histories of timelines are never dropped: without one of them a recovery would end on an old timeline.
 my $limit = $settings{WHEN_STUCK} eq 'drop' && $file =~ /^[0-9A-F]{24}$/ ? limit_bytes() : 0;
 if ( $limit && ( my $waiting = waiting_bytes() ) > $limit && ( -e $breaker || free_bytes() < $limit ) ) {
+    interrupt_async();    # PostgreSQL is about to reuse the file
     Bounded::note( $stanza, "dropped $file: $waiting bytes of log wait for the archive, the limit is $limit" );
     exit 0;
 }
+my $async = $settings{ASYNC} && !Bounded::failed_just_now( SYNC_BREAKERS * $settings{BREAKER_S}, $async_failed );
+interrupt_async() if -d $spool && !( $async && Spool::is_current($spool) );
 # A store that is away is asked again only after a while: every push would cost its whole deadline.
 exit 1 if Bounded::failed_just_now( $settings{BREAKER_S}, $breaker );
 exit push_file();
+
+sub discard_spool { return -d $spool && Spool::discard($spool) }
+
+# The next push waits for the breaker: a repository host may still be writing the same temporary file.
+sub interrupt_async {
+    Bounded::keep( $breaker, Bounded::now() . "\n" ) if discard_spool();
+    return;
+}
 
 # The first line of postmaster.pid is the server's process, and the eighth its state (miscinit.h,
 # LOCK_FILE_LINE_PM_STATUS).
@@ -77,7 +107,11 @@ sub disk_bytes {
 }
 
 sub push_file {
-    my @command = ( 'pgbackrest', "--stanza=$stanza", 'archive-push', $path );
+    my @options = $async && Spool::prepare( $spool, \&stopping ) ? ( '--archive-async', Spool::option($spool) ) : ();
+    my @command = ( 'pgbackrest', "--stanza=$stanza", @options, 'archive-push', $path );
+    if ( $settings{MARKER} && !$settings{HOST} ) {
+        unshift @command, 'sh', '-c', IN_DIRECTORY, 'push', $settings{MARKER}, Bounded::describe_missing( $settings{MARKER} );
+    }
     my ( $counts, $stopped ) = ( Bounded::now() + $settings{PUSH_TIMEOUT_S}, 0 );
     my $ends = sub {
         return 'the server is stopping' if $stopped = stopping();
@@ -90,7 +124,9 @@ sub push_file {
         unlink $breaker, "$breaker.said";
         return 0;
     }
-    return STOPPING if $stopped;
+    discard_spool();
+    return STOPPING if $stopped || stopping();
+    Bounded::keep( $async_failed, Bounded::now() . "\n" ) if @options;
     $why //= Bounded::said("$breaker.said");
     Bounded::note( $stanza, "pgbackrest archive-push $file $why" );
     Bounded::keep( $breaker, Bounded::now() . "\n" );

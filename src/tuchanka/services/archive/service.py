@@ -3,7 +3,7 @@
 Source: pgBackRest 2.55, "Configuration Reference".
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from importlib import resources
 
 from tuchanka.files import File
@@ -15,13 +15,18 @@ from tuchanka.services.archive.paths import (
     FETCH,
     KEEPER,
     KEPT,
+    MARKER,
+    PROBE,
     PUSH,
     REFUSED,
+    REPOSITORY_CONF,
     SECRETS,
+    SPOOL,
     STORE_CA,
     KeptInstance,
     keeper_json,
     keeper_unit,
+    pusher_conf,
 )
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
 from tuchanka.templating import fill
@@ -36,36 +41,79 @@ PUSH_S = 60
 """How long a push may take while more of the log waits than the limit allows."""
 
 
+# A node that loses its power closes no connection, and its lock on the server would block the next backup.
+# These options end an idle connection; lost-peer.conf ends a connection with data under way.
+KEEP_ALIVE = ("tcp-keep-alive-idle=5", "tcp-keep-alive-interval=5", "tcp-keep-alive-count=3")
+
+
 def archived_here(cluster: Cluster, node: str) -> tuple[Instance, ...]:
     """Return the instances of the node that are archived."""
     return tuple(one for one in cluster.instances if one.archive and node in one.nodes)
 
 
-def pgbackrest_conf(archive: Archive, cluster: Cluster, node: str, *, lab: str, domain: str | None) -> str:
-    """Return the node's pgbackrest.conf: everything but the secrets.
+def archive_of(topology: Topology) -> Archive:
+    """Return the archive of a topology that has one."""
+    assert topology.archive is not None  # noqa: S101 - the service is used only with an archive
+    return topology.archive
 
-    The stanza of an instance has its name. ``lab`` begins the paths in the bucket, so that labs can share one.
-    Without a ``domain`` the nodes call each other by their addresses.
-    """
-    lines = [
-        "[global]",
+
+def _address_of(topology: Topology, machine: str) -> str:
+    """Return what pgBackRest calls a machine; only a lab's machines know each other's names."""
+    return str(topology.machine(machine).address) if topology.on_servers else f"{machine}.{topology.domain}"
+
+
+def _client_options(prefix: str, address: str) -> list[str]:
+    """Return the options for a connection to a pgBackRest server; both sides show their certificates."""
+    return [
+        f"{prefix}-host={address}",
+        f"{prefix}-host-type=tls",
+        f"{prefix}-host-cert-file={TLS_CERTIFICATE}",
+        f"{prefix}-host-key-file={TLS_KEY}",
+        f"{prefix}-host-ca-file={LAB_CA}",
+    ]
+
+
+def _repository_options(topology: Topology) -> list[str]:
+    """Return the options that say where the archive is."""
+    archive = archive_of(topology)
+    path = f"repo1-path={archive.path}"
+    if archive.host:
+        return [
+            path,
+            *_client_options("repo1", _address_of(topology, archive.host)),
+            f"repo1-host-port={archive.port}",
+            f"repo1-host-config={REPOSITORY_CONF}",
+            *KEEP_ALIVE,
+        ]
+    if archive.directory:
+        return [path]
+    return [
         "repo1-type=s3",
-        f"repo1-path=/{lab}",
+        path,
         f"repo1-s3-endpoint={archive.endpoint}",
         f"repo1-storage-port={archive.port}",
         f"repo1-s3-bucket={archive.bucket}",
         f"repo1-s3-region={archive.region}",
         "repo1-s3-uri-style=path",
         *([f"repo1-storage-ca-file={LAB_CA if archive.store else STORE_CA}"] if _has_ca(archive) else []),
+    ]
+
+
+def pgbackrest_conf(topology: Topology, node: str) -> str:
+    """Return the node's pgbackrest.conf, without the secrets. The stanza of an instance has the instance's name."""
+    archive, cluster = archive_of(topology), topology.cluster_of(node)
+    lines = [
+        "[global]",
+        *_repository_options(topology),
         "repo1-cipher-type=aes-256-cbc",
         # Small files of a backup are stored together: each request to a store costs more than what it carries.
         "repo1-bundle=y",
         "repo1-retention-full-type=time",
         f"repo1-retention-full={archive.keep_s // DAY_S}",
         "compress-type=zst",
-        "process-max=2",
+        f"process-max={archive.processes}",
         "start-fast=y",
-        # Synchronous: the limit for waiting log isn't kept in the asynchronous mode when one file fails.
+        # Only pgbackrest-push may turn it on, since it alone ends the detached processes and their spool.
         "archive-async=n",
         "io-timeout=10",
         # After a push that failed, PostgreSQL tries again within a minute: a backup waits longer for its log.
@@ -77,12 +125,14 @@ def pgbackrest_conf(archive: Archive, cluster: Cluster, node: str, *, lab: str, 
         lines += _server(cluster, node)
     # An answer comes when all of a file is there: a slow line still carries what the kernel has taken from a push.
     lines += ["", "[global:archive-push]", "io-timeout=30"]
+    if archive.host:
+        lines.append(f"repo1-host-config={pusher_conf(node)}")
     for instance in archived_here(cluster, node):
         data = instance.paths.data
         own = [f"pg1-path={data}", f"pg1-port={instance.port}", f"pg1-socket-path={PG_SOCKETS}"]
         lines += ["", f"[{instance.name}]", *own]
         if serves(archive, cluster, node):
-            lines += _standbys(cluster, instance, node, domain)
+            lines += _standbys(topology, instance, node)
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -98,29 +148,27 @@ def _server(cluster: Cluster, node: str) -> list[str]:
         for name in instance.nodes:
             if name != node:
                 others.setdefault(name, []).append(instance.name)
+    return [*server_options(others), *KEEP_ALIVE]
+
+
+def server_options(stanzas: Mapping[str, Sequence[str]]) -> list[str]:
+    """Return the options of a pgBackRest server; ``stanzas`` maps each client's name to the stanzas it may use."""
     return [
         "tls-server-address=*",
         f"tls-server-cert-file={TLS_CERTIFICATE}",
         f"tls-server-key-file={TLS_KEY}",
         f"tls-server-ca-file={LAB_CA}",
-        *(f"tls-server-auth={name}={','.join(instances)}" for name, instances in others.items()),
-        # A node that loses its power in a backup says no farewell, and its lock here would let nobody make another.
-        # This ends a connection that waits; one with something on its way ends by what lost-peer.conf sets.
-        *("tcp-keep-alive-idle=5", "tcp-keep-alive-interval=5", "tcp-keep-alive-count=3"),
+        *(f"tls-server-auth={name}={','.join(instances)}" for name, instances in stanzas.items()),
     ]
 
 
-def _standbys(cluster: Cluster, instance: Instance, node: str, domain: str | None) -> list[str]:
+def _standbys(topology: Topology, instance: Instance, node: str) -> list[str]:
     """Return the section of a backup alone: no other command is to wait for another node."""
     lines = ["", f"[{instance.name}:backup]", "backup-standby=prefer"]
     data = instance.paths.data
     for number, name in enumerate((one for one in instance.nodes if one != node), 2):
         lines += [
-            f"pg{number}-host={f'{name}.{domain}' if domain else cluster.node(name).address}",
-            f"pg{number}-host-type=tls",
-            f"pg{number}-host-cert-file={TLS_CERTIFICATE}",
-            f"pg{number}-host-key-file={TLS_KEY}",
-            f"pg{number}-host-ca-file={LAB_CA}",
+            *_client_options(f"pg{number}", _address_of(topology, name)),
             f"pg{number}-path={data}",
             f"pg{number}-port={instance.port}",
             f"pg{number}-socket-path={PG_SOCKETS}",
@@ -134,16 +182,22 @@ def _has_ca(archive: Archive) -> bool:
 
 def programs_conf(archive: Archive, *, push_s: int, fetch_s: int) -> str:
     """Return the settings of the programs that PostgreSQL calls."""
+    optional = {
+        "ASYNC": archive.asynchronous and archive.processes,
+        "MARKER": archive.directory and f"{archive.path}/{MARKER}",
+        "HOST": archive.host,
+    }
     return (
         "# Settings of pgbackrest-push and pgbackrest-fetch, NAME=value: see docs/how-to/archive.md.\n"
         f"PUSH_TIMEOUT_S={push_s}\nFETCH_TIMEOUT_S={fetch_s}\nBREAKER_S={BREAKER_S}\n"
         f"LIMIT={archive.limit}\nWHEN_STUCK={archive.when_stuck}\n"
-    )
+    ) + "".join(f"{name}={value}\n" for name, value in optional.items() if value)
 
 
-def secrets_conf(*, key: str, key_secret: str, passphrase: str) -> dict[str, File]:
-    """Return path → file of the secrets that pgBackRest reads beside its configuration."""
-    text = f"[global]\nrepo1-s3-key={key}\nrepo1-s3-key-secret={key_secret}\nrepo1-cipher-pass={passphrase}\n"
+def secrets_conf(*, passphrase: str, key: str = "", key_secret: str = "") -> dict[str, File]:
+    """Return path → file of the secrets that pgBackRest reads beside its configuration; only S3 has keys."""
+    keys = f"repo1-s3-key={key}\nrepo1-s3-key-secret={key_secret}\n" if key else ""
+    text = f"[global]\n{keys}repo1-cipher-pass={passphrase}\n"
     return {SECRETS: File(text, mode=0o600, owner="postgres", group="postgres")}
 
 
@@ -160,12 +214,21 @@ SERVER, SERVER_PORT = "pgbackrest.service", 8432
 """What lets other nodes read this one's disk for their backups."""
 LEAST_VERSION = "2.54"
 """Of pgBackRest: the first that takes a backup from the primary when no standby is there."""
+LEAST_VERSION_WITH_HOST = "2.55"
+"""The first pgBackRest that makes a backup on a node when the repository is on another host."""
 KEEPER_MODULE = "tuchanka.cluster.archive.keeper"
 UNITS = "/etc/systemd/system"
 
 
+def with_version(topology: Topology, package: str) -> str:
+    """Return the name of a package, with the oldest version that the archive works with if it is pgBackRest."""
+    if package != "pgbackrest":
+        return package
+    return f"{package}>={LEAST_VERSION_WITH_HOST if archive_of(topology).host else LEAST_VERSION}"
+
+
 class ArchiveService(Service):
-    """Log and backups in an S3 store, by pgBackRest."""
+    """WAL and backups in an S3 store, in a shared directory or on a repository host, by pgBackRest."""
 
     name = "archive"
     on_machines = False
@@ -217,13 +280,17 @@ class ArchiveService(Service):
             )
             for one in instances
         ]
-        domain = None if topology.on_servers else topology.domain
-        files = {CONF: File(pgbackrest_conf(archive, cluster, machine, lab=topology.name, domain=domain))}
-        files |= {PUSH: File(_text("push.pl"), mode=0o755), FETCH: File(_text("fetch.pl"), mode=0o755)}
-        files |= {BOUNDED: File(_text("bounded.pl"))}
+        files = {CONF: File(pgbackrest_conf(topology, machine))}
+        files |= {
+            PUSH: File(read_resource("push.pl"), mode=0o755),
+            FETCH: File(read_resource("fetch.pl"), mode=0o755),
+        }
+        files |= {BOUNDED: File(read_resource("bounded.pl")), SPOOL: File(read_resource("spool.pl"))}
+        if archive.directory:
+            files |= {PROBE: File(read_resource("probe.pl"), mode=0o755)}
         files |= {KEPT: File(keeper_json(kept))}
         if self.certified(topology, machine):
-            files |= {f"{UNITS}/{SERVER}.d/lost-peer.conf": File(_text("lost-peer.conf"))}
+            files |= {f"{UNITS}/{SERVER}.d/lost-peer.conf": File(read_resource("lost-peer.conf"))}
         files |= {f"{KEEPER}/{path}": File(content) for path, content in program(KEEPER_MODULE).items()}
         for one in kept:
             files |= {
@@ -273,9 +340,12 @@ class ArchiveService(Service):
         if not topology.is_node(machine):
             return ""
         here = archived_here(topology.cluster_of(machine), machine)
-        return fill(PACKAGE, "check.sh.j2", instances=here, unit=keeper_unit, run=PG_SOCKETS, refused=REFUSED)
+        probe = PROBE if archive_of(topology).directory else ""
+        return fill(
+            PACKAGE, "check.sh.j2", instances=here, unit=keeper_unit, run=PG_SOCKETS, refused=REFUSED, probe=probe
+        )
 
 
-def _text(name: str) -> str:
+def read_resource(name: str) -> str:
     """Return one of this folder's files."""
     return resources.files(PACKAGE).joinpath(name).read_text(encoding="utf-8")

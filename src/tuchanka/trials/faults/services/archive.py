@@ -37,9 +37,10 @@ def store_of(target: Target) -> Machine:
         DeploymentError: the archive has another one.
     """
     archive = target.deployment.topology.archive
-    if archive is None or not archive.store:
+    name = archive and (archive.store or archive.host)
+    if not name:
         raise DeploymentError("no machine of the lab is the store of the archive", where=target.name)
-    return target.deployment.machine(archive.store)
+    return target.deployment.machine(name)
 
 
 async def wait_for_backup(target: Target, machine: Machine, instance: Instance) -> None:

@@ -1,0 +1,79 @@
+"""The end of an archive whose WAL files are pushed in parallel, and so arrive out of order.
+
+While the primary runs, a hole among the last files closes within seconds. If the primary is lost, the hole stays:
+PostgreSQL never counted the missing file, or any later file, as archived.
+"""
+
+import contextlib
+from collections.abc import Mapping
+from itertools import pairwise
+
+from tuchanka.cluster.archive import pgbackrest
+from tuchanka.cluster.archive.contents import last_file, list_folder
+from tuchanka.cluster.archive.pgbackrest import Info
+from tuchanka.errors import DeadlineExceeded
+from tuchanka.machines.base import Runner
+from tuchanka.postgres.wal import Segment, parse_segment
+from tuchanka.services.archive.paths import SETTINGS
+from tuchanka.waiting import wait_until
+
+AHEAD_S, AHEAD_FOLDERS = 180.0, 4
+"""How far pushes can get ahead of a file that doesn't arrive; pgBackRest's archive-timeout ends them before."""
+ARRIVAL_S = 30.0
+
+
+def find_open_hole(arrivals: Mapping[Segment, float], processes: int, floor: int) -> Segment | None:
+    """Return the file before the first hole that pushes under way can explain. Pure.
+
+    ``arrivals`` maps the files of a timeline to the times when they came, in seconds. A hole that is older, or wider
+    than the number of ``processes``, is a gap. Holes before the file number ``floor``, where a backup ends, are
+    ignored.
+    """
+    files = sorted((file for file in arrivals if file.number >= floor), key=lambda file: file.number)
+    holes = [(before, after) for before, after in pairwise(files) if after.number > before.number + 1]
+    if not holes or sum(after.number - before.number - 1 for before, after in holes) > processes:
+        return None
+    before = holes[0][0]
+    return before if max(arrivals.values()) - arrivals[before] <= AHEAD_S else None
+
+
+async def find_end(machine: Runner, instance: str, found: Info, timeline: int, *, is_target: bool) -> Segment | None:
+    """Return the last WAL file of a timeline that a restore can count on.
+
+    If the end of the archive ``is_target`` of the restore, the archive ends at an open hole. Any other target may lie
+    behind the hole, so the missing files are waited for, and a restore that needs them is refused later.
+
+    Raises:
+        Unavailable: the archive can't be asked; why.
+    """
+    processes = (await machine.run(["sed", "-n", "s/^ASYNC=//p", SETTINGS], check=False)).stdout.strip()
+    if not processes.isdecimal():
+        return (await last_file(machine, instance, found.archive_id, timeline))[0]
+    ends = (parse_segment(backup.last) for backup in found.backups)
+    floor = max((end.number for end in ends if end and end.timeline == timeline), default=0)
+    arrivals = await _list_arrivals(machine, instance, found.archive_id, timeline)
+    last = max(arrivals, key=lambda file: file.number, default=None)
+    before_hole = find_open_hole(arrivals, int(processes), floor)
+    if last is None or before_hole is None:
+        return last
+    if is_target:
+        return before_hole
+
+    async def have_arrived() -> bool:
+        numbers = {file.number for file in await _list_arrivals(machine, instance, found.archive_id, timeline)}
+        return numbers.issuperset(range(before_hole.number, last.number))
+
+    with contextlib.suppress(DeadlineExceeded):  # the caller names the missing file
+        await wait_until(have_arrived, deadline_s=ARRIVAL_S, interval_s=0.5, what="WAL files that are under way")
+    return last
+
+
+async def _list_arrivals(machine: Runner, instance: str, archive_id: str, timeline: int) -> dict[Segment, float]:
+    """Return the last files of a timeline, each with the time when it came."""
+    folders = sorted(await list_folder(machine, pgbackrest.folders_command(instance, archive_id, timeline)))
+    arrivals = {}
+    for folder in folders[-AHEAD_FOLDERS:]:
+        listed = await list_folder(machine, pgbackrest.list_command(instance, archive_id, folder))
+        for file, entry in pgbackrest.complete_files(listed).items():
+            arrivals[file] = float(entry.get("time", 0))
+    return arrivals

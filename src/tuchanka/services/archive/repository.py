@@ -1,0 +1,119 @@
+"""The repository host: a machine beside the clusters that keeps the archive, and runs pgBackRest's TLS server.
+
+The nodes compress and encrypt, and run the backups; the host never has the passphrase. Its configuration and its unit
+are separate from the package's, so a pgBackRest server that the owner runs there is left alone.
+"""
+
+import shlex
+from collections.abc import Mapping
+
+from tuchanka import directories
+from tuchanka.files import File
+from tuchanka.services.archive.paths import CONF, MARKER, REPOSITORY_CONF, pusher_conf
+from tuchanka.services.archive.service import (
+    KEEP_ALIVE,
+    PACKAGE,
+    SERVER,
+    UNITS,
+    archive_of,
+    archived_here,
+    read_resource,
+    server_options,
+)
+from tuchanka.services.base import Service
+from tuchanka.templating import fill
+from tuchanka.topology.services import Archive
+from tuchanka.topology.types import REPOSITORY, Topology
+
+UNIT = "archive-repository.service"
+RESTART = f"systemctl try-restart {UNIT}"
+LOCKS = "/tmp/pgbackrest"  # noqa: S108 - the unit has a private /tmp
+FULL_PERCENT = 90
+
+
+def is_repository_host(topology: Topology, machine: str) -> bool:
+    """Say whether the machine is the repository host of the topology's archive."""
+    return topology.archive is not None and topology.archive.host == machine
+
+
+def mark_command(archive: Archive) -> list[str]:
+    """Return root's command that closes the archive's directory to other users, and makes the marker in it."""
+    script = '[ ! -O "$0" ] || chmod o= "$0"; touch "$0/$1" && sync "$0/$1" "$0"'
+    return directories.as_user(directories.OWNER, ["sh", "-ec", script, archive.path, MARKER])
+
+
+def repository_confs(topology: Topology) -> dict[str, str]:
+    """Return path → text of the server's configuration, and of a configuration for each node's pushes.
+
+    The server admits each node, by its certificate, for the node's own instances. Every push takes a lock here. Each
+    node has its own, so that a new primary waits neither for the lock of a lost primary, nor for its own keeper.
+    """
+    stanzas = {
+        node.name: [instance.name for instance in instances]
+        for cluster in topology.clusters
+        for node in cluster.nodes
+        if (instances := archived_here(cluster, node.name))
+    }
+    archive = archive_of(topology)
+    common = ["[global]", f"repo1-path={archive.path}", "log-level-console=warn", "log-level-file=off"]
+    server = [f"lock-path={LOCKS}", f"tls-server-port={archive.port}", *server_options(stanzas), *KEEP_ALIVE]
+    confs = {REPOSITORY_CONF: server} | {pusher_conf(node): [f"lock-path={LOCKS}-{node}"] for node in stanzas}
+    return {path: "".join(f"{line}\n" for line in (*common, *lines)) for path, lines in confs.items()}
+
+
+class RepositoryService(Service):
+    """The server on the repository host."""
+
+    name = REPOSITORY
+    faults = ("store-off", "store-hung", "store-full", "store-then-primary")
+
+    def machine_packages(self) -> tuple[str, ...]:
+        """Return pgBackRest, and the package with sysctl."""
+        return ("pgbackrest", "procps")
+
+    def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
+        """Return path → file of the repository host: the server's configuration and unit."""
+        if not is_repository_host(topology, machine):
+            return {}
+        return {
+            **{path: File(text) for path, text in repository_confs(topology).items()},
+            f"{UNITS}/{UNIT}": File(_fill(topology, "repository.service.j2")),
+            f"{UNITS}/{UNIT}.d/lost-peer.conf": File(read_resource("lost-peer.conf")),
+        }
+
+    def prepare(self, topology: Topology, machine: str) -> str:
+        """Return a script that makes the archive's directory and its marker, unless a file system is not mounted."""
+        if not is_repository_host(topology, machine):
+            return ""
+        archive = archive_of(topology)
+        lines = [
+            "set -e",
+            # The package enables a server of its own, which fails every second without a configuration.
+            f"grep -rqs ^tls-server {CONF.rpartition('/')[0]} || systemctl disable --quiet {SERVER}",
+            directories.script_lines("data", [archive.path]),
+            shlex.join(mark_command(archive)),
+        ]
+        return "".join(f"{line}\n" for line in lines)
+
+    def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
+        """Return the server's unit."""
+        return (UNIT,) if is_repository_host(topology, machine) else ()
+
+    def certified(self, topology: Topology, machine: str) -> bool:
+        """The nodes verify the repository host by its certificate."""
+        return is_repository_host(topology, machine)
+
+    def recertify(self, topology: Topology, machine: str) -> str:
+        """Return the command that restarts the server; a backup that is under way fails, and is repeated."""
+        del topology, machine
+        return RESTART
+
+    def check(self, topology: Topology, machine: str) -> str:
+        """Return a script that reports a missing mount, a stopped server and a full disk."""
+        return _fill(topology, "repository-check.sh.j2") if is_repository_host(topology, machine) else ""
+
+
+def _fill(topology: Topology, template: str) -> str:
+    path = archive_of(topology).path
+    values = {"path": path, "marker": f"{path}/{MARKER}", "config": REPOSITORY_CONF, "full_percent": FULL_PERCENT}
+    return fill(PACKAGE, template, name=topology.name, unit=UNIT, **values)

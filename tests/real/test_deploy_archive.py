@@ -1,0 +1,185 @@
+"""Deployed servers with their archive on a repository host, or in a shared directory; the pushes are asynchronous.
+
+With KEEP_BEDS=1 a bed that is there is used as it is, and stays.
+"""
+
+# ruff: noqa: S608
+import ctypes
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.patience import until
+from tests.real.bed.__main__ import KEPT
+from tests.real.test_adopt import BED, Bed, roles
+from tests.real.test_deploy import APPLY
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
+
+SERVERS = (ROOT / "examples/servers.toml").read_text().replace('max_lag = "16MiB"', "")
+NODES, MOUNT_POINT = ("pg1", "pg2"), "/mnt/archive"
+KEYS = '[archive]\npassphrase_file = "passphrase"\nasynchronous = true\nprocesses = 3\n'
+ON_HOST = f'[services.vault]\naddress = "10.77.0.14"\nsite = "dc3"\nruns = ["repository"]\n{KEYS}host = "vault"\n'
+IN_DIRECTORY = f'{KEYS}directory = "{MOUNT_POINT}"\n'
+WAL = "select count(pg_switch_wal()) from generate_series(1, {}) where pg_logical_emit_message(true, '', '') > '0/0'"
+OPEN_TREE, CLONE, MOVE_MOUNT, FROM_DESCRIPTOR, AT_FDCWD = 428, 1, 429, 4, -100
+
+
+@pytest.fixture(scope="module", params=["host", "directory"])
+def bed(request: pytest.FixtureRequest) -> Iterator[Bed]:
+    if os.geteuid() != 0 or not shutil.which("socat"):
+        pytest.skip("the servers need root and socat")
+    name, has_host = f"archive-{request.param}", request.param == "host"
+    made = Bed(name, KEPT.with_name(name) / "owner/my.toml")
+    try:
+        made.run(*BED, "up", *NODES, "qw", *(["vault"] if has_host else []))
+        made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 10\n")
+        if not made.file.exists():
+            made.file.parent.mkdir(exist_ok=True)
+            (made.file.parent / "passphrase").write_text("only the owner knows it\n")
+            text = SERVERS.replace("[network]", f'ssh.config = "{made.config}"\n[network]')
+            made.file.write_text(text + (ON_HOST if has_host else ""))
+            made.tuchanka(*APPLY)
+        yield made
+    finally:
+        if not os.environ.get("KEEP_BEDS"):
+            made.run(*BED, "down")
+
+
+def has_host(bed: Bed) -> bool:
+    return bed.name.endswith("host")
+
+
+def sql(bed: Bed, statement: str) -> str:
+    return bed.tuchanka("psql", "shop", "--", "-Atc", statement).stdout.strip()
+
+
+def mount(bed: Bed, node: str, export: str = "export") -> None:
+    """Mount a directory of this machine on a server, as a file server's would be."""
+    source = bed.file.with_name(export)
+    source.mkdir(exist_ok=True)
+    bed.on(node, f"mkdir -p {MOUNT_POINT}; ! mountpoint -q {MOUNT_POINT} || umount {MOUNT_POINT}")
+    tree = ctypes.CDLL(None).syscall(OPEN_TREE, AT_FDCWD, bytes(source), CLONE)
+    move = f"syscall({MOVE_MOUNT}, {tree}, my $e = '', {AT_FDCWD}, my $p = shift, {FROM_DESCRIPTOR}) and die $!"
+    argv = [*BED, "console", node, "perl", "-e", move, MOUNT_POINT]
+    try:
+        subprocess.run(argv, env={**os.environ, "BED": bed.name}, cwd=ROOT, pass_fds=[tree], check=True)
+    finally:
+        os.close(tree)
+
+
+def problems(bed: Bed) -> str:
+    return "\n".join(bed.json("status")[0]["problems"])
+
+
+def wait_until_whole(bed: Bed) -> None:
+    def is_whole() -> bool:
+        seen = bed.tuchanka("archive", "status", "--json", check=False)
+        return seen.returncode == 0 and '"waiting": 0' in seen.stdout
+
+    until(is_whole, "a whole archive")
+
+
+def test_a_directory_must_be_mounted_and_shared(bed: Bed) -> None:
+    if has_host(bed):
+        pytest.skip("it has no shared directory")
+    bed.file.write_text(bed.file.read_text().replace(IN_DIRECTORY, "") + IN_DIRECTORY)
+    mount(bed, "pg1")
+    bed.on("pg2", f"mkdir -p {MOUNT_POINT}")
+    assert "on the root file system" in " ".join(bed.tuchanka("plan", check=False).stdout.split())
+    mount(bed, "pg2", "another")
+    assert f"{MOUNT_POINT} is not shared" in bed.tuchanka(*APPLY, check=False).stderr
+    mount(bed, "pg2")
+    bed.tuchanka(*APPLY)
+
+
+def test_the_archive_begins_by_itself(bed: Bed) -> None:
+    bed.tuchanka("check")
+    wait_until_whole(bed)
+    bed.tuchanka("plan")
+    sql(bed, "drop table if exists kept; create table kept as select 42 as n")
+    bed.tuchanka("archive", "backup", "shop")
+    if has_host(bed):
+        assert bed.on("vault", "grep -rl 'only the owner' /etc /var/lib/postgresql; true") == ""
+
+
+def test_a_primary_loses_its_power_while_it_pushes(bed: Bed) -> None:
+    (old,) = (node for node, role in roles(bed).items() if role == "primary")
+    sql(bed, f"insert into kept values (43); {WAL.format(8)}")
+    until(lambda: sql(bed, "select flush_lsn >= sent_lsn from pg_stat_replication") == "t")
+    writer = f'while psql -c "{WAL.format(1)}"; do sleep 0.2; done'
+    bed.on(old, f"cat > /run/writer <<'END'\n{writer}\nEND\nsystemd-run --uid=postgres sh /run/writer; sleep 2")
+    bed.run(*BED, "off", old)
+    until(lambda: any(node != old and role == "primary" for node, role in roles(bed).items()), "a failover")
+    sql(bed, f"insert into kept values (44); {WAL.format(2)}")
+    bed.run(*BED, "on", old)
+    until(lambda: not bed.run("ssh", "-F", bed.config, old, "true", check=False).returncode)
+    if not has_host(bed):
+        mount(bed, old)
+    bed.tuchanka("restore", old, "--yes", "--force")
+    wait_until_whole(bed)
+    (seen,) = bed.json("archive", "status")
+    assert (seen["gaps"], seen["timeline"] > 1) == ([], True)
+
+
+def test_point_in_time_recovery_aside_and_in_place(bed: Bed) -> None:
+    then = sql(bed, "select now()")
+    sql(bed, "delete from kept")
+    bed.tuchanka("archive", "restore", "shop", "--at", then, "--aside", "pg2:5499")
+    assert bed.on("pg2", "runuser -u postgres -- psql -p 5499 -Atc 'select sum(n) from kept'") == "129\n"
+    bed.tuchanka("archive", "discard", "shop", "pg2")
+    bed.tuchanka("archive", "restore", "shop", "--at", then, "--yes")
+    assert sql(bed, "select sum(n) from kept") == "129"
+    wait_until_whole(bed)
+    bed.tuchanka("archive", "verify")
+
+
+def test_the_cluster_does_without_its_archive(bed: Bed) -> None:
+    if has_host(bed):
+        bed.run(*BED, "off", "vault")
+    else:
+        for node in NODES:
+            bed.on(node, f"umount -l {MOUNT_POINT}; chown postgres {MOUNT_POINT}")
+    says = "the request to the repository host vault" if has_host(bed) else f"{MOUNT_POINT}/prod/tuchanka-archive is"
+    sql(bed, f"insert into kept values (45); {WAL.format(2)}")
+    assert all(f"{node}: the archive: {says}" in problems(bed) for node in NODES)
+    assert says in " ".join(bed.tuchanka("plan", check=False).stdout.split())
+    assert 'tuchanka_machine_problems{cluster="prod",machine="pg2"} 0' not in bed.tuchanka("metrics").stdout
+    assert bed.json("switchover", "shop")["lost"] == 0
+    bed.tuchanka("up")
+    if has_host(bed):
+        bed.run(*BED, "on", "vault")
+    else:
+        for node in NODES:
+            assert bed.on(node, f"ls -A {MOUNT_POINT}") == ""
+            mount(bed, node)
+    wait_until_whole(bed)
+    assert bed.json("archive", "status")[0]["gaps"] == []
+
+
+def test_a_standby_catches_up_from_the_archive(bed: Bed) -> None:
+    (away,) = (node for node, role in roles(bed).items() if role == "standby")
+    bed.run(*BED, "off", away)
+    sql(bed, "alter system set wal_keep_size = 0")
+    sql(bed, "alter system set max_slot_wal_keep_size = 0")
+    sql(bed, f"select pg_reload_conf(); {WAL.format(4)}")
+    wait_until_whole(bed)
+    sql(bed, "checkpoint; checkpoint")
+    sql(bed, "alter system reset all")
+    sql(bed, "select pg_reload_conf()")
+    bed.run(*BED, "on", away)
+    until(lambda: not bed.run("ssh", "-F", bed.config, away, "true", check=False).returncode)
+    if not has_host(bed):
+        mount(bed, away)
+    assert "the archive has what the primary no longer has" in bed.tuchanka("restore", away, "--yes").stderr
+
+
+def test_the_archive_outlives_all_data(bed: Bed) -> None:
+    sql(bed, WAL.format(1))
+    wait_until_whole(bed)
+    bed.tuchanka("restore", "prod", "--from-archive", "--force", "--yes")
+    assert sql(bed, "select sum(n) from kept") == "174"

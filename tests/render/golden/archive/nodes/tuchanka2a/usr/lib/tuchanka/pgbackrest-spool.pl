@@ -1,0 +1,1 @@
+services/archive/spool.pl, as it is
