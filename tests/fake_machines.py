@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName, in_words
 from tuchanka.files import File
 from tuchanka.machines.base import BmcBehaviour, Completed, Cut, Missing, PowerState, WatchdogState
-from tuchanka.machines.providers.recipe import Recipe
+from tuchanka.machines.systems.debian_image import Recipe
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,8 +9,10 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Literal
 
+from tuchanka.system_paths import PATHS
+
 OWNER = "postgres"
-OF_POSTGRES = ("/etc/postgresql/", "/var/lib/postgresql/", "/var/log/postgresql/", "/run/postgresql/")
+OF_POSTGRES = tuple(f"{path}/" for path in (PATHS.config, PATHS.home, PATHS.logs, PATHS.sockets))
 SCRIPT = Path(__file__).with_name("directories.sh").read_text(encoding="utf-8")
 Verb = Literal["check", "replace", "mount", "give", "data", "tablespace"]
 # Arguments: a user, then a command. The user's group may have any name.
@@ -21,7 +23,7 @@ AS_USER = (
 
 
 def belongs_to_postgres(path: str) -> bool:
-    """Say whether the path is in one of the directories that Debian gives to postgres."""
+    """Say whether the path is in one of the directories that the system gives to postgres."""
     return path.startswith(OF_POSTGRES)
 
 

@@ -1,15 +1,14 @@
-"""Where an instance is on a Debian node, and what is put beside its data while it is restored.
-
-Source: Debian's postgresql-common (pg_createcluster(1), "FILES") and the packages' own defaults.
-"""
+"""Where an instance is on a node, and what is put beside its data while it is restored."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-PGPASS = "/var/lib/postgresql/.pgpass"
+from tuchanka.system_paths import PATHS
+
+PGPASS = f"{PATHS.home}/.pgpass"
 SPARE_PGPASS = "/etc/tuchanka/pgpass"
 """The same for root, on another disk than the data: a new data disk gets it from there."""
-PG_SOCKETS = "/run/postgresql"
+PG_SOCKETS = PATHS.sockets
 HELPERS_RUN = "/run/tuchanka"
 """What the helpers on a node tell each other, until it reboots."""
 START_AGREED = f"{HELPERS_RUN}/start-agreed"
@@ -48,17 +47,17 @@ class InstancePaths:
     @property
     def programs(self) -> str:
         """PostgreSQL's programs."""
-        return self.found.get("programs", f"/usr/lib/postgresql/{self.version}/bin")
+        return self.found.get("programs", PATHS.programs.format(version=self.version))
 
     @property
     def config(self) -> str:
         """The configuration, which a base backup doesn't touch."""
-        return self.found.get("config", f"/etc/postgresql/{self.version}/{self.instance}")
+        return self.found.get("config", f"{PATHS.config}/{self.version}/{self.instance}")
 
     @property
     def data(self) -> str:
         """The data directory."""
-        return self.found.get("data", f"/var/lib/postgresql/{self.version}/{self.instance}")
+        return self.found.get("data", f"{PATHS.home}/{self.version}/{self.instance}")
 
     @property
     def wal(self) -> str:
@@ -78,12 +77,12 @@ class InstancePaths:
     @property
     def log(self) -> str:
         """What the server says before it has read where it is to log."""
-        return f"/var/log/postgresql/postgresql-{self.version}-{self.instance}.log"
+        return f"{PATHS.logs}/postgresql-{self.version}-{self.instance}.log"
 
     @property
     def log_files(self) -> str:
         """The directory of the logging collector, which Debian's logrotate leaves alone."""
-        return f"/var/log/postgresql/{self.version}-{self.instance}"
+        return f"{PATHS.logs}/{self.version}-{self.instance}"
 
     @property
     def old(self) -> str:

@@ -16,7 +16,13 @@ ENTRY_POINTS = {"cli/__init__.py", "cli/entry.py", "lab/__init__.py", "lab/pipe.
 MODULES = sorted(file for file in SOURCE.rglob("*.py") if str(file.relative_to(SOURCE)) not in ENTRY_POINTS)
 BESIDE = sorted([*(ROOT / "tests").rglob("*.py"), *(ROOT / "benchmarks").glob("*.py")])
 MOST_LINES = 600
-MAY_KNOW_A_STACK = ("stacks/", "topology/traits", "trials/faults/processes", "trials/faults/etcd")
+MAY_KNOW_A_STACK = (
+    "stacks/",
+    "machines/systems/",
+    "topology/traits",
+    "trials/faults/processes",
+    "trials/faults/etcd",
+)
 
 
 def rank(name: str) -> int:

@@ -11,7 +11,7 @@ import pytest
 
 from tuchanka.errors import HostError, ImageError, InputError
 from tuchanka.machines.providers import images
-from tuchanka.machines.providers.recipe import Recipe
+from tuchanka.machines.systems.debian_image import Recipe
 
 RECIPE = Recipe(suite="s", packages=("p",), before=(), after=())
 

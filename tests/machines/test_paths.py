@@ -5,7 +5,7 @@ import pytest
 
 from tuchanka.machines.providers import paths
 from tuchanka.machines.providers.paths import LabPaths, folders_of
-from tuchanka.machines.providers.recipe import NOT_ON_BOOT, mmdebstrap_command, recipe
+from tuchanka.machines.systems.debian_image import NOT_ON_BOOT, mmdebstrap_command, recipe
 
 
 def test_two_folders_never_share_a_name_even_if_they_read_alike():

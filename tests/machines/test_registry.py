@@ -14,7 +14,7 @@ from tuchanka.machines.base import bmc_of
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.bridge import interface
 from tuchanka.machines.providers.nspawn import provider
-from tuchanka.machines.providers.recipe import POSTGRESQL
+from tuchanka.machines.systems.debian_image import POSTGRESQL
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
 

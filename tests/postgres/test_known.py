@@ -5,7 +5,7 @@ The answers are those of PostgreSQL 15, 17 and 18, asked with ALTER SYSTEM.
 
 import pytest
 
-from tuchanka.machines.providers.recipe import POSTGRESQL
+from tuchanka.machines.systems.debian_image import POSTGRESQL
 from tuchanka.postgres.known import objection, parameters
 
 

@@ -22,7 +22,7 @@ from tests.real.test_deploy import APPLY
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import authority, authority_files, certificate_files, ensure_secrets
 from tuchanka.machines.servers import server
-from tuchanka.machines.systems.debian import add_packages, lacking_packages
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.install.machines import prepare
 from tuchanka.services import registry, store
 from tuchanka.services.accounts import names
@@ -89,7 +89,9 @@ async def make_depot(bed: Bed) -> None:
     topology, beside = parse(text + OWNERS, "owners.toml"), bed.file.parent
     folder, depot = StateFolder(beside), server("depot", "depot", str(bed.config))
     secrets = ensure_secrets(folder, registry.secrets(topology)).services
-    await add_packages(depot, await lacking_packages(depot, registry.machine_packages(topology)))
+    await SYSTEM.installer.install(
+        depot, await SYSTEM.installer.find_missing(depot, registry.machine_packages(topology))
+    )
     await depot.run(
         ["sh", "-c", f"systemctl stop slapd nginx 'swift*' 'krb5*'; echo {DEPOT} depot.tuchanka >> /etc/hosts"]
     )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Literal, Protocol, TypeAlias, runtime_checkabl
 from tuchanka.files import File
 
 if TYPE_CHECKING:  # a node's own commands need nothing of an image
-    from tuchanka.machines.providers.recipe import Recipe
+    from tuchanka.machines.systems.debian_image import Recipe
 
 
 # The end of a ``Cut`` that is no machine: every client of the lab.

@@ -65,7 +65,7 @@ class Service:
         return any(self.name in machine.runs for machine in topology.services)
 
     def packages(self) -> tuple[str, ...]:
-        """Return the Debian packages that the nodes of the clusters need for it."""
+        """Return what the nodes of the clusters need for it, as keys of the system's ``Packages.services``."""
         return ()
 
     def machine_packages(self) -> tuple[str, ...]:

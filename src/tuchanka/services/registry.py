@@ -57,7 +57,7 @@ def used(topology: Topology) -> tuple[Service, ...]:
 
 
 def packages() -> tuple[str, ...]:
-    """Return the packages that the nodes need for any service, each once.
+    """Return the purposes of the packages that the nodes need for any service, each once.
 
     They take a few megabytes of an image that every topology can use; one for each choice would take minutes.
     """

@@ -13,10 +13,6 @@ DEFAULT: StackName = "pacemaker"
 class Traits:
     """What sets a stack apart. No field has a default, so a new stack inherits nothing unasked."""
 
-    packages: tuple[str, ...]
-    """Debian's packages for its nodes and its witness."""
-    not_on_boot: tuple[str, ...]
-    """The units that those packages enable, and that must not start by themselves."""
     journal_units: str
     """A regular expression for the syslog identifiers of all that takes part in a failover."""
     fences: bool
@@ -38,15 +34,6 @@ class Traits:
 
 
 PACEMAKER = Traits(
-    packages=(
-        *("pacemaker", "pacemaker-cli-utils", "pcs", "sbd", "fence-agents-common"),
-        *("corosync", "corosync-qdevice", "corosync-qnetd"),
-        *("resource-agents", "resource-agents-paf"),
-    ),
-    not_on_boot=(
-        *("corosync.service", "corosync-qdevice.service", "corosync-qnetd.service", "pacemaker.service"),
-        *("pcsd.service", "pcsd-ruby.service", "sbd.service", "sbd_remote.service", "logd.service"),
-    ),
     journal_units=r"corosync(-qdevice)?|pacemaker.*|sbd|pgsqlms\(.*|IPaddr2\(.*|fence_.*",
     fences=True,
     sets_watchdog=False,
@@ -58,8 +45,6 @@ PACEMAKER = Traits(
     collector="tuchanka.stacks.pacemaker.collector",
 )
 PATRONI = Traits(
-    packages=("patroni", "python3-etcd", "etcd-server", "etcd-client", "vip-manager2"),
-    not_on_boot=("patroni.service", "etcd.service", "vip-manager.service"),
     journal_units=r"patroni@.*|vip-manager",
     fences=False,
     sets_watchdog=True,

@@ -1,4 +1,5 @@
-from tuchanka.machines.systems.debian import Change, parse_changes
+from tuchanka.machines.systems.apt import parse_changes
+from tuchanka.machines.systems.system import Change
 
 SIMULATED = """\
 NOTE: This is only a simulation!

@@ -2,12 +2,11 @@
 
 from tests.stacks.patroni.clusters import VIP, changed, example
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.machines.providers.recipe import recipe
+from tuchanka.machines.systems.debian import PATRONI
+from tuchanka.machines.systems.debian_image import added_packages, recipe
 from tuchanka.manage.lint.topology import lint
 from tuchanka.stacks.patroni.render import WATCHDOG_UNIT, secret_files
 from tuchanka.topology.load import load
-from tuchanka.topology.packages import stack_packages
-from tuchanka.topology.traits import PATRONI
 
 YML = "/etc/patroni/17-krogan2.yml"
 
@@ -66,9 +65,8 @@ def test_passwords_are_in_a_file_for_root_alone() -> None:
 
 
 def test_only_labs_with_patroni_have_its_packages() -> None:
-    assert stack_packages(example()) == PATRONI.packages
-    assert stack_packages(load(None)) == ()
-    plain, more = recipe((17,)), recipe((17,), PATRONI.packages)
+    assert added_packages(example()) == (*added_packages(load(None)), *PATRONI.image)
+    plain, more = recipe((17,)), recipe((17,), PATRONI.image)
     assert not any("etcd" in command for command in plain.after)
     assert any("etcd.service" in command for command in more.after)
 

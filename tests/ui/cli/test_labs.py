@@ -15,7 +15,7 @@ from tests.ui.cli.conftest import Tuchanka, everything
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.errors import HostError
 from tuchanka.machines.base import Completed
-from tuchanka.machines.providers.recipe import Recipe
+from tuchanka.machines.systems.debian_image import Recipe
 from tuchanka.topology.load import default_text
 from tuchanka.ui.cli import access
 from tuchanka.ui.cli.output import sys

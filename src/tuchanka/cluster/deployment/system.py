@@ -2,6 +2,7 @@
 
 from tuchanka.files import File
 from tuchanka.machines.providers import registry
+from tuchanka.system_paths import PATHS
 from tuchanka.templating import fill
 from tuchanka.topology.types import AnyMachine, Topology
 
@@ -10,7 +11,7 @@ ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload --quiet"
 
 Without the variable it would look after init scripts, too, which nobody reads: that takes ten times as long.
 """
-CHRONY = "/etc/chrony/chrony.conf"
+CHRONY = PATHS.chrony
 CHRONY_UNIT = "/etc/systemd/system/chrony.service.d/tuchanka.conf"
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from tuchanka.errors import HostError
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.host import HostCheck, nearest, read, search_path
+from tuchanka.machines.systems.debian import DEBIAN
 
 WHEN = ("run", "test", *registry.NAMES)
 """For every lab, for the project's own tests only, or for labs of one provider."""
@@ -100,7 +101,7 @@ def install_command(packages: Iterable[str], *, debian_like: bool) -> str:
     """The command that installs ``packages`` (names as in Debian), each named once."""
     names = " ".join(dict.fromkeys(packages))
     if debian_like:
-        return f"apt-get install --no-install-recommends {names}"
+        return f"{DEBIAN.commands.install_by_hand} --no-install-recommends {names}"
     return f"install what this system calls {names}"
 
 
@@ -172,7 +173,7 @@ STATE_FOLDER = Path("/var/lib/tuchanka")
 
 
 def is_debian_like() -> bool:
-    """Whether packages come through apt and are called as in Debian."""
+    """Whether packages are installed and named as in Debian."""
     for line in read("/etc/os-release").splitlines():
         key, _, value = line.partition("=")
         if key in {"ID", "ID_LIKE"} and not {"debian", "ubuntu"}.isdisjoint(value.strip("\"'").split()):

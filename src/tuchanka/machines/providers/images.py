@@ -17,7 +17,8 @@ from typing import IO, Any
 from tuchanka.errors import HostError, ImageError, InputError
 from tuchanka.files import write_atomically
 from tuchanka.machines import programs
-from tuchanka.machines.providers.recipe import Recipe, mmdebstrap_command
+from tuchanka.machines.systems.debian import DEBIAN
+from tuchanka.machines.systems.debian_image import Recipe, mmdebstrap_command
 from tuchanka.waiting import wait_until
 
 CACHE = Path(os.environ.get("TUCHANKA_IMAGES", "/var/cache/tuchanka/images"))
@@ -346,7 +347,11 @@ def _reader(file: Path) -> str:
     if program is None:
         raise _foreign(file)
     if shutil.which(program) is None:
-        raise HostError(f"{program} is missing, which unpacks it", where=str(file), hint=f"apt-get install {program}")
+        raise HostError(
+            f"{program} is missing, which unpacks it",
+            where=str(file),
+            hint=f"{DEBIAN.commands.install_by_hand} {program}",
+        )
     return program
 
 

@@ -11,10 +11,9 @@ from tuchanka.machines.providers.bmc import control as bmcs
 from tuchanka.machines.providers.bmc.control import BmcSpec
 from tuchanka.machines.providers.bridge import BridgeTraffic
 from tuchanka.machines.providers.paths import DATA, LabPaths
-from tuchanka.machines.providers.recipe import Recipe, recipe, service_recipe
+from tuchanka.machines.systems.debian_image import Recipe, added_packages, recipe, service_recipe
 from tuchanka.services import registry
 from tuchanka.topology.load import KEPT
-from tuchanka.topology.packages import fencing_packages, stack_packages
 from tuchanka.topology.types import Topology
 from tuchanka.waiting import together
 
@@ -37,8 +36,7 @@ class LabProvider:
         self.topology = topology
         self.watchdog_s = watchdog_s
         self.missing = missing
-        packages = (*registry.packages(), *fencing_packages(topology), *stack_packages(topology))
-        self.recipe = adapt(recipe(self._versions(), packages))
+        self.recipe = adapt(recipe(self._versions(), added_packages(topology)))
         self.service_recipe = adapt(service_recipe(registry.machine_packages(topology), DATA))
         self.network: Network = BridgeTraffic(self.paths.namespace_file)
 

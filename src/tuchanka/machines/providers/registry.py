@@ -14,7 +14,7 @@ from tuchanka.errors import Finding, TopologyError
 from tuchanka.machines.base import Missing, Provider
 from tuchanka.machines.providers.bridge import NAME_LONGEST
 from tuchanka.machines.providers.host import HostCheck
-from tuchanka.machines.providers.recipe import POSTGRESQL
+from tuchanka.machines.systems.debian_image import POSTGRESQL
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.types import AnyMachine, Topology
 

@@ -9,6 +9,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.directories import OWNER
 from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Runner
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply.model import Obstacle
 from tuchanka.postgres import storage
 from tuchanka.services.archive.paths import MARKER
@@ -20,9 +21,6 @@ from tuchanka.waiting import together
 
 SCRIPT = Path(__file__).with_name("shared_directory.sh").read_text(encoding="utf-8")
 ANSWER_S = 30.0
-# The upstream part of the version that is installed, or else of the version that apt would install.
-VERSION = """LC_ALL=C apt-cache policy pgbackrest |
-awk '/Installed:|Candidate:/ && $2 != "(none)" { sub(/-.*/, "", $2); print $2; exit }'"""
 
 
 def archiving_nodes(cluster: Cluster) -> list[str]:
@@ -141,6 +139,7 @@ async def refuse_other_versions(deployment: Deployment, machines: Collection[str
     names = nodes if host in machines else [name for name in nodes if name in machines]
     if host and names:
         asked = [host, *names]
-        answers = await together(*(deployment.machine(name).run(["sh", "-c", VERSION]) for name in asked))
+        command = ["sh", "-c", SYSTEM.commands.find_version, "version", "pgbackrest"]
+        answers = await together(*(deployment.machine(name).run(command) for name in asked))
         versions = {name: done.stdout.strip() for name, done in zip(asked, answers, strict=True)}
         _refuse(next(find_version_conflicts(versions, host), None))

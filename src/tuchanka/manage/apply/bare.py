@@ -16,6 +16,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.instance_paths import PGPASS
 from tuchanka.machines.base import Node
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply.model import Obstacle
 from tuchanka.manage.apply.wanted import instances_on
 from tuchanka.manage.install.needs import needs_of
@@ -30,14 +31,6 @@ LISTENING = "ss --no-header --listening --tcp --numeric --processes | awk '!/\"c
 HIDES_PROCESSES = """\
 findmnt --noheadings --output OPTIONS /proc | grep -q hidepid= &&
     ! setpriv --reuid=hacluster --regid=haclient --init-groups test -r /proc/1/status && echo hidden"""
-# Arguments: paths. It prints those that are there, and aren't as a package has brought them.
-OWNERS = """\
-for it; do
-    [ -e "$it" ] || continue
-    as_packed=$(dpkg-query --show --showformat='${Conffiles}\\n' | awk -v it="$it" '$1 == it { print $2 "  " it }')
-    dpkg --search "$it" > /dev/null 2>&1 && [ "${as_packed:-$(md5sum "$it")}" = "$(md5sum "$it")" ] || echo "$it"
-done
-"""
 LISTEN = Path(__file__).with_name("listen.pl").read_text(encoding="utf-8")
 KNOCK = Path(__file__).with_name("knock.pl").read_text(encoding="utf-8")
 
@@ -46,7 +39,7 @@ def sections(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[st
     """Return section → the shell command that shows it. Pure."""
     paths = shlex.join([*machine_files(topology, machine), *([PGPASS] if topology.is_node(machine) else [])])
     return {
-        "system": "test -d /run/systemd/system && command -v apt-get",
+        "system": f"test -d /run/systemd/system && {SYSTEM.commands.detect}",
         "addresses": "ip -4 -oneline address show | awk '{ print $4 }' | cut -d / -f 1",
         "watchdog": "ls /dev/watchdog",
         "hidepid": HIDES_PROCESSES,
@@ -54,7 +47,7 @@ def sections(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[st
         "listening": LISTENING,
         "claims": claims_command(port.number for port in needs_of(topology, machine).ports),
         "taken": needs_of(topology, machine).taken or "true",
-        "files": f"set -- {paths}\n{OWNERS}",
+        "files": f"set -- {paths}\n{SYSTEM.commands.find_modified}",
     } | _vip_sections(vips)
 
 
@@ -86,7 +79,7 @@ def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: b
     """Yield what is in the way on a server; on one that is ``ours`` an earlier ``apply`` has left things. Pure."""
     needs, address = needs_of(topology, machine), str(topology.machine(machine).address)
     if not shown["system"]:
-        yield Obstacle(machine, "has no systemd, or no apt", "install Debian 12 or 13")
+        yield Obstacle(machine, f"has no systemd, or no {SYSTEM.installer.name}", f"install {SYSTEM.releases}")
         return
     if address not in shown["addresses"].split():
         yield Obstacle(machine, f"hasn't the address {address}", "write the one that it has")
@@ -97,7 +90,9 @@ def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: b
         yield Obstacle(machine, what, "mount it without hidepid, or with gid= a group of hacluster's")
     locales = shown["locales"].replace(".utf8", ".UTF-8").split()
     if topology.is_node(machine) and topology.locale not in locales:
-        yield Obstacle(machine, f"hasn't the locale {topology.locale}", "make it with 'dpkg-reconfigure locales'")
+        yield Obstacle(
+            machine, f"hasn't the locale {topology.locale}", f"make it with '{SYSTEM.commands.make_locale}'"
+        )
     yield from _vips_in_use(machine, shown)
     yield from _claimed(machine, read_claims(shown["claims"]))
     if ours:
@@ -117,7 +112,11 @@ def _not_ours(machine: str, paths: str) -> Iterator[Obstacle]:
 
 async def look_for(server: Node, paths: Collection[str]) -> list[Obstacle]:
     """Return what is in the way of files that are new to a server which has its part."""
-    shown = await server.run(["sh", "-c", OWNERS, "files", *paths], timeout=LOOK_S) if paths else None
+    shown = (
+        await server.run(["sh", "-c", SYSTEM.commands.find_modified, "files", *paths], timeout=LOOK_S)
+        if paths
+        else None
+    )
     return [*_not_ours(server.name, shown.stdout if shown else "")]
 
 

@@ -1,5 +1,6 @@
 """Opens the directories that an earlier version created under a strict umask, where only root could enter them."""
 
+import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import PurePosixPath
 
@@ -8,17 +9,17 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.files import File
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
 
 TITLE = "open directories that a strict umask has closed"
-SYSTEM = PurePosixPath("/usr/local")
+LOCAL = PurePosixPath("/usr/local")
 """No package owns the directories in it, although they belong to the system."""
 # Arguments: directories. It prints those that only root can enter, and that no package has brought.
-CLOSED = """\
-find "$@" -maxdepth 0 -type d -user root -group root ! -perm -o=x 2> /dev/null | while read -r directory; do
-    dpkg --search "$directory" > /dev/null 2>&1 || echo "$directory"
-done
+CLOSED = f"""\
+find "$@" -maxdepth 0 -type d -user root -group root ! -perm -o=x -print0 2> /dev/null |
+    xargs --null sh -c {shlex.quote(SYSTEM.commands.find_unpackaged)} unpackaged
 """
 
 
@@ -28,7 +29,7 @@ def shared_directories(files: Mapping[str, File]) -> list[str]:
         path for path, file in files.items() if file.mode & 0o004 or (file.owner, file.group) != ("root", "root")
     )
     above = {directory for path in shared for directory in PurePosixPath(path).parents}
-    return sorted(str(directory) for directory in above if len(directory.parts) > 2 and directory.parent != SYSTEM)
+    return sorted(str(directory) for directory in above if len(directory.parts) > 2 and directory.parent != LOCAL)
 
 
 async def _find_closed(deployment: Deployment, name: str) -> list[str]:

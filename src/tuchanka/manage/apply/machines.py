@@ -15,7 +15,7 @@ from tuchanka.cluster.deployment.system import system_files
 from tuchanka.directories import line_for
 from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.machines.base import Node, Power, make_ready
-from tuchanka.machines.systems.debian import add_packages, lacking_packages
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply import changes, copies
 from tuchanka.manage.apply.archive_place import open_shared_directory
 from tuchanka.manage.apply.node import write_files
@@ -123,7 +123,9 @@ async def equip(deployment: Deployment, earlier: Sequence[Deployment], name: str
     """Give a machine that runs the packages, secrets and units of its new part, and these files."""
     topology, machine = deployment.topology, deployment.machine(name)
     if topology.on_servers:
-        await add_packages(machine, await lacking_packages(machine, needs_of(topology, name).packages))
+        await SYSTEM.installer.install(
+            machine, await SYSTEM.installer.find_missing(machine, needs_of(topology, name).packages)
+        )
     before = [other for other in earlier if other.topology.has_machine(name)]
     if PROBE in paths:  # the node begins to use an archive
         await open_shared_directory(deployment, [name])

@@ -5,7 +5,7 @@ from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeploymentError
-from tuchanka.machines.systems.debian import lacking_packages
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply import bare, copies
 from tuchanka.manage.apply.archive_place import refuse_other_versions
 from tuchanka.manage.apply.changes import is_set_up
@@ -115,7 +115,7 @@ async def _refuse_other_passphrase(course: Course, plan: Plan, work: Work) -> No
 
 
 async def _try_servers(course: Course, plan: Plan, work: Work, progress: Progress) -> None:
-    """See that the machines reach each other where they didn't have to before, and that apt has all packages."""
+    """See that the machines reach each other where they didn't have to before, and can get all packages."""
     deployment, topology = course.deployment, course.deployment.topology
     growing = {step.where for step in work.steps if step.action in {"create", "copy", "regroup", "equip"}}
     growing.update(plan.bare)
@@ -125,11 +125,11 @@ async def _try_servers(course: Course, plan: Plan, work: Work, progress: Progres
             with progress.step("ports", cluster.name):
                 await bare.try_ports(deployment, machines, plan.bare)
 
-    async def ask_apt(name: str) -> None:
-        with progress.step("apt", name):
-            await lacking_packages(deployment.machine(name), needs_of(topology, name).packages)
+    async def ask_for_packages(name: str) -> None:
+        with progress.step(SYSTEM.installer.name, name):
+            await SYSTEM.installer.find_missing(deployment.machine(name), needs_of(topology, name).packages)
 
     equipped = {*plan.bare, *(step.where for step in work.steps if step.action == "equip")}
-    await together(*map(ask_apt, equipped))
+    await together(*map(ask_for_packages, equipped))
     if not plan.silent:
         await refuse_other_versions(deployment, equipped)

@@ -3,9 +3,9 @@
 import re
 from collections.abc import Callable, Collection, Iterator
 
+from tuchanka.machines.systems.debian_image import added_packages
 from tuchanka.services import registry
 from tuchanka.topology.differ import differences
-from tuchanka.topology.packages import fencing_packages, stack_packages
 from tuchanka.topology.types import OWN_VERSION, Instance, Topology, Vip
 
 CLUSTER = r"clusters\.[^.]+"
@@ -117,7 +117,7 @@ def _against_image(was: Topology, now: Topology) -> Iterator[str]:
         return
     if not {*now.versions} <= {*was.versions, OWN_VERSION}:
         yield "the lab's image hasn't that PostgreSQL"
-    if (fencing_packages(was), stack_packages(was)) != (fencing_packages(now), stack_packages(now)):
+    if added_packages(was) != added_packages(now):
         yield "the nodes would need another image"
     if was.services and registry.machine_packages(was) != registry.machine_packages(now):
         yield "the machines for services would need another image"

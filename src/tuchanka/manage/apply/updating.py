@@ -12,7 +12,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.record import RECORD, with_record
 from tuchanka.cluster.deployment.revision import REVISION, own_stamp
-from tuchanka.machines.systems.debian import add_packages, lacking_packages
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply import pending
 from tuchanka.manage.apply.course import Course
 from tuchanka.manage.apply.directories import find_migrations
@@ -37,8 +37,9 @@ async def _give_secrets(course: Course, step: Step, progress: Progress) -> None:
     with progress.step("secrets", step.where):
         if deployment.topology.on_servers:  # the migrations that follow may need new packages
             needed = needs_of(deployment.topology, step.where).packages
-            await add_packages(
-                deployment.machine(step.where), await lacking_packages(deployment.machine(step.where), needed)
+            await SYSTEM.installer.install(
+                deployment.machine(step.where),
+                await SYSTEM.installer.find_missing(deployment.machine(step.where), needed),
             )
         await write_files(deployment.machine(step.where), deployment.topology, step.subjects, secrets)
 
@@ -60,7 +61,9 @@ async def _update(course: Course, step: Step, progress: Progress) -> None:
     topology, machine = deployment.topology, deployment.machine(name)
     with progress.step("update", name) as note:
         if topology.on_servers:
-            await add_packages(machine, await lacking_packages(machine, needs_of(topology, name).packages))
+            await SYSTEM.installer.install(
+                machine, await SYSTEM.installer.find_missing(machine, needs_of(topology, name).packages)
+            )
         await replace_in_force(machine, topology, step.subjects)
         await activate(machine, topology, step.subjects)
         if any(usage_of(topology, name, path).activation is None for path in step.subjects):

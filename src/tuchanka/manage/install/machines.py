@@ -13,7 +13,7 @@ from tuchanka.cluster.deployment.secrets import authority_files, certificate_fil
 from tuchanka.cluster.deployment.system import ENABLE, system_files
 from tuchanka.files import File
 from tuchanka.machines.base import Bmc, LiveSnapshots, Machine, Node, come_to_rest, make_ready
-from tuchanka.machines.systems.debian import add_packages, lacking_packages
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.install.own_files import certificates_in, keys_in, keytab_in, password_in
 from tuchanka.services import registry, store
@@ -115,11 +115,19 @@ async def install(deployment: Deployment, machine: Node, note: Note) -> None:
         DeploymentError: the machine's package sources lack a package.
     """
     topology, name = deployment.topology, machine.name
-    if lacking := await lacking_packages(machine, needs_of(topology, name).packages):
+    if lacking := await SYSTEM.installer.find_missing(machine, needs_of(topology, name).packages):
         note(f"installing {len(lacking)} packages")
-        await add_packages(machine, lacking)
+        await SYSTEM.installer.install(machine, lacking)
     if topology.is_node(name):
-        await machine.run(["sh", "-ec", NOT_ON_BOOT, "systemctl", *topology.cluster_of(name).traits.not_on_boot])
+        await machine.run(
+            [
+                "sh",
+                "-ec",
+                NOT_ON_BOOT,
+                "systemctl",
+                *SYSTEM.packages.stacks[topology.cluster_of(name).stack].not_on_boot,
+            ]
+        )
     files = machine_files(topology, name)
     await machine.run(["sh", "-ec", KEEP_REPLACED, "keep", *files])
     await machine.put(with_record(files) | all_secrets(deployment, name))

@@ -2,13 +2,10 @@
 
 from tuchanka.cluster.contract.configuration import Needs, Port, configuration_of
 from tuchanka.cluster.deployment.model import needed_by
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.services import registry
 from tuchanka.services.archive.service import SERVER, SERVER_PORT, with_version
-from tuchanka.services.extensions import AUDIT, CRON
 from tuchanka.topology.types import Topology
-
-OF_NODES = ("python3", "perl", "procps", "iproute2")
-OF_EXTENSIONS = {CRON: "postgresql-{}-cron", AUDIT: "postgresql-{}-pgaudit"}
 
 
 def needs_of(topology: Topology, machine: str) -> Needs:
@@ -23,12 +20,14 @@ def needs_of(topology: Topology, machine: str) -> Needs:
     every = [configuration_of(cluster).needs(topology, cluster, machine) for cluster in clusters]
     packages, ports = [name for needs in every for name in needs.packages], [p for n in every for p in n.ports]
     for instance in (held for cluster in clusters for held in cluster.instances if machine in held.nodes):
-        names = ("postgresql-{}", *filter(None, map(OF_EXTENSIONS.get, instance.extensions)))
-        packages += (*OF_NODES, *(name.format(instance.postgresql) for name in names))
+        names = (SYSTEM.packages.server, *filter(None, map(SYSTEM.packages.extensions.get, instance.extensions)))
+        packages += (*SYSTEM.packages.node_tools, *(name.format(instance.postgresql) for name in names))
         ports.append(Port("tcp", instance.port, instance.nodes))
     if topology.is_node(machine):
         of_services = [name for service in registry.used(topology) for name in service.packages()]
-        packages += (with_version(topology, name) for name in (*of_services, "ca-certificates") if of_services)
+        if of_services:
+            names = (*SYSTEM.packages.for_services(of_services), SYSTEM.packages.certificate_authorities)
+            packages += (with_version(topology, name) for name in names)
     if SERVER in registry.units(topology, machine):
         ports.append(Port("tcp", SERVER_PORT, tuple(node.name for node in topology.cluster_of(machine).nodes)))
     taken = "".join(dict.fromkeys(needs.taken for needs in every))

@@ -6,7 +6,6 @@ that a run that was killed can be gone on with: that node comes first then.
 
 import json
 import math
-import shutil
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
@@ -18,7 +17,8 @@ from tuchanka.cluster.health import problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.files import write_atomically
 from tuchanka.machines.base import Node, Power
-from tuchanka.machines.systems.debian import AptState, Change, OwnApt, install_packages, upgrade_packages
+from tuchanka.machines.systems import SYSTEM
+from tuchanka.machines.systems.system import Change, Upgrades
 from tuchanka.manage.operations.outage import Gap, watch_outage
 from tuchanka.manage.operations.reboot import (
     needs_reboot,
@@ -51,7 +51,7 @@ async def plan_update(
 
     async def ask_mirror(name: str) -> tuple[Change, ...]:
         with progress.step("packages", name):
-            return await _apt_state(deployment, name).changes(deployment.machine(name))
+            return await _upgrades(deployment, name).find_changes(deployment.machine(name))
 
     names = order(await deployment.stack_of(cluster).observe(deployment, cluster), begun)
     found = dict(zip(names, await together(*map(ask_mirror, names)), strict=True))
@@ -76,7 +76,7 @@ async def update(
 
     Raises:
         SwitchoverRefused: no standby could take over what a node has.
-        CommandFailed: apt failed; its node is in standby, and the next run goes on there.
+        CommandFailed: the installation failed; its node is in standby, and the next run goes on there.
     """
     names = order(await deployment.stack_of(cluster).observe(deployment, cluster)) if planned is None else planned
     gaps: dict[str, Gap] = {}
@@ -150,7 +150,7 @@ async def _update_node(
     machine = deployment.machine(name)
     if fetch:
         with progress.step("fetch", name):
-            await _apt_state(deployment, name).give(machine)
+            await _upgrades(deployment, name).fetch(machine)
     absence = await deployment.stack_of(cluster).plan_absence(deployment, cluster, name)
     write_atomically(_memory(deployment, cluster), json.dumps(name))
     await leave(absence)
@@ -159,12 +159,12 @@ async def _update_node(
         await absence.rejoin(note)
     _memory(deployment, cluster).unlink(missing_ok=True)
     if fetch:
-        _drop_apt_state(deployment, name)
+        _upgrades(deployment, name).clean_up()
 
 
 async def _install(machine: Node, progress: Progress, *, reboot: bool) -> None:
     with progress.step("install", machine.name):
-        await install_packages(machine)
+        await SYSTEM.installer.upgrade(machine)
     if reboot or (isinstance(machine, Power) and await needs_reboot(machine)):
         await reboot_machine(machine, progress)
 
@@ -177,35 +177,35 @@ async def update_repository_host(deployment: Deployment, progress: Progress) -> 
     name = deployment.topology.archive and deployment.topology.archive.host
     if not name:
         return
-    machine, apt = deployment.machine(name), _apt_state(deployment, name)
+    machine, upgrades = deployment.machine(name), _upgrades(deployment, name)
     with progress.step("packages", name):
-        if all(change.package != "pgbackrest" for change in await apt.changes(machine)):
+        if all(change.package != "pgbackrest" for change in await upgrades.find_changes(machine)):
             return
-        if isinstance(apt, AptState):
-            await apt.give(machine)
-            await install_packages(machine)
+        if not deployment.topology.on_servers:
+            await upgrades.fetch(machine)
+            await SYSTEM.installer.upgrade(machine)
         else:
-            await upgrade_packages(machine, ["pgbackrest"])
+            await SYSTEM.installer.upgrade_only(machine, ["pgbackrest"])
         await machine.run(["systemctl", "try-restart", repository.UNIT])
-    _drop_apt_state(deployment, name)
+    upgrades.clean_up()
 
 
 async def plan_witness(deployment: Deployment, name: str, progress: Progress) -> tuple[Change, ...]:
     """Return what would change on the witness; nothing is changed."""
     with progress.step("packages", name):
-        return await _apt_state(deployment, name).changes(deployment.machine(name))
+        return await _upgrades(deployment, name).find_changes(deployment.machine(name))
 
 
 async def update_witness(deployment: Deployment, name: str, progress: Progress, *, reboot: bool) -> None:
     """Install what ``plan_witness`` has named, while every cluster of the witness can do without its vote."""
     machine = deployment.machine(name)
     with progress.step("fetch", name):
-        await _apt_state(deployment, name).give(machine)
+        await _upgrades(deployment, name).fetch(machine)
     await refuse_without_spare_vote(deployment, name)
     await _install(machine, progress, reboot=reboot)
     await machine.run(["systemctl", "try-restart", "corosync-qnetd*"])  # the installation leaves it running
     await wait_for_clusters(deployment, name, progress)
-    _drop_apt_state(deployment, name)
+    _upgrades(deployment, name).clean_up()
 
 
 async def reboot_witness(deployment: Deployment, name: str, progress: Progress) -> None:
@@ -221,13 +221,8 @@ async def find_reboots_due(deployment: Deployment, names: Sequence[str]) -> list
     return [name for name, needs in zip(names, due, strict=True) if needs]
 
 
-def _drop_apt_state(deployment: Deployment, name: str) -> None:
-    if isinstance(apt := _apt_state(deployment, name), AptState):
-        shutil.rmtree(apt.root)
-
-
-def _apt_state(deployment: Deployment, node: str) -> AptState | OwnApt:
-    return OwnApt() if deployment.topology.on_servers else AptState(deployment.path / "packages" / node)
+def _upgrades(deployment: Deployment, node: str) -> Upgrades:
+    return SYSTEM.installer.upgrades(None if deployment.topology.on_servers else deployment.path / "packages" / node)
 
 
 def node_under_way(deployment: Deployment, cluster: Cluster) -> str | None:

@@ -53,7 +53,7 @@ class AccountsService(Service):
 
     def packages(self) -> tuple[str, ...]:
         """Return what the nodes need."""
-        return ("krb5-user", "ldap-utils")
+        return ("Kerberos and LDAP clients",)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of a machine: where KDC and directory are, and of a node what asks them."""

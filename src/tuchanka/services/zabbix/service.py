@@ -132,7 +132,7 @@ class ZabbixAgents(Service):
 
     def packages(self) -> tuple[str, ...]:
         """Return what nodes and the witness need; the image of the machines for services has it with the server."""
-        return ("zabbix-agent",)
+        return ("Zabbix agent",)
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
         """Return the name of the secret that the key is made of."""

@@ -3,9 +3,9 @@
 import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass
-from importlib import resources
 
 from tuchanka.sections import limited
+from tuchanka.system_paths import PATHS
 
 ASK_S = 4
 
@@ -26,14 +26,16 @@ class PortClaim:
     def remedy(self) -> str:
         """What the administrator has to do."""
         if self.claimant.startswith("Debian's"):
-            start_conf = f"/etc/postgresql/{self.claimant.rpartition(' ')[2]}/start.conf"
+            start_conf = f"{PATHS.config}/{self.claimant.rpartition(' ')[2]}/start.conf"
             return f"set 'manual' in {start_conf}, or give that cluster another port"
         return "disable it, or give it another port"
 
 
 def claims_command(ports: Iterable[int], own_configuration: str = "-") -> str:
     """Return the shell command that shows the claims; ``own_configuration`` is the instance's directory."""
-    script = resources.files("tuchanka.stacks.common").joinpath("port_claims.sh").read_text(encoding="utf-8")
+    from tuchanka.machines.systems import SYSTEM  # noqa: PLC0415 - the collector for Zabbix has this module without it
+
+    script = SYSTEM.commands.find_port_claims
     return limited(ASK_S, shlex.join(["sh", "-c", script, "port-claims", own_configuration, *map(str, ports)]))
 
 

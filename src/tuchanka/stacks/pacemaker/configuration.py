@@ -34,6 +34,7 @@ from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.stacks.pacemaker.restore import node_command
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
+from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import STOCK, Cluster, Instance, Topology
 from tuchanka.waiting import paced
 
@@ -60,11 +61,11 @@ OF_HELPERS = (
 USAGES = {
     # Nodes with different tokens lose each other. The device keeps its heartbeat until it is restarted.
     COROSYNC: Usage("qdevice", together=RELOAD, activation="systemctl restart corosync-qdevice", fences=True),
-    "/etc/default/corosync-qnetd": Usage("qdevice", activation="systemctl try-restart corosync-qnetd"),
-    "/etc/default/corosync-q": Usage("qdevice", activation=""),
+    f"{PATHS.environments}/corosync-qnetd": Usage("qdevice", activation="systemctl try-restart corosync-qnetd"),
+    f"{PATHS.environments}/corosync-q": Usage("qdevice", activation=""),
     "/etc/corosync/": Usage("stack"),
     # sbd can't be restarted without corosync.
-    "/etc/default/sbd": Usage("stack", activation="", while_away=True, fences=True),
+    f"{PATHS.environments}/sbd": Usage("stack", activation="", while_away=True, fences=True),
     f"{helpers.UNITS}/corosync.service.d/died.conf": Usage("nothing", activation="systemctl daemon-reload"),
     f"{helpers.UNITS}/corosync.service.d/{LATE_ADDRESS}": Usage("nothing", activation="systemctl daemon-reload"),
     f"{helpers.UNITS}/corosync.service.d/": Usage("stack"),

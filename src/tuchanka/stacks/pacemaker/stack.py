@@ -30,6 +30,7 @@ from tuchanka.cluster.health import problems
 from tuchanka.files import File
 from tuchanka.importing import lazily
 from tuchanka.machines.base import Node
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.measure.events import Event
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.prediction import Prediction, Reaction
@@ -60,15 +61,7 @@ else:  # to look at a cluster takes none of them
 class Pacemaker:
     """Pacemaker, Corosync, sbd and PAF, with what is added to them."""
 
-    packages: Sequence[str] = (
-        "pacemaker",
-        "corosync",
-        "corosync-qdevice",
-        "sbd",
-        "resource-agents-paf",
-        "resource-agents",
-        "pcs",
-    )
+    packages: Sequence[str] = SYSTEM.packages.stacks["pacemaker"].measured
     evidence: Mapping[str, str] = EVIDENCE
     journal_rules: Sequence[JournalRule] = RULES
     secrets: Sequence[str] = ()

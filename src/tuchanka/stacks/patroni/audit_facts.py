@@ -9,10 +9,11 @@ from tuchanka.stacks.common import node_facts
 from tuchanka.stacks.common.node_facts import Moment
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE
 from tuchanka.stacks.patroni.reports import read_keys
+from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Cluster
 
 DAEMONS = "etcd|patroni|vip-manager"
-CORES = ("/var/lib/etcd", "/var/lib/postgresql")
+CORES = ("/var/lib/etcd", PATHS.home)
 SETTLING = frozenset({"leader", "members", "status", "history", "sync", "initialize", "failsafe"})
 """What Patroni itself writes below an instance's name; what is left is what a person could have."""
 

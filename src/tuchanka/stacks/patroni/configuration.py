@@ -12,6 +12,7 @@ from typing import Any
 from tuchanka.cluster.contract.configuration import Configuration, Members, Migration, Needs, Part, Port, Usage
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.files import File
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.patroni import etcd_tls, lease, operate, planned_work, render
@@ -108,11 +109,10 @@ class PatroniConfiguration:
         )
         ports = [Port("tcp", CLIENT_PORT, nodes), Port("tcp", PEER_PORT, voters)] if machine in voters else []
         ports += (Port("tcp", InstanceNames(one).api_port, one.nodes) for one in instances_on(cluster, machine))
+        packages = SYSTEM.packages.stacks["patroni"]
         if machine not in nodes:
-            return Needs(("etcd-server", "etcd-client"), tuple(ports), TAKEN)
-        # Where pyOpenSSL is installed, python-etcd uses it for TLS, and then needs idna without depending on it.
-        packages = (*cluster.traits.packages, "python3-idna")
-        return Needs(packages, tuple(ports), TAKEN, watchdog=cluster.patroni.watchdog == "required")
+            return Needs(packages.witness, tuple(ports), TAKEN)
+        return Needs(packages.node, tuple(ports), TAKEN, watchdog=cluster.patroni.watchdog == "required")
 
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
         """Have it speak TLS only as far as the others do; a start replaces a member of etcd that has no data."""

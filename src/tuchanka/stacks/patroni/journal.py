@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from tuchanka.measure.events.journal import PROMOTION_DONE, PROMOTION_STARTED, TOKEN_LOST, VIP_UP, VOTED, JournalRule
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE
+from tuchanka.system_paths import PATHS
 
 RULES: tuple[JournalRule, ...] = (
     # The key of the lease is empty: it is over. Where vip-manager asks Patroni (a required watchdog), the
@@ -30,7 +31,7 @@ EVIDENCE: Mapping[str, str] = {
     "postgres.log": "journalctl --no-pager --output=short-precise SYSLOG_FACILITY=16 + _COMM=postgres",
     "processes.txt": "ps axfo pid,ppid,stat,wchan:20,etime,rss,args",
     "host.txt": "uptime; free -m; df -h; df -i; ip -d address; ip neighbour; nft list ruleset",
-    "data.txt": 'ls -la /var/lib/postgresql/*/; for d in /var/lib/postgresql/*/*/; do echo "$d";'
-    ' /usr/lib/postgresql/*/bin/pg_controldata -D "$d" | grep -v nonce; done',
+    "data.txt": f'ls -la {PATHS.home}/*/; for d in {PATHS.home}/*/*/; do echo "$d";'
+    f' {PATHS.programs.format(version="*")}/pg_controldata -D "$d" | grep -v nonce; done',
 }
 """File → the command whose output it holds: what a node can say about a failed trial."""

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from itertools import count
 from urllib.parse import urlsplit
 
+from tuchanka.system_paths import PATHS
 from tuchanka.topology.found import FoundInstance
 from tuchanka.topology.types import Cluster, Instance, Node, Topology, Witness
 
@@ -19,7 +20,7 @@ API_OFFSET = 2576
 """Patroni's REST API has the port of the instance and so much more: 8008 for 5432."""
 NAMESPACE = "/postgresql-common/"
 ETCD = "etcd.service"
-ETCD_CONFIG = "/etc/default/etcd"
+ETCD_CONFIG = f"{PATHS.environments}/etcd"
 ETCD_DATA = "/var/lib/etcd/default"
 SECRETS = "/etc/patroni/env.conf"
 """The environment of Patroni's units, which keeps the passwords out of its configuration."""

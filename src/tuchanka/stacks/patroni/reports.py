@@ -35,12 +35,13 @@ from tuchanka.stacks.patroni.names import (
     voters,
 )
 from tuchanka.stacks.patroni.promotion import Race, read_race, value
+from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import paced
 
 ETCD_S = 2
 WATCHDOG = "/dev/watchdog"
-WRITTEN, FILLED = ("/run", "/etc/postgresql", "/var/lib/etcd"), ("/run", "/var/lib/etcd")
+WRITTEN, FILLED = ("/run", PATHS.config, "/var/lib/etcd"), ("/run", "/var/lib/etcd")
 """Where Patroni and etcd write beside the data, and where they need room."""
 QUOTA = 2 << 30
 """What etcd lets its store grow to, unless its configuration says so (``quota-backend-bytes``)."""

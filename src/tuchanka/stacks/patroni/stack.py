@@ -23,6 +23,7 @@ from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.files import File
 from tuchanka.machines.base import Node
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.measure.events import Event
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.prediction import Prediction, Reaction
@@ -35,7 +36,7 @@ from tuchanka.topology.types import Cluster, Instance, Topology
 class Patroni:
     """Patroni, etcd and vip-manager, with nothing added to them."""
 
-    packages: Sequence[str] = ("patroni", "etcd-server", "vip-manager2")
+    packages: Sequence[str] = SYSTEM.packages.stacks["patroni"].measured
     evidence: Mapping[str, str] = journal.EVIDENCE
     journal_rules: Sequence[JournalRule] = journal.RULES
     secrets: Sequence[str] = (render.REWIND, render.API)

@@ -18,6 +18,7 @@ from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import CommandFailed, DeadlineExceeded, MachineError, TuchankaError
 from tuchanka.machines.base import Console, Node, Power
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.measure.events import AlarmsSeen, ClocksCompared, Journal, LogWaits, RunStarted
 from tuchanka.postgres.waiting import COUNT, read_count
 from tuchanka.topology.traits import NAMES, traits_of
@@ -99,8 +100,11 @@ def _is_of_interest(entry: dict[str, Any]) -> bool:
 async def run_started(deployment: Deployment, clusters: tuple[Cluster, ...], command: str) -> RunStarted:
     """Return what is measured; the clusters' machines are on."""
     of_stacks = dict.fromkeys(package for cluster in clusters for package in deployment.stack_of(cluster).packages)
-    packages = (*(f"postgresql-{version}" for version in deployment.topology.versions), *of_stacks)
-    found = {cluster.name: await versions(deployment.nodes(cluster)[0], packages) for cluster in clusters}
+    packages = (*(SYSTEM.packages.server.format(version) for version in deployment.topology.versions), *of_stacks)
+    found = {
+        cluster.name: await SYSTEM.installer.read_versions(deployment.nodes(cluster)[0], packages)
+        for cluster in clusters
+    }
     return RunStarted(
         time.monotonic(),
         lab=deployment.topology.name,
@@ -117,13 +121,6 @@ async def run_started(deployment: Deployment, clusters: tuple[Cluster, ...], com
         command=command,
         helpers=asdict(deployment.topology.helpers),
     )
-
-
-async def versions(machine: Node, packages: Sequence[str]) -> dict[str, str]:
-    """Return package → version of those that are installed."""
-    command = ["dpkg-query", "--show", "--showformat=${Package} ${Version}\\n", *packages]
-    done = await machine.run(command, check=False)
-    return dict(line.split(maxsplit=1) for line in done.stdout.splitlines() if " " in line)
 
 
 def joined_versions(found: Mapping[str, Mapping[str, str]]) -> dict[str, str]:

@@ -9,7 +9,7 @@ import typer
 from tuchanka.api.opening import lock_deployment
 from tuchanka.api.running import run
 from tuchanka.errors import InputError
-from tuchanka.machines.systems.debian import Change
+from tuchanka.machines.systems.system import Change
 from tuchanka.manage.operations import update as rolling_update
 from tuchanka.manage.operations.outage import Gap
 from tuchanka.manage.operations.reboot import refuse_without_spare_vote

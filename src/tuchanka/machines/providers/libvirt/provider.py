@@ -17,8 +17,8 @@ from tuchanka.machines.providers.libvirt.hypervisor import LibvirtPaths
 from tuchanka.machines.providers.libvirt.machine import NO_STALL, LibvirtMachine
 from tuchanka.machines.providers.paths import DATA, LabPaths
 from tuchanka.machines.providers.provider import LabProvider, remove, traces
-from tuchanka.machines.providers.recipe import with_kernel
 from tuchanka.machines.providers.registry import Kind
+from tuchanka.machines.systems.debian_image import with_kernel
 from tuchanka.topology.machines import Accelerator
 from tuchanka.topology.types import Topology
 

@@ -16,7 +16,6 @@ from tuchanka.machines.providers.host import HostCheck, read
 from tuchanka.machines.providers.images import root_of
 from tuchanka.machines.providers.paths import DATA, LabPaths
 from tuchanka.machines.providers.provider import LabProvider
-from tuchanka.machines.providers.recipe import Recipe, with_kernel
 from tuchanka.machines.providers.registry import Kind
 from tuchanka.machines.providers.virtualbox import boot
 from tuchanka.machines.providers.virtualbox.machine import (
@@ -31,6 +30,7 @@ from tuchanka.machines.providers.virtualbox.machine import (
     template_name,
 )
 from tuchanka.machines.providers.virtualbox.manage import PROGRAM, adapters, ask, info, manage, names
+from tuchanka.machines.systems.debian_image import Recipe, with_kernel
 from tuchanka.topology.types import Topology
 
 NO_NETWORK = "VirtualBox's network loses and delays nothing on purpose"

@@ -31,6 +31,7 @@ from tuchanka.measure.events.journal import (
     JournalRule,
     fencings,
 )
+from tuchanka.system_paths import PATHS
 
 FENCER = r"pacemaker-fenced"
 # A node that is to be fenced at its own wish has another do it, whose fencer then names itself as the client.
@@ -179,6 +180,6 @@ EVIDENCE: Mapping[str, str] = {
     "pacemaker.log": f"tail -c {LOG_BYTES} /var/log/pacemaker/pacemaker.log",
     "processes.txt": "ps axfo pid,ppid,stat,wchan:20,etime,rss,args",
     "host.txt": "uptime; free -m; df -h; df -i; ip -d address; ip neighbour; nft list ruleset",
-    "data.txt": 'ls -la /var/lib/postgresql/*/; for d in /var/lib/postgresql/*/*/; do echo "$d";'
-    ' /usr/lib/postgresql/*/bin/pg_controldata -D "$d" | grep -v nonce; done',
+    "data.txt": f'ls -la {PATHS.home}/*/; for d in {PATHS.home}/*/*/; do echo "$d";'
+    f' {PATHS.programs.format(version="*")}/pg_controldata -D "$d" | grep -v nonce; done',
 }

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from tuchanka.cluster.contract.configuration import Needs, Port
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, make_ready
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.postgres.identity import forget_identifier
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.crm import CIB
@@ -16,14 +17,14 @@ from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC, COROSYNC_PORT
 from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node
 from tuchanka.stacks.pacemaker.operate.setup import CLIENT, enroll_strangers
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
-from tuchanka.topology.packages import fencing_packages
+from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import together, wait_until
 
 RELOAD = "corosync-cfgtool -R"
 QNETD_PORT = 5403
-QDEVICE, QNETD, AGENTS = "corosync-qdevice", "corosync-qnetd", "fence-agents-common"
-TOOLS = ("nftables", "iputils-arping")
+QDEVICE, QNETD = "corosync-qdevice", "corosync-qnetd"
+PACKAGES = SYSTEM.packages.stacks["pacemaker"]
 """What the helpers call."""
 # Debian's package begins with a cluster of one node, which is none.
 NODE_TAKEN = f"""\
@@ -32,20 +33,18 @@ grep -qs '<primitive' {CIB} && echo "it has a CIB with resources"
 systemctl is-active --quiet corosync && echo "Corosync runs there"
 """
 WITNESS_TAKEN = f"""\
-systemctl is-active --quiet {QNETD} && ! grep -qs heartbeat_interval_min /etc/default/{QNETD} &&
+systemctl is-active --quiet {QNETD} && ! grep -qs heartbeat_interval_min {PATHS.environments}/{QNETD} &&
     echo "{QNETD} runs there with other options than these clusters need"
 """
 
 
 def needs(topology: Topology, cluster: Cluster, machine: str) -> Needs:
-    """Return corosync-qnetd for the witness, and for nodes the rest; Debian 12 has one package of fence agents."""
+    """Return corosync-qnetd for the witness, and for nodes the rest."""
     nodes = tuple(node.name for node in cluster.nodes)
     if machine not in nodes:
-        return Needs((QNETD,), (Port("tcp", QNETD_PORT, nodes),), WITNESS_TAKEN)
-    own = [name for name in (*cluster.traits.packages, *TOOLS) if name not in {QNETD, AGENTS}]
-    agents = fencing_packages(topology) if cluster.fencing.devices else ()
-    own += (f"{name}|fence-agents" if name.startswith("fence-agents-") else name for name in agents)
-    return Needs(tuple(own), (Port("udp", COROSYNC_PORT, nodes),), NODE_TAKEN, watchdog=cluster.fencing.watchdog)
+        return Needs(PACKAGES.witness, (Port("tcp", QNETD_PORT, nodes),), WITNESS_TAKEN)
+    packages = (*PACKAGES.node, *(SYSTEM.packages.for_fencing(topology) if cluster.fencing.devices else ()))
+    return Needs(packages, (Port("udp", COROSYNC_PORT, nodes),), NODE_TAKEN, watchdog=cluster.fencing.watchdog)
 
 
 def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:

@@ -29,6 +29,7 @@ from tuchanka.stacks.pacemaker.restore.node_state import KeptInstance, NodeSetti
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.predict import HEARTBEAT_LEAST_MS, qdevice_connect_ms
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
+from tuchanka.system_paths import PATHS
 from tuchanka.templating import fill
 from tuchanka.topology.types import Cluster, Topology
 
@@ -120,12 +121,12 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
         files[f"{UNITS}/pacemaker.service.d/around-postgres.conf"] = File(AROUND_POSTGRESQL)
     if witness:
         qdevice = fill("tuchanka.stacks.pacemaker.render", "qdevice.j2", least_ms=HEARTBEAT_LEAST_MS)
-        files["/etc/default/corosync-qdevice"] = File(qdevice)
+        files[f"{PATHS.environments}/corosync-qdevice"] = File(qdevice)
     if cluster.fencing.watchdog:
         sets = topology.on_servers or providers.kind(topology.provider).sets_watchdog
         device = {"watchdog": WATCHDOG, "sets_watchdog": sets, "node": node if topology.on_servers else ""}
         sbd = fill("tuchanka.stacks.pacemaker.render", "sbd.j2", timing=timing, **device)
-        files["/etc/default/sbd"] = File(sbd)
+        files[f"{PATHS.environments}/sbd"] = File(sbd)
     return files
 
 
@@ -137,7 +138,7 @@ def noticed_ms(timing: Timing) -> int:
 def witness_files() -> dict[str, File]:
     """Return path → file of the quorum device's server."""
     qnetd = fill("tuchanka.stacks.pacemaker.render", "qnetd.j2", least_ms=HEARTBEAT_LEAST_MS)
-    return {"/etc/default/corosync-qnetd": File(qnetd)}
+    return {f"{PATHS.environments}/corosync-qnetd": File(qnetd)}
 
 
 SERVICES_S = 8

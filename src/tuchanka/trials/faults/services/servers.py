@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from tuchanka.machines.base import Machine, Power, Runner
+from tuchanka.machines.systems import SYSTEM
 from tuchanka.services.zabbix.names import ZABBIX
 from tuchanka.topology.types import DIRECTORY, KDC
 from tuchanka.trials.faults.conditions import survives
@@ -145,7 +146,7 @@ SKEW_DROP_IN = f"/run/systemd/system/{KRB5_KDC}.d/skew.conf"
 SKEW_MINUTES = 10
 SKEW = f"""\
 mkdir -p {SKEW_DROP_IN.rpartition("/")[0]}
-library=$(dpkg --listfiles libfaketime | grep /libfaketime.so.1)
+library=$({SYSTEM.commands.list_files} libfaketime | grep /libfaketime.so.1)
 printf '[Service]\\nEnvironment=LD_PRELOAD=%s FAKETIME=+{SKEW_MINUTES}m\\n' "$library" > {SKEW_DROP_IN}
 systemctl daemon-reload
 systemctl restart {KRB5_KDC}

@@ -2,18 +2,22 @@
 
 import hashlib
 import json
+import re
 import shlex
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, replace
 
-from tuchanka.topology.packages import OTHER_STACKS
-from tuchanka.topology.traits import DEFAULT, traits_of
-from tuchanka.topology.types import OWN_VERSION
+from tuchanka.machines.systems.debian import DEBIAN
+from tuchanka.services import registry
+from tuchanka.topology.traits import DEFAULT
+from tuchanka.topology.types import OWN_VERSION, Topology
 
+STACKS = DEBIAN.packages.stacks
+OTHER_STACKS = tuple(stack for name, stack in STACKS.items() if name != DEFAULT)
 # Every unit that Debian enables and that must not start by itself: the cluster and the databases wait for a person,
 # and the timers would only disturb what is measured.
 NOT_ON_BOOT = (
-    *traits_of(DEFAULT).not_on_boot,
+    *STACKS[DEFAULT].not_on_boot,
     "postgresql.service",
     "zabbix-agent.service",
     "networking.service",
@@ -96,6 +100,17 @@ class Recipe:
         return f"{self.suite}-{hashlib.sha256(text.encode()).hexdigest()[:16]}"
 
 
+def added_packages(topology: Topology) -> tuple[str, ...]:
+    """Return what the nodes' image needs for a topology's services, fence agents and stacks.
+
+    Every image has the default stack and the clients of all services.
+    """
+    wanted = (*DEBIAN.packages.for_services(registry.packages()), *DEBIAN.packages.for_fencing(topology))
+    used = {STACKS[cluster.stack] for cluster in topology.clusters}
+    of_stacks = (name for stack in OTHER_STACKS if stack in used for name in stack.image)
+    return (*(re.split("[|>]", name)[0] for name in wanted), *of_stacks)
+
+
 def recipe(postgresql: Iterable[int], services: Iterable[str] = ()) -> Recipe:
     """Return the recipe of the image of the nodes and the witness.
 
@@ -104,13 +119,13 @@ def recipe(postgresql: Iterable[int], services: Iterable[str] = ()) -> Recipe:
     versions = sorted({*postgresql, OWN_VERSION})
     services = tuple(services)
     suites = [OTHER_SUITES[version] for version in versions if version in OTHER_SUITES]
-    added = [stack for stack in OTHER_STACKS if {*stack.packages} <= {*services}]
+    added = [stack for stack in OTHER_STACKS if {*stack.image} <= {*services}]
     disabled = (*NOT_ON_BOOT, *(unit for stack in added for unit in stack.not_on_boot))
     return Recipe(
         suite=SUITE,
         packages=(
             *BASE,
-            *traits_of(DEFAULT).packages,
+            *STACKS[DEFAULT].image,
             *(name.format(version) for version in versions for name in OF_VERSION),
             *services,
             # It is essential in the earlier suite, where mmdebstrap takes it for installed already.

@@ -1,0 +1,195 @@
+"""Installs and upgrades packages with apt.
+
+Servers have their own apt. A lab's nodes have no way to a mirror, so this host fetches the packages with the node's
+own state of apt: what the node has installed, its sources, pins and keys are copied into a folder here, apt works on
+that folder, and lists and packages go to the places where the node's own apt looks for them. What installs them there
+is the command that an administrator would use, but for ``--no-download``.
+"""
+
+import io
+import os
+import re
+import shutil
+import tarfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from tuchanka.errors import DeploymentError, HostError
+from tuchanka.files import write_atomically
+from tuchanka.machines import programs
+from tuchanka.machines.base import Node
+from tuchanka.machines.systems.system import Change, Upgrades
+from tuchanka.machines.unattended import run_to_its_end
+from tuchanka.quoting import with_variables
+
+DIES_WITH_US = ("setpriv", "--pdeathsig", "KILL", "--")
+FETCH_S = 1800.0
+INSTALL_S = 1800.0
+STATE = ("etc/apt", "var/lib/dpkg/status", "var/lib/apt/extended_states")
+GIVEN = ("var/lib/apt/lists", "var/cache/apt/archives")
+CARRIED = "/run/tuchanka-apt.tar"
+UPGRADE = ("apt-get", "--yes", "--with-new-pkgs", "upgrade")
+CONFIG = """\
+Dir "{root}";
+Dir::State::status "{root}/var/lib/dpkg/status";
+APT::Architecture "{architecture}";
+APT::Architectures {{ "{architecture}"; }};
+APT::Sandbox::User "root";
+Acquire::Languages "none";
+Acquire::GzipIndexes "true";
+Acquire::Retries "3";
+"""
+CHANGE = re.compile(r"^Inst (\S+) (?:\[([^\]]*)\] )?\((\S+)", re.MULTILINE)
+
+PREPARE_APT = Path(__file__).with_name("apt_prepare.sh").read_text(encoding="utf-8")
+OF_STACKS = "corosync*|pacemaker*|sbd*|pcsd*|postgresql*|patroni*|vip-manager*"
+INSTALL = (
+    with_variables(PREPARE_APT, patterns=OF_STACKS) + "$apt --no-download --with-new-pkgs upgrade\napt-get clean\n"
+)
+UPGRADE_ONLY = with_variables(PREPARE_APT, patterns=OF_STACKS) + '$apt --quiet=2 --only-upgrade install "$@"\n'
+# Arguments: packages. PostgreSQL's own would make an instance on the port 5432.
+ADD = f"""\
+case " $* " in *" postgresql-"*)
+    mkdir -p /etc/postgresql-common/createcluster.d
+    echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/tuchanka.conf ;;
+esac
+{with_variables(PREPARE_APT, patterns=f"{OF_STACKS}|etcd*|pgbackrest*")}\
+$apt --quiet=2 --no-install-recommends --no-upgrade install "$@"
+"""
+LACKING = Path(__file__).with_name("apt_lacking.sh").read_text(encoding="utf-8")
+
+
+class AptState:
+    """The state of a node's apt in a folder of this host."""
+
+    def __init__(self, folder: Path) -> None:
+        self.root = folder
+
+    async def find_changes(self, node: Node) -> tuple[Change, ...]:
+        """Return what a node's packages can be upgraded to; nothing is changed there.
+
+        Raises:
+            HostError: apt can't ask a mirror.
+        """
+        await self._copy_state(node)
+        await self._apt("apt-get", "update", "--error-on=any")
+        return parse_changes(await self._apt(*UPGRADE, "--simulate"))
+
+    async def fetch(self, node: Node) -> None:
+        """Fetch the packages that ``find_changes`` has named, and put them where the node's apt looks for them."""
+        await self._apt(*UPGRADE, "--download-only")
+        packed = io.BytesIO()
+        with tarfile.open(fileobj=packed, mode="w") as archive:
+            for path in GIVEN:
+                archive.add(self.root / path, path, filter=_plain)
+        await node.run(["tar", "--extract", "--directory=/"], stdin=packed.getvalue(), timeout=FETCH_S)
+
+    def clean_up(self) -> None:
+        """Remove the folder."""
+        shutil.rmtree(self.root)
+
+    async def _copy_state(self, node: Node) -> None:
+        as_files = ("--dereference", "--hard-dereference", "--ignore-failed-read")
+        await node.run(["tar", "--create", f"--file={CARRIED}", "--directory=/", *as_files, *STATE])
+        packed = await node.get(CARRIED)
+        await node.run(["rm", CARRIED])
+        for path in STATE:
+            shutil.rmtree(self.root / path, ignore_errors=True)
+        for path in ("var/lib/apt/lists/partial", "var/cache/apt/archives/partial"):
+            (self.root / path).mkdir(parents=True, exist_ok=True)
+        with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
+            # Python before 3.11.4 has no safe ``extractall``.
+            for member in archive:
+                target = self.root / os.path.normpath(f"/{member.name}").lstrip("/")
+                if member.isdir():
+                    target.mkdir(parents=True, exist_ok=True)
+                elif member.isreg() and (content := archive.extractfile(member)):
+                    target.parent.mkdir(parents=True, exist_ok=True)
+                    target.write_bytes(content.read())
+        architecture = (await node.run(["dpkg", "--print-architecture"])).stdout.strip()
+        write_atomically(self.root / "apt.conf", CONFIG.format(root=self.root, architecture=architecture))
+
+    async def _apt(self, *words: str) -> str:
+        hint = f"can this host reach a Debian mirror, and is 'apt-get check' content on {self.root.name}?"
+        config = {"APT_CONFIG": f"{self.root}/apt.conf"}
+        done = await programs.run([*DIES_WITH_US, *words], seconds=FETCH_S, env=config, check=False, hint=hint)
+        if done.status:
+            # apt's last line says that something has failed, its first error what.
+            lines = (done.stderr or done.stdout).strip().splitlines() or [f"status {done.status}"]
+            said = next((line for line in lines if line.startswith("E: ")), lines[-1])
+            raise HostError(f"can't fetch packages: {said}", hint=hint)
+        return done.stdout
+
+
+class OwnApt:
+    """The apt of a server, which reaches its mirror itself; as ``AptState``."""
+
+    async def find_changes(self, node: Node) -> tuple[Change, ...]:
+        """Return what its packages can be upgraded to; only apt's lists change."""
+        await node.run(["apt-get", "update", "--error-on=any"], timeout=FETCH_S)
+        return parse_changes((await node.run([*UPGRADE, "--simulate"], timeout=FETCH_S)).stdout)
+
+    async def fetch(self, node: Node) -> None:
+        """Have the server download the packages."""
+        await node.run([*UPGRADE, "--download-only"], timeout=FETCH_S)
+
+    def clean_up(self) -> None:
+        """Do nothing: this host has kept no files."""
+
+
+def _plain(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    """Keep files and folders alone, as root's."""
+    member.uid = member.gid = 0
+    member.uname = member.gname = "root"
+    return member if (member.isfile() or member.isdir()) and not member.name.endswith("/lock") else None
+
+
+def parse_changes(text: str) -> tuple[Change, ...]:
+    """Read what ``apt-get --simulate`` would install. Pure."""
+    return tuple(Change(package, old, new) for package, old, new in CHANGE.findall(text))
+
+
+class Apt:
+    """The ``Installer`` of Debian."""
+
+    name = "apt"
+
+    async def upgrade(self, node: Node) -> None:
+        """Install what was given to the node; its own configuration stays, and Pacemaker's services are left alone.
+
+        Raises:
+            CommandFailed, DeadlineExceeded: apt failed; running it again goes on.
+        """
+        await run_to_its_end(node, "apt-get upgrade", INSTALL, (), INSTALL_S)
+
+    async def upgrade_only(self, server: Node, packages: Sequence[str]) -> None:
+        """Upgrade only these packages, by the server's own apt."""
+        await run_to_its_end(server, "apt-get install", UPGRADE_ONLY, packages, INSTALL_S)
+
+    async def find_missing(self, server: Node, wanted: Sequence[str]) -> tuple[str, ...]:
+        """Return those that a server has to install; of ``a|b`` the first that its apt has.
+
+        Raises:
+            DeploymentError: it has none for one.
+        """
+        shown = await server.run(["sh", "-c", LACKING, "apt-cache", *wanted], timeout=FETCH_S)
+        found = dict(line.split(" ", 1) for line in shown.stdout.splitlines())
+        if absent := [choices.replace("|", " or ") for choices, name in found.items() if not name]:
+            hint = "see 'apt-get update' there; other versions of PostgreSQL and its tools are at apt.postgresql.org"
+            raise DeploymentError(f"its apt has no {absent[0]}", where=server.name, hint=hint)
+        return tuple(found.values())
+
+    async def install(self, server: Node, packages: Sequence[str]) -> None:
+        """Install them by the server's own apt, and start none of their daemons."""
+        if packages:
+            await run_to_its_end(server, "apt-get install", ADD, packages, INSTALL_S)
+
+    async def read_versions(self, machine: Node, packages: Sequence[str]) -> dict[str, str]:
+        """Return package → version of those that are installed."""
+        command = ["dpkg-query", "--show", "--showformat=${Package} ${Version}\n", *packages]
+        done = await machine.run(command, check=False)
+        return dict(line.split(maxsplit=1) for line in done.stdout.splitlines() if " " in line)
+
+    def upgrades(self, folder: Path | None) -> Upgrades:
+        """Return the server's own apt, or a copy of its state in a folder of this host."""
+        return OwnApt() if folder is None else AptState(folder)

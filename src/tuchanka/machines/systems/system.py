@@ -1,0 +1,135 @@
+"""What tuchanka has to know about an operating system. Another family of systems is one more ``System``."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+from tuchanka.machines.base import Node
+from tuchanka.system_paths import SystemPaths
+from tuchanka.topology.traits import StackName
+from tuchanka.topology.types import IPMI_AGENTS, Topology
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StackPackages:
+    """The packages of a stack."""
+
+    node: tuple[str, ...]
+    witness: tuple[str, ...]
+    image: tuple[str, ...]
+    """For a lab's image, which serves nodes and the witness."""
+    measured: tuple[str, ...]
+    """Those whose versions a report names."""
+    not_on_boot: tuple[str, ...]
+    """The units that the packages enable, and that must not start by themselves."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Packages:
+    """Package names by purpose. ``{}`` stands for PostgreSQL's major version, and ``a|b`` for either package."""
+
+    stacks: Mapping[StackName, StackPackages]
+    server: str
+    extensions: Mapping[str, str]
+    """By the name of the extension."""
+    node_tools: tuple[str, ...]
+    """What tuchanka's own programs on a node need."""
+    services: Mapping[str, tuple[str, ...]]
+    """By the purposes that ``Service.packages`` names."""
+    certificate_authorities: str
+    ipmi: tuple[str, ...]
+    fence_agent: Callable[[str], str]
+    """Returns the package of a fence agent."""
+
+    def for_services(self, purposes: Sequence[str]) -> tuple[str, ...]:
+        """Return the packages that the nodes need for services; a purpose without an entry is a package's name."""
+        return tuple(name for purpose in purposes for name in self.services.get(purpose, (purpose,)))
+
+    def for_fencing(self, topology: Topology) -> tuple[str, ...]:
+        """Return the packages of the fence agents that the topology names, and those for the BMCs of a lab."""
+        agents = {device.agent for cluster in topology.clusters for device in cluster.fencing.devices} - IPMI_AGENTS
+        return (*self.ipmi, *sorted(map(self.fence_agent, agents)))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Commands:
+    """Shell scripts, and commands that messages recommend."""
+
+    detect: str
+    """Prints something on a machine that runs this system."""
+    find_unpackaged: str
+    """Prints the arguments that no package has brought."""
+    find_modified: str
+    """Prints the arguments that exist, and are not as a package has brought them."""
+    find_version: str
+    """Prints the upstream version of the package ``$1`` that is installed, or else that would be installed."""
+    list_files: str
+    """Prints the files of the package that follows."""
+    find_port_claims: str
+    """Prints what would take a port at the next boot; see ``stacks.common.port_claims``."""
+    install_by_hand: str
+    make_locale: str
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A package that gets another version; ``old`` is empty for a new package."""
+
+    package: str
+    old: str
+    new: str
+
+
+class Upgrades(Protocol):
+    """The source of a machine's newer packages."""
+
+    async def find_changes(self, node: Node) -> tuple[Change, ...]:
+        """Return what the node's packages can be upgraded to; nothing is installed."""
+
+    async def fetch(self, node: Node) -> None:
+        """Put the packages that ``find_changes`` has just named on the node."""
+
+    def clean_up(self) -> None:
+        """Remove what was kept on this host."""
+
+
+class Installer(Protocol):
+    """The package manager. It starts and restarts none of the cluster's services."""
+
+    @property
+    def name(self) -> str:
+        """The name for messages."""
+
+    async def find_missing(self, server: Node, wanted: Sequence[str]) -> tuple[str, ...]:
+        """Return the packages to install: of ``a|b`` the first that is offered; ``a>=2`` sets a minimum version.
+
+        Raises:
+            DeploymentError: the server's package sources lack a package.
+        """
+
+    async def install(self, server: Node, packages: Sequence[str]) -> None:
+        """Install packages that ``find_missing`` has returned."""
+
+    async def read_versions(self, machine: Node, packages: Sequence[str]) -> dict[str, str]:
+        """Return package → version of those that are installed."""
+
+    def upgrades(self, folder: Path | None) -> Upgrades:
+        """Return the server's own sources, or this host's with a ``folder`` for a machine that reaches no mirror."""
+
+    async def upgrade(self, node: Node) -> None:
+        """Install the packages that were fetched, and keep the node's configuration files."""
+
+    async def upgrade_only(self, server: Node, packages: Sequence[str]) -> None:
+        """Upgrade these packages from the server's own sources."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class System:
+    """A family of operating systems; ``releases`` names the supported ones for messages."""
+
+    releases: str
+    paths: SystemPaths
+    packages: Packages
+    commands: Commands
+    installer: Installer

@@ -1,0 +1,44 @@
+"""Only ``machines/systems`` and ``system_paths.py`` know the package manager and the directories of Debian."""
+
+import re
+from pathlib import Path
+
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.machines.systems import SYSTEM
+from tuchanka.services import registry
+from tuchanka.system_paths import PATHS
+from tuchanka.topology.load import load
+from tuchanka.topology.traits import NAMES
+
+SOURCE = Path(__file__).parents[2] / "src" / "tuchanka"
+DEBIAN = re.compile(r"\bapt\b|\bdpkg\b|/etc/postgresql|/usr/lib/postgresql")
+# packages.txt lists what a lab's host needs. Root runs directories.sh on the nodes, and it takes no path on trust.
+EXEMPT = re.compile(r"^(machines/systems/|system_paths\.py$|directories\.sh$)|/packages\.txt$|\.pyc$")
+
+
+def test_no_other_file_knows_debian():
+    files = {str(file.relative_to(SOURCE)): file for file in SOURCE.rglob("*") if file.is_file()}
+    found = [
+        f"{name}:{number}: {match[0]}"
+        for name, file in files.items()
+        if not EXEMPT.search(name)
+        for number, line in enumerate(file.read_text(encoding="utf-8", errors="replace").splitlines(), 1)
+        if (match := DEBIAN.search(line))
+    ]
+    assert found == []
+
+
+def test_the_system_has_packages_for_every_stack_and_service():
+    assert SYSTEM.packages.stacks.keys() == {*NAMES}
+    assert SYSTEM.packages.services.keys() == {*registry.packages()}
+    assert SYSTEM.paths == PATHS
+
+
+def test_no_program_of_the_nodes_imports_the_system():
+    """They have no ``__init__.py``, and so no ``SYSTEM``."""
+    topology = load(SOURCE.parents[1] / "examples" / "services.toml")
+    files = {
+        path: file for machine in topology.machines for path, file in machine_files(topology, machine.name).items()
+    }
+    assert any("/collector/" in path for path in files)
+    assert [path for path, file in files.items() if "\nfrom tuchanka.machines.systems import" in file.content] == []
