@@ -15,6 +15,7 @@ from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.files import File
 from tuchanka.manage.apply import bare as bare_servers
 from tuchanka.manage.apply import changes
+from tuchanka.manage.apply.archive_place import inspect_place
 from tuchanka.manage.apply.compare import WantedSettings, file_differences, setting_differences, shared_differences
 from tuchanka.manage.apply.directories import find_migrations
 from tuchanka.manage.apply.model import Difference, Obstacle, Origin, Plan
@@ -56,8 +57,9 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
         )
     members = [name for name in seen if topology.on_servers]
     looks = (bare_servers.look_at_member(with_topology(deployment, topology), name, earlier) for name in members)
+    of_archive = inspect_place(with_topology(deployment, topology), earlier, bare=bare, seen=seen)
     warnings = list[Obstacle]()
-    for blocking, risky in await together(*looks):
+    for blocking, risky in await together(*looks, of_archive):
         in_the_way += (*blocking,)
         warnings += risky
     if topology.on_servers:
