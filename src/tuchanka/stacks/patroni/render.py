@@ -1,7 +1,7 @@
 """Every file that Patroni, etcd and vip-manager need on a machine. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from importlib import resources
 from typing import Literal
 
@@ -76,14 +76,25 @@ Phase = Literal["plain", "both", "tls"]
 """What a member of etcd accepts. With ``both`` it offers TLS to clients, can use it for peers, and requires none."""
 
 
+@dataclass(frozen=True, slots=True)
 class Timeouts:
-    """What postgresql.conf has of a stack's timeouts: PostgreSQL's own, for Patroni has none for them."""
+    """The timeouts in postgresql.conf; the defaults are PostgreSQL's own."""
 
-    stop_timeout_s = 120
-    tcp_user_timeout_ms = 0
-    wal_retrieve_retry_interval_ms = 5000
-    wal_sender_timeout_ms = 60000
-    wal_receiver_timeout_ms = 60000
+    stop_timeout_s: int = 120
+    tcp_user_timeout_ms: int = 0
+    wal_retrieve_retry_interval_ms: int = 5000
+    wal_sender_timeout_ms: int = 60000
+    wal_receiver_timeout_ms: int = 60000
+
+
+def timeouts_of(cluster: Cluster, instance: Instance) -> Timeouts:
+    """Return an instance's timeouts.
+
+    Commits wait for a lost synchronous standby until its WAL sender ends, or else until its lease in etcd does.
+    """
+    if instance.synchronous is None:
+        return Timeouts()
+    return Timeouts(wal_sender_timeout_ms=1000 * min(max(settings_of(cluster).retry_timeout, 5), 60))
 
 
 def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, File]:
@@ -94,7 +105,7 @@ def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, Fil
     for instance in instances_on(cluster, name):
         # Patroni writes the list of synchronous standbys.
         plain = replace(instance, synchronous=None)
-        files |= instance_files(topology, cluster, plain, name, Timeouts(), manager="Patroni")
+        files |= instance_files(topology, cluster, plain, name, timeouts_of(cluster, instance), manager="Patroni")
         files |= _instance(topology, cluster, instance, here)
         files |= storage_files(topology, instance, [InstanceNames(instance).patroni])
     return files | guard_files(cluster, name, "patroni@.service", lambda member: member.replace("-", "_"))

@@ -1,0 +1,67 @@
+"""Patroni after the loss of its only synchronous standby, and of two of five members of etcd."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.real.conftest import Watched
+from tests.real.lab import CLUSTER, UP_S, RealLab, new_lab, wait_for
+from tests.stacks.patroni.clusters import EXAMPLE, VIP
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+SYNC = "select sync_state from pg_stat_replication"
+FORTY_SEGMENTS = "select pg_logical_emit_message(false, '', ''), pg_switch_wal() from generate_series(1, 40)"
+MORE_NODES = """\
+[clusters.tuchanka2.nodes]
+tuchanka2c = { address = "192.168.98.13", site = "dc1" }
+tuchanka2d = { address = "192.168.98.14", site = "dc2" }
+"""
+
+
+@contextmanager
+def lab_with(folder: Path, old: str, new: str) -> Iterator[RealLab]:
+    text = EXAMPLE.read_text(encoding="utf-8")
+    assert old in text
+    (folder / "patroni.toml").write_text(text.replace(old, new))
+    with new_lab() as lab:
+        lab.run("--topology", str(folder / "patroni.toml"), "up", seconds=UP_S)
+        wait_for(lab.is_healthy, "a healthy cluster")
+        yield lab
+
+
+def test_commits_go_on_without_the_synchronous_standby_which_needs_no_copy(watched: Watched, tmp_path: Path) -> None:
+    assert watched
+    with lab_with(tmp_path, VIP, f"{VIP}\nsynchronous = {{}}") as lab:
+        primary, standby = lab.primary, lab.standby
+        lab.run("power-off", standby)
+        lab.sql(primary, "create table orders as select 1 as n")
+        assert "due to replication timeout" in lab.execute(primary, "journalctl", "-t", "postgres-krogan2")
+        for statement in (FORTY_SEGMENTS, "checkpoint"):
+            lab.sql(primary, statement)
+        lab.run("restore", standby)
+        wait_for(lambda: lab.sql(primary, SYNC) in {"sync", "quorum"} and lab.is_healthy(), "the standby", every=0.5)
+        assert "basebackup" not in lab.execute(standby, "journalctl", "--boot")
+        lab.sql(primary, "insert into orders values (2)")
+        lab.run("power-off", primary)
+        wait_for(lambda: lab.sql(standby, "select pg_is_in_recovery()") == "f", "the promotion", every=1)
+        assert lab.sql(standby, "select count(*) from orders") == "2"
+
+
+def test_two_silent_members_of_five_hide_neither_votes_nor_ready_standbys(watched: Watched, tmp_path: Path) -> None:
+    assert watched
+    with lab_with(tmp_path, "[clusters.tuchanka2.nodes]\n", MORE_NODES) as lab:
+        primary = lab.primary
+        off, *others = (node["name"] for node in lab.state()["nodes"] if node["name"] != primary)
+        lab.run("power-off", off)
+        lab.execute("witness", "pkill", "-STOP", "-x", "etcd")
+
+        def shows_the_rest() -> bool:
+            state = lab.state()
+            ready = [copy["node"] for copy in state["readiness"] if copy["ready"]]
+            return (state["quorum"]["votes"], ready) == (3, others) and state["coordinator"] in {primary, *others}
+
+        wait_for(shows_the_rest, "three votes, a leader of etcd and two ready standbys")
+        assert "3 of 5 votes" in lab.run("status", CLUSTER, status=1).stdout
