@@ -4,8 +4,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.measure.analysis.forged import BACK, INJECTED, INSTANCE, VIP, power_loss
-from tuchanka.manage.operations.outage import STABLE_S, STEADY_BEATS, ServiceWatch, missing, stable
+from tuchanka.manage.operations.outage import STEADY_BEATS, ServiceWatch, missing, stable
 from tuchanka.manage.operations.outage import steady as is_steady
+from tuchanka.measure.analysis.beats import STABLE_S
 from tuchanka.measure.analysis.outages import FRESH_S
 from tuchanka.measure.events import Read, Write
 
@@ -47,7 +48,7 @@ def test_the_events_of_other_instances_are_not_ours():
     watch = new()
     for seq in range(1, STEADY_BEATS + 1):
         watch.feed(write(seq, instance="krogan4"))
-    assert (watch.good_beats, watch.resolved_up_to) == (0, 0)
+    assert (watch.good_beats, watch.beats.settled) == (0, 0)
 
 
 def test_stable_counts_from_the_last_bad_beat():
@@ -79,7 +80,7 @@ def test_resolved_is_every_beat_before_the_first_that_is_still_open(order: list[
     for seq in order[:known]:
         watch.feed(write(seq))
     heard = set(order[:known])
-    assert watch.resolved_up_to == next(seq for seq in range(12) if seq + 1 not in heard)
+    assert watch.beats.settled == next(seq for seq in range(12) if seq + 1 not in heard)
 
 
 def test_a_whole_power_loss():
@@ -90,7 +91,7 @@ def test_a_whole_power_loss():
         watch.feed(event)
     # Answers come out of order: the last refusal of the outage is heard when writes are back already.
     assert BACK <= (watch.good_since[""] or 0) <= BACK + 1.1
-    assert watch.resolved_up_to == 300
+    assert watch.beats.settled == 300
     assert watch.stable(150.0)
 
 

@@ -12,15 +12,16 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeploymentError, NoWay
 from tuchanka.machines.base import Node
 from tuchanka.manage.heartbeat import configure, recording
-from tuchanka.measure.analysis.outages import FRESH_S, longest_without, outages
+from tuchanka.measure.analysis.beats import STABLE_S, OpenBeats, find_lost
+from tuchanka.measure.analysis.outages import is_fresh, longest_without, outages
 from tuchanka.measure.events import CommitsCounted, Event, Read, Write
 from tuchanka.measure.heartbeat.config import ranges_query
 from tuchanka.postgres.psql import psql
+from tuchanka.ranges import length, to_ranges
 from tuchanka.services.heartbeat import DATABASE
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import wait_until
 
-STABLE_S = 3.0
 STEADY_BEATS = 20
 
 
@@ -31,8 +32,7 @@ class ServiceWatch:
         self.instance = instance
         self.good_since: dict[str, float | None] = dict.fromkeys(("", *vips))
         self.good_beats = 0
-        self.resolved_up_to = 0
-        self._resolved_beyond: set[int] = set()
+        self.beats = OpenBeats()
 
     def feed(self, event: Event) -> None:
         """Take in one event."""
@@ -40,17 +40,10 @@ class ServiceWatch:
             case Write(instance=self.instance):
                 good = event.outcome == "acknowledged"
                 self.good_beats = self.good_beats + 1 if good else 0
-                self._resolve(event.seq)
+                self.beats.end(event.seq)
                 self._set("", good, event.t)
             case Read(instance=self.instance):
-                self._set(event.vip, event.ok and event.age <= FRESH_S, event.t)
-
-    def _resolve(self, seq: int) -> None:
-        """Move ``resolved_up_to``: the outcome of every beat up to it is known (beats overlap, and number from 1)."""
-        self._resolved_beyond.add(seq)
-        while self.resolved_up_to + 1 in self._resolved_beyond:
-            self.resolved_up_to += 1
-            self._resolved_beyond.remove(self.resolved_up_to)
+                self._set(event.vip, is_fresh(event), event.t)
 
     def _set(self, stream: str, good: bool, t: float) -> None:
         if not good:
@@ -183,7 +176,7 @@ async def watch_outage(
     if primary is None:
         raise DeploymentError(f"{instance.name} has no primary to count commits on", where=cluster.name)
     counted = await count_commits(
-        deployment, cluster, instance, primary=primary, run=config.run, trial=0, up_to=watch.resolved_up_to
+        deployment, cluster, instance, primary=primary, run=config.run, trial=0, up_to=watch.beats.settled
     )
     return Watched(result, since, gap_of(events, since, counted))
 
@@ -196,7 +189,6 @@ def gap_of(events: Iterable[Event], since: float, counted: CommitsCounted) -> Ga
     reads = sorted(
         (event for event in every if isinstance(event, Read) and event.t >= since), key=lambda read: read.due
     )
-    found = {number for first, last in counted.ranges for number in range(first, last + 1)}
     acknowledged = [write.seq for write in writes if write.outcome == "acknowledged"]
     return Gap(
         write_s=_longest([None if outage.over is None else outage.over - outage.began for outage in away]),
@@ -204,7 +196,7 @@ def gap_of(events: Iterable[Event], since: float, counted: CommitsCounted) -> Ga
             [_unread([read for read in reads if read.vip == vip]) for vip in {read.vip for read in reads}]
         ),
         acknowledged=len(acknowledged),
-        lost=sum(1 for seq in acknowledged if seq not in found),
+        lost=length(find_lost(to_ranges(acknowledged), counted.ranges)),
         indeterminate=sum(1 for write in writes if write.outcome == "indeterminate"),
         warned=sum(1 for write in writes if write.outcome == "warned"),
     )
@@ -217,7 +209,7 @@ def _longest(gaps: list[float | None]) -> float | None:
 
 
 def _unread(reads: list[Read]) -> float | None:
-    return longest_without(reads, lambda read: read.ok and read.age <= FRESH_S)
+    return longest_without(reads, is_fresh)
 
 
 async def count_commits(

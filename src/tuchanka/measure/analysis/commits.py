@@ -6,9 +6,10 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from tuchanka.measure.analysis.beats import find_lost
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched
 from tuchanka.measure.events import CommitsCounted, LoadServed, Outcome
-from tuchanka.ranges import joined, length, numbers_in, without
+from tuchanka.ranges import joined, length, numbers_in, to_ranges, without
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,9 +35,8 @@ def commits(watched: Watched) -> Commits | None:
     acknowledged = seqs(watched, "acknowledged")
     calm = joined((one.first, one.last) for one in watched.served)
     after = ((count.up_to + 1, sys.maxsize),)
-    gone = without(without(calm, after), joined(count.ranges))
     return Commits(
-        lost=frozenset(seq for seq in acknowledged if seq <= count.up_to and not has(count, seq)) | numbers_in(gone),
+        lost=numbers_in(find_lost((*calm, *to_ranges(acknowledged)), count.ranges, count.up_to)),
         warned_found=frozenset(seq for seq in seqs(watched, "warned") if has(count, seq)),
         indeterminate_found=frozenset(seq for seq in seqs(watched, "indeterminate") if has(count, seq)),
         refused_found=frozenset(seq for seq in seqs(watched, "refused") - acknowledged if has(count, seq)),
@@ -118,7 +118,7 @@ def load_commits(watched: Watched) -> Commits | None:
         return None
     there = numbers_in(watched.load_counted.ranges)
     return Commits(
-        lost=_numbers(watched, "acknowledged") - there,
+        lost=numbers_in(find_lost(to_ranges(_numbers(watched, "acknowledged")), watched.load_counted.ranges)),
         warned_found=_numbers(watched, "warned") & there,
         indeterminate_found=_numbers(watched, "indeterminate") & there,
         refused_found=_numbers(watched, "refused") & there,

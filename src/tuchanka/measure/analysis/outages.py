@@ -155,9 +155,14 @@ def _by_vip(trial: TrialRecord, ours: list[Read]) -> dict[str, list[Read]]:
     return {vip: grouped[vip] for vip in trial.vips}
 
 
+def is_fresh(read: Read) -> bool:
+    """Say whether a read was answered with a row that is at most ``FRESH_S`` old."""
+    return read.ok and read.age <= FRESH_S
+
+
 def is_good(read: Read, after: Outage | None) -> bool:
     """Whether a read is fresh, see ``reads``; where the outage never ended, nothing is fresh after its begin."""
-    if not read.ok or read.age > FRESH_S:
+    if not is_fresh(read):
         return False
     if after is None or read.due < after.began:
         return True

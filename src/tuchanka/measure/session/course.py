@@ -5,7 +5,8 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from tuchanka.measure.analysis.outages import FRESH_S, HANGING_S, Outage, Waits, outages, waits
+from tuchanka.measure.analysis.beats import OpenBeats, find_lost
+from tuchanka.measure.analysis.outages import HANGING_S, Outage, Waits, is_fresh, outages, waits
 from tuchanka.measure.events import Event, Read, RoleProbe, Write, WritesServed
 from tuchanka.ranges import Range, joined, length, without
 
@@ -49,27 +50,25 @@ class Outages:
 
     def __init__(self) -> None:
         self.since: float | None = None
-        self._begun = 0
-        self._open: dict[int, float] = {}
+        self._open = OpenBeats()
         self._known: dict[int, Write] = {}
 
     def begin(self, seq: int, due: float) -> None:
         """Note that a beat has begun."""
-        self._begun = seq
-        self._open[seq] = due
+        self._open.begin(seq, due)
 
     @property
     def settled(self) -> int:
         """The last beat of which, and of all before it, the outcome is known."""
-        return min(self._open) - 1 if self._open else self._begun
+        return self._open.settled
 
     def known_until(self, now: float) -> float:
         """Return until when every beat that was due has had its outcome: a moment before the first that hasn't."""
-        return min(self._open.values(), default=now) - MOMENT_S
+        return self._open.find_oldest_due(now) - MOMENT_S
 
     def end(self, seq: int, write: Write | None) -> list[Over]:
         """Note a beat's outcome, None where it says nothing of the service; return the outages that have ended."""
-        self._open.pop(seq, None)
+        self._open.end(seq)
         if write is None:
             return []
         self._known[seq] = write
@@ -78,8 +77,8 @@ class Outages:
             return []
         if self.since is not None and write.due >= self.since:
             self.since = None
-        horizon = min(self._open, default=math.inf)
-        settled = tuple(self._known[one] for one in sorted(self._known) if one < horizon)
+        last = self.settled
+        settled = tuple(self._known[number] for number in sorted(self._known) if number <= last)
         ended = [one for one in outages(settled) if one.over is not None]
         if settled and settled[-1].outcome == "acknowledged":
             for one in settled[:-1]:  # the last one says that it was good before what follows
@@ -116,8 +115,7 @@ class Commits:
 
     def compare(self, found: Iterable[Sequence[int]], up_to: int) -> int:
         """Compare with what a primary has; return how many acknowledged commits are gone that weren't before."""
-        looked_for = without(self.acknowledged, ((up_to + 1, max(up_to, self.up_to) + 1),))
-        lost = without(looked_for, joined(found))
+        lost = find_lost(self.acknowledged, found, up_to)
         new = length(without(lost, self.lost))
         self.lost = lost
         return new
@@ -146,7 +144,7 @@ class Reads:
 
     def feed(self, read: Read) -> None:
         """Take a read; the first ones may come before the table does."""
-        self.fresh = read.ok and read.age <= FRESH_S
+        self.fresh = is_fresh(read)
         if self._last is None and not read.ok:
             return
         self.number += 1
@@ -204,7 +202,7 @@ class Thinner:
         if isinstance(event, RoleProbe):
             return not isinstance(before, RoleProbe) or before.role != event.role
         back = isinstance(before, Read) and went_back(before, event)
-        return not event.ok or event.age > FRESH_S or back
+        return not is_fresh(event) or back
 
     def _thin(self, event: Event) -> None:
         if isinstance(event, Write):

@@ -9,8 +9,9 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 from tuchanka.errors import HostError, TuchankaError
+from tuchanka.measure.analysis.beats import STABLE_S
 from tuchanka.measure.session import words
-from tuchanka.measure.session.session import STABLE_S, Session
+from tuchanka.measure.session.session import Session
 from tuchanka.waiting import truth, wait_until, within
 
 COMMAND_S = 600.0

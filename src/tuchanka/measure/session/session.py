@@ -12,6 +12,7 @@ from typing import Any, Protocol, TypeVar
 from psycopg import pq
 
 from tuchanka import __version__
+from tuchanka.measure.analysis.beats import STABLE_S
 from tuchanka.measure.client.beat import Tick, stopped_before, ticks
 from tuchanka.measure.client.connection import Deadline
 from tuchanka.measure.client.identity import ABOUT, About
@@ -41,8 +42,6 @@ DEADLINE_S = 1.0
 SETTLE_S = 1.0
 PRIMARY = "primary"
 PAGES = "SC_PHYS_PAGES" in os.sysconf_names
-# Writes count as back when none has failed for so long.
-STABLE_S = 3.0
 COUNT_S, AWAY_COUNT_S, HURRIED_S = 10.0, 5.0, 1.0
 # An outage is over without fresh reads when they stay away for so long.
 READS_S = 60.0

@@ -296,7 +296,7 @@ async def _count(
     watches: Sequence[ServiceWatch],
 ) -> None:
     """Count on the primary the beats up to the last whose outcome is known."""
-    up_to = next(watch.resolved_up_to for watch in watches if watch.instance == instance.name)
+    up_to = next(watch.beats.settled for watch in watches if watch.instance == instance.name)
 
     async def counted(primary: str) -> CommitsCounted:
         return await count_commits(

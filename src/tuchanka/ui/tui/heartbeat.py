@@ -8,14 +8,13 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from tuchanka.measure.analysis.outages import FRESH_S
 from tuchanka.measure.events import WORDS, Event, Read, RoleProbe, Write
 from tuchanka.measure.heartbeat.config import Config
 
 MINUTE_S = 60
 # The worst of a second is what is shown of it.
 WORST = ("indeterminate", "refused", "warned", "not read", "stale", "acknowledged", "read")
-# A read that is older than this isn't fresh: ten beats at the usual rate.
-STALE_S = 1.0
 
 
 @dataclass(slots=True)
@@ -90,7 +89,7 @@ class Beats:
                 came = event.t - event.sent if event.outcome in {"acknowledged", "warned"} else None
                 self.instances[event.instance].writer.add(event.t, event.outcome, came, event.error)
             case Read():
-                fresh = "read" if event.age <= STALE_S else "stale"
+                fresh = "read" if event.age <= FRESH_S else "stale"
                 outcome, age = (fresh, event.age) if event.ok else ("not read", None)
                 self.instances[event.instance].readers[event.vip].add(event.t, outcome, age, event.error)
             case RoleProbe():
