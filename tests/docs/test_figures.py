@@ -10,8 +10,8 @@ from tuchanka.manage.lint.topology import lint
 from tuchanka.measure.analysis.phases import PART_OF, PHASES, POINTS
 from tuchanka.stacks.pacemaker.timing.predict import predict_power_off
 from tuchanka.stacks.pacemaker.timing.timeouts import CAUTIOUS
+from tuchanka.topology.failover import Helpers
 from tuchanka.topology.load import parse
-from tuchanka.topology.types import Helpers
 
 DOCS = Path(__file__).parents[2] / "docs"
 

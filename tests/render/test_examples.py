@@ -8,8 +8,8 @@ import pytest
 from tuchanka.manage.install.machines import tree
 from tuchanka.manage.lint.topology import lint
 from tuchanka.stacks.pacemaker.restore.node_command import SETTINGS
+from tuchanka.topology.failover import ALL
 from tuchanka.topology.load import load
-from tuchanka.topology.types import ALL
 
 FOLDER = Path(__file__).parents[2] / "examples"
 EXAMPLES = sorted(FOLDER.glob("*.toml"))

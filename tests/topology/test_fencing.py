@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tuchanka.errors import TopologyError
+from tuchanka.topology.failover import WATCHDOG, Fencing
 from tuchanka.topology.load import load, parse
-from tuchanka.topology.types import WATCHDOG, Fencing
 
 TEXT = """
 name = "pair"

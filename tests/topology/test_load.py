@@ -6,11 +6,11 @@ import pytest
 
 from tuchanka.errors import TopologyError
 from tuchanka.manage.lint.topology import usable
-from tuchanka.topology import services, types
+from tuchanka.topology import failover, services, types
+from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.key import key_of
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.model import ONLY_IN_THE_FILE, TABLES
-from tuchanka.topology.types import ALL, STOCK, Helpers
 
 KROGAN4 = "clusters.tuchanka4.instances.krogan4"
 
@@ -246,7 +246,9 @@ def test_each_helper_has_a_key_and_stock_switches_all_of_them_off():
 
 
 def test_every_class_with_keys_is_a_table_and_no_key_is_declared_twice():
-    classes = {kind for module in (types, services) for kind in vars(module).values() if isinstance(kind, type)}
+    classes = {
+        kind for module in (types, services, failover) for kind in vars(module).values() if isinstance(kind, type)
+    }
     assert {kind for kind in classes if is_dataclass(kind) and any(map(key_of, fields(kind)))} == set(TABLES)
     for kind, keys in ONLY_IN_THE_FILE.items():
         assert not keys.keys() & {field.name for field in fields(kind)}

@@ -2,11 +2,11 @@
 
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import fields, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass, replace
 from itertools import zip_longest
 from typing import Any
 
-from tuchanka.topology.key import key_of
+from tuchanka.topology.key import ChangeKind, Key, key_of
 from tuchanka.topology.types import Topology
 
 # Tables of the file that are keyed by a name. Every other list keeps its numbers.
@@ -16,12 +16,27 @@ LEFT_OUT = ("source", "profile_was", "reset_factor", "derived_settings", "measur
 NEWS = 3
 
 
+@dataclass(frozen=True, slots=True)
+class KeyChange:
+    """A key that differs: its dotted path, both values in words, and ``change`` and ``instead`` of its ``Key``."""
+
+    key: str
+    text: str
+    kind: ChangeKind
+    instead: str
+
+
+def find_key_changes(was: Topology, now: Topology) -> tuple[KeyChange, ...]:
+    """Return every key that differs, in the order of ``Topology``."""
+    return tuple(_fields(was, now, "", "never"))
+
+
 def differences(was: Topology, now: Topology) -> tuple[str, ...]:
     """Return a line for every key that differs, in the order of ``Topology``.
 
     There is none exactly if the two mean the same, whatever their files look like.
     """
-    return tuple(_fields(was, now, ""))
+    return tuple(f"{change.key}: {change.text}" for change in find_key_changes(was, now))
 
 
 def in_short(lines: tuple[str, ...]) -> str:
@@ -31,36 +46,40 @@ def in_short(lines: tuple[str, ...]) -> str:
     return "; ".join((*lines[:NEWS], *rest))
 
 
-def _fields(was: Any, now: Any, path: str) -> Iterator[str]:
+def _fields(was: Any, now: Any, path: str, inherited: ChangeKind) -> Iterator[KeyChange]:
     for field in fields(was):
         if field.name not in LEFT_OUT:
-            written = key_of(field)
-            key = path + (written.called if written and written.called else field.name)
-            yield from _values(getattr(was, field.name), getattr(now, field.name), key, field.name)
+            declared = key_of(field) or Key("")
+            inner = declared.all_keys or inherited
+            key = KeyChange(path + (declared.called or field.name), "", declared.change or inner, declared.instead)
+            yield from _values(getattr(was, field.name), getattr(now, field.name), key, inner, field.name)
 
 
-def _values(was: Any, now: Any, key: str, name: str = "") -> Iterator[str]:
+def _values(was: Any, now: Any, key: KeyChange, inner: ChangeKind, name: str = "") -> Iterator[KeyChange]:
     if was == now:
         return
     if name in BY_NAME and not (_plain(was) and _plain(now)):
-        yield from _mapping({one.name: one for one in was}, {one.name: one for one in now}, key)
+        yield from _mapping({table.name: table for table in was}, {table.name: table for table in now}, key, inner)
     elif isinstance(was, Mapping) and isinstance(now, Mapping):
-        yield from _mapping(was, now, key)
+        yield from _mapping(was, now, key, inner)
     elif isinstance(was, tuple) and isinstance(now, tuple) and not (_plain(was) and _plain(now)):
         for number, (before, after) in enumerate(zip_longest(was, now)):
-            yield from _values(before, after, f"{key}[{number}]")
+            yield from _values(before, after, replace(key, key=f"{key.key}[{number}]"), inner)
     elif is_dataclass(was) and is_dataclass(now):
-        yield from _fields(was, now, f"{key}.")
+        yield from _fields(was, now, f"{key.key}.", inner)
     else:
-        yield f"{key}: was {_shown(was)}, is now {_shown(now)}"
+        yield replace(key, text=f"was {_shown(was)}, is now {_shown(now)}")
 
 
-def _mapping(was: Mapping[str, Any], now: Mapping[str, Any], key: str) -> Iterator[str]:
+def _mapping(
+    was: Mapping[str, Any], now: Mapping[str, Any], key: KeyChange, inner: ChangeKind
+) -> Iterator[KeyChange]:
     for name in dict.fromkeys((*was, *now)):
-        yield from _values(was.get(name), now.get(name), f"{key}.{name}")
-    if set(was) == set(now) and list(was) != list(now) and any(is_dataclass(one) for one in now.values()):
+        yield from _values(was.get(name), now.get(name), replace(key, key=f"{key.key}.{name}"), inner)
+    if set(was) == set(now) and list(was) != list(now) and any(is_dataclass(value) for value in now.values()):
         # The order has a meaning of its own: corosync numbers the nodes by it.
-        yield f"{key}: was in the order {', '.join(was)}, is now in the order {', '.join(now)}"
+        text = f"was in the order {', '.join(was)}, is now in the order {', '.join(now)}"
+        yield KeyChange(key.key, text, "never", "keep their order")
 
 
 def _plain(values: tuple[Any, ...]) -> bool:

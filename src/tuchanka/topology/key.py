@@ -1,7 +1,19 @@
 """How a field of the topology is written in its file. Plain data: the nodes' programs have no pydantic."""
 
 from dataclasses import KW_ONLY, MISSING, Field, dataclass
-from typing import Any
+from typing import Any, Literal, TypeAlias
+
+ChangeKind: TypeAlias = Literal[
+    "never",
+    "in place",  # new files or settings, with at most a restart
+    "members",  # a node, an instance, the witness or a fencing device is added or removed
+    "services",  # an optional service is added or reconfigured
+    "standby VIPs",  # added or removed, unless a certificate or a service names the VIPs
+    "directory",  # only to another spelling of the same path
+    "on servers",  # in place on servers, never in a lab
+    "fence agent",  # in place, unless a cluster has fencing devices
+]
+"""How ``apply`` changes a key of a running deployment; ``manage.apply.scope`` has the conditions of each kind."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -13,6 +25,10 @@ class Key:
     them. ``called`` is the file's word where it has another. ``default`` counts where the field has none of its own:
     ``None`` for what may be absent, ``{}`` for a table with all of its defaults. ``least`` and ``most`` bound a
     number or a length.
+
+    ``change`` says how ``apply`` changes the key; for a table, how it adds or removes the table. ``all_keys`` says
+    the same for a table and for every key in it that has no ``change``. A key with neither is never changed, and
+    ``instead`` may tell the user what to do then.
     """
 
     meaning: str
@@ -23,6 +39,9 @@ class Key:
     default: Any = ...
     least: int | None = None
     most: int | None = None
+    change: ChangeKind | None = None
+    all_keys: ChangeKind | None = None
+    instead: str = ""
 
 
 def key_of(field: Field[Any]) -> Key | None:

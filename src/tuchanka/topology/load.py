@@ -14,6 +14,7 @@ from pydantic import ValidationError
 from tuchanka.errors import InputError, TopologyError
 from tuchanka.files import printable, read_text
 from tuchanka.topology.explain import Problem, dotted, problems, shown
+from tuchanka.topology.failover import BMC_USER, STOCK, Fencing, FencingDevice, Helpers, Patroni
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.key import key_of
 from tuchanka.topology.machines import UNMEASURED_FACTOR
@@ -23,21 +24,15 @@ from tuchanka.topology.storage import find_conflicts
 from tuchanka.topology.traits import traits_of
 from tuchanka.topology.types import (
     ANYWHERE,
-    BMC_USER,
     BUCKET,
     DAY_S,
     DIRECTORY,
     KDC,
     NO_VIP,
     REPOSITORY,
-    STOCK,
     STORE,
     Cluster,
-    Fencing,
-    FencingDevice,
-    Helpers,
     Node,
-    Patroni,
     Topology,
 )
 from tuchanka.topology.values import EXISTING

@@ -38,6 +38,7 @@ class Limits:
             "Size",
             called="data_disk",
             default=2**31,
+            change="on servers",
         ),
     ]
     watchdog_factor: Annotated[

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, get_args, get_origin
 
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
-from tuchanka.topology import found, machines, services, types, values
+from tuchanka.topology import failover, found, machines, services, types, values
 from tuchanka.topology.key import Key, default_of, key_of
 
 TABLES: Mapping[type, str] = {
@@ -20,9 +20,9 @@ TABLES: Mapping[type, str] = {
     types.Synchronous: "``synchronous``.",
     types.Job: "``[[clusters.CLUSTER.instances.INSTANCE.jobs]]``.",
     types.Instance: "``[clusters.CLUSTER.instances.INSTANCE]``.",
-    types.FencingDevice: "``[clusters.CLUSTER.fencing.devices.NODE]``.",
-    types.Fencing: "``[clusters.CLUSTER.fencing]``.",
-    types.Patroni: "``[clusters.CLUSTER.patroni]``; the names and the least values are Patroni's own.",
+    failover.FencingDevice: "``[clusters.CLUSTER.fencing.devices.NODE]``.",
+    failover.Fencing: "``[clusters.CLUSTER.fencing]``.",
+    failover.Patroni: "``[clusters.CLUSTER.patroni]``; the names and the least values are Patroni's own.",
     types.Cluster: "``[clusters.CLUSTER]``.",
     found.FoundCluster: "``[clusters.CLUSTER.found]``.",
     found.FoundInstance: "``[clusters.CLUSTER.instances.INSTANCE.found]``.",
@@ -32,7 +32,7 @@ TABLES: Mapping[type, str] = {
     machines.Libvirt: "``[libvirt]``.",
     types.Heartbeat: "``[heartbeat]``.",
     found.Drills: "``[drills]``.",
-    types.Helpers: "``[helpers]``.",
+    failover.Helpers: "``[helpers]``.",
     services.Archive: "``[archive]``.",
     services.Directory: "``[accounts.directory]``.",
     services.Realm: "``[accounts.kerberos]``.",
@@ -44,7 +44,7 @@ IN_THE_SCHEMA: Mapping[type, str] = {machines.Limits: "Machine", services.Realm:
 """Where the schema has another name for a table than its class."""
 
 ONLY_IN_THE_FILE: Mapping[type, Mapping[str, tuple[type, Key]]] = {
-    types.Patroni: {
+    failover.Patroni: {
         "ttl": (
             int,
             Key("seconds that the primary's lease lasts; 30, or with `tight` 20", default=None, least=20, most=3600),
@@ -86,7 +86,7 @@ ONLY_IN_THE_FILE: Mapping[type, Mapping[str, tuple[type, Key]]] = {
             ),
         ),
     },
-    types.Helpers: {
+    failover.Helpers: {
         "stock": (bool, Key("all helpers off: plain PAF, plain Pacemaker", default=False)),
     },
     types.Topology: {

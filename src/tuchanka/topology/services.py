@@ -33,6 +33,7 @@ class Archive:
             "relative path begins at the topology file's folder",
             "FilePath",
             default=None,
+            change="services",
         ),
     ]
     ca_file: Annotated[
@@ -42,6 +43,7 @@ class Archive:
             "`endpoint` only",
             "FilePath",
             default=None,
+            change="services",
         ),
     ]
     full_s: Annotated[
@@ -51,6 +53,7 @@ class Archive:
             "Duration",
             called="full",
             default=86400,
+            change="services",
         ),
     ]
     differential_s: Annotated[
@@ -60,6 +63,7 @@ class Archive:
             "Duration",
             called="differential",
             default=21600,
+            change="services",
         ),
     ]
     keep_s: Annotated[
@@ -69,6 +73,7 @@ class Archive:
             "Duration",
             called="keep",
             default=14 * 86400,
+            change="services",
         ),
     ]
     timeout_s: Annotated[
@@ -78,6 +83,7 @@ class Archive:
             "Duration",
             called="archive_timeout",
             default=60,
+            change="services",
         ),
     ]
     limit: Annotated[
@@ -86,6 +92,7 @@ class Archive:
             "how much WAL may wait for the store, as a share of the data disk or a size like `1GiB`",
             "Limit",
             default="25%",
+            change="services",
         ),
     ]
     when_stuck: Annotated[
@@ -94,6 +101,7 @@ class Archive:
             "what becomes of WAL above the limit: dropped (a gap, closed by a new backup), or kept (the disk may "
             "fill)",
             default="drop",
+            change="services",
         ),
     ]
     backup_from: Annotated[
@@ -105,7 +113,11 @@ class Archive:
     ]
     passphrase_file: Annotated[
         str | None,
-        Key("a file with the passphrase that encrypts the archive; not with `store`; servers need it", "FilePath"),
+        Key(
+            "a file with the passphrase that encrypts the archive; not with `store`; servers need it",
+            "FilePath",
+            change="services",
+        ),
     ] = None
     host: Annotated[
         str | None,
@@ -125,10 +137,13 @@ class Archive:
     ] = None
     processes: Annotated[
         int,
-        Key("parallel processes for a backup, a restore and asynchronous pushes", least=1, most=64),
+        Key(
+            "parallel processes for a backup, a restore and asynchronous pushes", least=1, most=64, change="services"
+        ),
     ] = 2
     asynchronous: Annotated[
-        bool, Key("push all waiting WAL files in parallel, ahead of PostgreSQL's `archive_command`")
+        bool,
+        Key("push all waiting WAL files in parallel, ahead of PostgreSQL's `archive_command`", change="services"),
     ] = False
     path: str = ""
 

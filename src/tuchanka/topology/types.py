@@ -4,12 +4,13 @@ A field with a ``Key`` is written in the file, and declared nowhere else; ``load
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network
 from typing import Annotated, Literal, Protocol, TypeAlias, TypeVar
 
 from tuchanka.errors import UnknownName
 from tuchanka.instance_paths import InstancePaths, for_version
+from tuchanka.topology.failover import Fencing, Helpers, Patroni
 from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.key import Key
 from tuchanka.topology.machines import Libvirt, Limits, Ssh
@@ -21,12 +22,6 @@ OWN_VERSION = 17
 upgraded to it."""
 
 
-IPMI_AGENTS = frozenset(
-    {"fence_ipmilan", "fence_ipmilanplus", "fence_idrac", "fence_ilo3", "fence_ilo4", "fence_ilo5", "fence_imm"}
-)
-"""The names of fence_ipmilan, whose program is ipmitool."""
-BMC_USER = "fence"
-"""Who may switch a machine by a BMC of the lab."""
 STORE, REPOSITORY, DIRECTORY, KDC = "store", "repository", "directory", "kdc"
 """The services that a machine of ``[services]`` can run for the archive and for accounts."""
 BUCKET = "archive"
@@ -40,7 +35,6 @@ class _HasName(Protocol):
 
 
 N = TypeVar("N", bound=_HasName)
-FencingLevel: TypeAlias = Literal["device", "watchdog"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,15 +52,24 @@ class Node:
     """One machine of a cluster; ``bmc`` is the address of the BMC that its provider gives it."""
 
     name: str
-    address: Annotated[IPv4Address, Key("its address", "Address")]
-    site: Annotated[str, Key("its site", "GroupName")]
+    address: Annotated[
+        IPv4Address, Key("its address", "Address", instead="add a node with the new address, then remove this node")
+    ]
+    site: Annotated[str, Key("its site", "GroupName", change="in place")]
     bmc: Annotated[
         IPv4Address | None,
         Key("the address of a virtual BMC that the lab gives the machine", "Address", default=None),
     ]
     known_as: Annotated[str | None, Key("adopted: its name in the cluster, if that differs", "OwnName")] = None
     number: Annotated[
-        int, Key("Corosync's node id; absent: one more than the node before it", default=None, least=1, most=65535)
+        int,
+        Key(
+            "Corosync's node id; absent: one more than the node before it",
+            default=None,
+            least=1,
+            most=65535,
+            change="members",
+        ),
     ] = 0
 
 
@@ -76,7 +79,7 @@ class Witness:
 
     name: Annotated[str, Key("its host name", "HostName")]
     address: Annotated[IPv4Address, Key("its address", "Address")]
-    site: Annotated[str, Key("its site; a site of its own is best", "GroupName")]
+    site: Annotated[str, Key("its site; a site of its own is best", "GroupName", change="in place")]
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,18 +151,34 @@ class Instance:
 
     name: str
     port: Annotated[int, Key("TCP port; not 2224, 3121 and 5403, which the cluster itself uses", "Port")]
-    home: Annotated[str, Key("the node where the primary belongs", "HostName")]
+    home: Annotated[str, Key("the node where the primary belongs", "HostName", change="in place")]
     nodes: Annotated[
         tuple[str, ...],
-        Key("the nodes of the cluster that keep the instance; absent: all", "HostName", default=None, least=1),
+        Key(
+            "the nodes of the cluster that keep the instance; absent: all",
+            "HostName",
+            default=None,
+            least=1,
+            change="members",
+        ),
     ]
     postgresql: Annotated[
-        int, Key("the major version of its PostgreSQL; absent: the cluster's", "Version", default=None)
+        int,
+        Key(
+            "the major version of its PostgreSQL; absent: the cluster's",
+            "Version",
+            default=None,
+            instead="run 'tuchanka upgrade' to change the version",
+        ),
     ]
     primary_vip: Annotated[Vip, Key("the VIP that follows the primary; adopted ones may have none", default=None)]
-    standby_vips: Annotated[tuple[Vip, ...], Key("a list of VIPs for reading, at most one per standby", default=[])]
+    standby_vips: Annotated[
+        tuple[Vip, ...],
+        Key("a list of VIPs for reading, at most one per standby", default=[], all_keys="standby VIPs"),
+    ]
     synchronous: Annotated[
-        Synchronous | None, Key("synchronous replication; without this table it is asynchronous", default=None)
+        Synchronous | None,
+        Key("synchronous replication; without this table it is asynchronous", default=None, all_keys="in place"),
     ]
     failback: Annotated[
         Literal["wait", "automatic"],
@@ -173,38 +192,71 @@ class Instance:
             "ParameterValue",
             names="Parameter",
             default={},
+            change="in place",
         ),
     ]
     accept: Annotated[
         tuple[str, ...],
-        Key("names of `settings` that weaken what is promised, and are meant to", "ParameterName", default=[]),
+        Key(
+            "names of `settings` that weaken what is promised, and are meant to",
+            "ParameterName",
+            default=[],
+            change="in place",
+        ),
     ]
     archive: Annotated[bool, Key("archived, where the topology has an archive", default=True)]
     extensions: Annotated[
-        tuple[str, ...], Key("preloaded on all nodes and created in every database", "Extension", default=[])
+        tuple[str, ...],
+        Key("preloaded on all nodes and created in every database", "Extension", default=[], change="services"),
     ]
     jobs: Annotated[
-        tuple[Job, ...], Key("what `pg_cron` runs at the primary, each a table with the four keys below", default=[])
+        tuple[Job, ...],
+        Key(
+            "what `pg_cron` runs at the primary, each a table with the four keys below",
+            default=[],
+            all_keys="services",
+        ),
     ]
     hba: Annotated[
         tuple[str, ...],
-        Key("lines of `pg_hba.conf` for clients, before the one that lets the subnet in", "HbaRule", default=[]),
+        Key(
+            "lines of `pg_hba.conf` for clients, before the one that lets the subnet in",
+            "HbaRule",
+            default=[],
+            change="in place",
+        ),
     ] = ()
     ssl: Annotated[
         Literal["on", "required"],
-        Key("`on`: clients may use TLS; `required`: connections over TCP without encryption are refused"),
+        Key(
+            "`on`: clients may use TLS; `required`: connections over TCP without encryption are refused",
+            change="in place",
+        ),
     ] = "on"
     listen_addresses: Annotated[
         tuple[str, ...],
-        Key("the addresses that PostgreSQL listens on, besides those that the cluster needs", "ListenAddress"),
+        Key(
+            "the addresses that PostgreSQL listens on, besides those that the cluster needs",
+            "ListenAddress",
+            change="in place",
+        ),
     ] = ("*",)
     client_networks: Annotated[
         tuple[str, ...],
-        Key("the networks whose clients may log in by password; `subnet` is that of the nodes", "ClientNetwork"),
+        Key(
+            "the networks whose clients may log in by password; `subnet` is that of the nodes",
+            "ClientNetwork",
+            change="in place",
+        ),
     ] = ("subnet",)
     max_lag_bytes: Annotated[
         int | None,
-        Key("a standby that lacks more WAL is not promoted, like `16MiB`; absent: no limit", "Lag", called="max_lag"),
+        Key(
+            "a standby that lacks more WAL is not promoted, like `16MiB`; absent: no limit",
+            "Lag",
+            called="max_lag",
+            change="in place",
+        ),
     ] = None
     data_directory: Annotated[
         str | Mapping[str, str] | None,
@@ -212,11 +264,16 @@ class Instance:
             "the data directory on each node, in which `{version}` is the major version, or a table with a path for "
             "each version; absent: `/var/lib/postgresql/VERSION/INSTANCE`",
             "Directory",
+            change="directory",
         ),
     ] = None
     wal_directory: Annotated[
         str | Mapping[str, str] | None,
-        Key("the WAL directory, in the same form; absent: `pg_wal` in the data directory", "Directory"),
+        Key(
+            "the WAL directory, in the same form; absent: `pg_wal` in the data directory",
+            "Directory",
+            change="directory",
+        ),
     ] = None
     found: Annotated[FoundInstance | None, Key("adopted: its own names and paths")] = None
 
@@ -239,87 +296,6 @@ class Instance:
 
 
 @dataclass(frozen=True, slots=True)
-class FencingDevice:
-    """What switches a node off: an installed fence agent with its parameters.
-
-    The password is in ``password_file`` (absolute), or, of a BMC that the lab makes, the lab's own (``bmc``).
-    """
-
-    node: str
-    agent: Annotated[str, Key("a fence agent that Debian has, like `fence_ipmilan` or `fence_redfish`", "AgentName")]
-    parameters: Annotated[
-        Mapping[str, str],
-        Key(
-            "its parameters: strings, numbers or booleans; none of them a secret",
-            "AgentValue",
-            names="AgentParameter",
-            default={},
-        ),
-    ]
-    password_file: Annotated[
-        str | None,
-        Key(
-            "a file whose only line is the device's password; a relative path begins at the topology file's folder",
-            "FilePath",
-        ),
-    ] = None
-    bmc: bool = False
-    resource: Annotated[str | None, Key("adopted: Pacemaker's resource", "OwnName")] = None
-
-
-@dataclass(frozen=True, slots=True)
-class Fencing:
-    """What makes sure that a lost node is off: ``levels`` in the order in which they are tried, a device per node."""
-
-    levels: Annotated[
-        tuple[FencingLevel, ...],
-        Key("what makes sure that a lost node is off, in this order: `device`, `watchdog`, or both", most=2),
-    ] = ("watchdog",)
-    devices: Annotated[
-        tuple[FencingDevice, ...],
-        Key("with the level `device`, a table for each node that has no `bmc`", names="HostName", default={}),
-    ] = ()
-
-    @property
-    def watchdog(self) -> bool:
-        """Whether a lost node's own watchdog is counted on."""
-        return "watchdog" in self.levels
-
-    @property
-    def device(self) -> bool:
-        """Whether devices are asked to switch nodes off."""
-        return "device" in self.levels
-
-    def device_of(self, node: str) -> FencingDevice | None:
-        """Return what switches the node off."""
-        return next((device for device in self.devices if device.node == node), None)
-
-
-WATCHDOG = Fencing()
-"""The nodes' own watchdogs alone."""
-
-
-@dataclass(frozen=True, slots=True)
-class Patroni:
-    """What a cluster's Patroni is told: a profile, and the keys that differ from it, by Patroni's own names."""
-
-    profile: Annotated[
-        Literal["default", "tight"], Key("`default`: Patroni's own values; `tight`: the least that it accepts")
-    ] = "default"
-    watchdog: Annotated[
-        Literal["off", "automatic", "required"],
-        Key(
-            "whether a node's watchdog resets it when its Patroni no longer renews the lease: `off`, `automatic` "
-            "(if there is one), `required` (without one it can't be primary)"
-        ),
-    ] = "automatic"
-    keys: Mapping[str, int] = field(default_factory=dict)
-    plain_api: Annotated[
-        bool, Key("the REST API answers plain HTTP beside HTTPS on its port, as for the checks of a load balancer")
-    ] = True
-
-
-@dataclass(frozen=True, slots=True)
 class Cluster:
     """Machines whose instances one stack keeps available; ``fencing`` is for Pacemaker, ``patroni`` for Patroni.
 
@@ -335,18 +311,31 @@ class Cluster:
             names="HostName",
             least=2,
             most=32,
+            change="members",
         ),
     ]
     instances: Annotated[
         tuple[Instance, ...],
-        Key("a table for each instance; letters, digits and underscores, up to 40", names="InstanceName", least=1),
+        Key(
+            "a table for each instance; letters, digits and underscores, up to 40",
+            names="InstanceName",
+            least=1,
+            change="members",
+        ),
     ]
     witness: Annotated[
-        bool, Key("use the witness as the quorum device; needed with an even number of nodes", default=False)
+        bool,
+        Key(
+            "use the witness as the quorum device; needed with an even number of nodes",
+            default=False,
+            change="members",
+        ),
     ]
-    fencing: Annotated[Fencing, Key("how a lost node is fenced", default={})]
+    fencing: Annotated[Fencing, Key("how a lost node is fenced", default={}, all_keys="members")]
     stack: Annotated[StackName, Key("what keeps its instances available: `pacemaker` or `patroni`", default=DEFAULT)]
-    patroni: Annotated[Patroni, Key("what Patroni is told, where it is the cluster's stack", default={})]
+    patroni: Annotated[
+        Patroni, Key("what Patroni is told, where it is the cluster's stack", default={}, all_keys="in place")
+    ]
     start_on_boot: Annotated[
         bool,
         Key(
@@ -415,32 +404,6 @@ class Heartbeat:
 
 
 @dataclass(frozen=True, slots=True)
-class Helpers:
-    """What is added to the stock stack, each on or off; docs/reference/failover.md says what each is for."""
-
-    first_aid: Annotated[bool, Key("a server that crashed or hangs is started again within the monitor")] = True
-    postgres_watch: Annotated[
-        bool, Key("first aid comes the moment a server ends or is stopped, not with the next monitor")
-    ] = True
-    pacemaker_watch: Annotated[
-        bool, Key("cluster daemons that hang are killed, a controller that sleeps is woken")
-    ] = True
-    paf_order: Annotated[bool, Key("the most advanced standby is promoted first")] = True
-    paf_shortcuts: Annotated[bool, Key("PAF skips what it need not ask during a failover")] = True
-    forget_address: Annotated[bool, Key("when the primary's address moves, nodes forget where it was")] = True
-    refuse_elsewhere: Annotated[bool, Key("connections to a VIP that is on another node are refused")] = True
-    caught_up: Annotated[
-        bool, Key('the agent that `failback = "automatic"` waits for; without it that is an error')
-    ] = True
-    fencing_at_once: Annotated[bool, Key("the watchdog's time counts from when a fencing device is asked")] = True
-
-
-ALL = Helpers()
-STOCK = Helpers(*(False for _ in fields(Helpers)))
-"""Plain PAF and plain Pacemaker."""
-
-
-@dataclass(frozen=True, slots=True)
 class Topology:
     """One lab: its machines, clusters, networks and the timing profile with its overrides.
 
@@ -469,41 +432,62 @@ class Topology:
             default="nspawn",
         ),
     ]
-    profile: Annotated[str, Key("the timing profile: `fast`, `steady` or `cautious`", default="steady", most=40)]
+    profile: Annotated[
+        str, Key("the timing profile: `fast`, `steady` or `cautious`", default="steady", most=40, change="in place")
+    ]
     overrides: Annotated[
         Mapping[str, float],
-        Key("timeouts that differ from the profile's, as whole numbers", "WholeNumber", called="timing", default={}),
+        Key(
+            "timeouts that differ from the profile's, as whole numbers",
+            "WholeNumber",
+            called="timing",
+            default={},
+            change="in place",
+        ),
     ]
     locale: Annotated[str, Key("the locale of the databases, like `en_US.UTF-8`", "Locale", default="C.UTF-8")]
     timezone: Annotated[
         str, Key("the time zone of machines and databases, like `Europe/Berlin`", "TimeZone", default="Etc/UTC")
     ]
     network: Annotated[Network, Key("the network of nodes and VIPs; an adopted cluster has none", default=None)]
-    sites: Annotated[tuple[Site, ...], Key("a table for each site, at least one", names="GroupName", least=1)]
-    witness: Annotated[Witness | None, Key("the machine that runs corosync-qnetd", default=None)]
+    sites: Annotated[
+        tuple[Site, ...], Key("a table for each site, at least one", names="GroupName", least=1, all_keys="in place")
+    ]
+    witness: Annotated[Witness | None, Key("the machine that runs corosync-qnetd", default=None, change="members")]
     clusters: Annotated[
         tuple[Cluster, ...],
         Key(
             "a table for each cluster, at least one; letters, digits and hyphens, up to 32",
             names="GroupName",
             least=1,
+            change="members",
         ),
     ]
     limits: Annotated[Limits, Key("what one machine may use", called="machine", default={})]
     ssh: Annotated[Ssh, Key("access for people", default={})]
-    helpers: Annotated[Helpers, Key("what is added to the stock stack", default={})]
+    helpers: Annotated[Helpers, Key("what is added to the stock stack", default={}, all_keys="in place")]
     services: Annotated[
         tuple[ServiceMachine, ...],
-        Key("machines beside the clusters, a table each; NAME is a host name", names="HostName", default={}),
+        Key(
+            "machines beside the clusters, a table each; NAME is a host name",
+            names="HostName",
+            default={},
+            change="services",
+        ),
     ]
     archive: Annotated[
-        Archive | None, Key("the archive of WAL and backups; without this table there is none", default=None)
+        Archive | None,
+        Key("the archive of WAL and backups; without this table there is none", default=None, change="services"),
     ]
-    accounts: Annotated[Accounts, Key("who may log in, where a machine runs `directory`", default={})]
+    accounts: Annotated[
+        Accounts, Key("who may log in, where a machine runs `directory`", default={}, all_keys="services")
+    ]
     libvirt: Annotated[Libvirt, Key("what only virtual machines have", default={})]
-    heartbeat: Annotated[Heartbeat, Key("what measures", default={})]
+    heartbeat: Annotated[Heartbeat, Key("what measures", default={}, all_keys="in place")]
     profile_was: Mapping[str, int]
-    drills: Annotated[Drills, Key("what `test` may do to servers", default={})] = field(default_factory=Drills)
+    drills: Annotated[Drills, Key("what `test` may do to servers", default={}, all_keys="in place")] = field(
+        default_factory=Drills
+    )
     derived_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     measures_disks: bool = False
 

@@ -22,8 +22,9 @@ from tuchanka.stacks.pacemaker.timing.between import order
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms, rules
 from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES, STEADY, Timing
+from tuchanka.topology.failover import STOCK, Helpers
 from tuchanka.topology.load import default_text, load
-from tuchanka.topology.types import STOCK, Helpers, Topology
+from tuchanka.topology.types import Topology
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 

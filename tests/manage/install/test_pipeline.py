@@ -19,8 +19,8 @@ from tuchanka.files import File
 from tuchanka.machines.base import Completed
 from tuchanka.manage.install import pipeline
 from tuchanka.stacks.pacemaker.helpers.files import AGENT
+from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.load import default_text, load
-from tuchanka.topology.types import ALL, STOCK, Helpers
 
 DEFAULT = load(None)
 TOPOLOGY = replace(DEFAULT, clusters=(DEFAULT.cluster("tuchanka2"),))

@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 
 from tuchanka.manage.lint.topology import lint
+from tuchanka.topology.failover import Fencing
 from tuchanka.topology.load import default_text, load, parse
-from tuchanka.topology.types import Cluster, Fencing, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 EXAMPLE = load(None)
 

@@ -38,8 +38,8 @@ from tuchanka.machines.providers.bmc import control, daemon
 from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.machine import NspawnMachine, end_processes
 from tuchanka.machines.providers.paths import LabPaths
+from tuchanka.topology.failover import BMC_USER
 from tuchanka.topology.machines import Limits
-from tuchanka.topology.types import BMC_USER
 
 KEPT = Path("/var/tmp/tuchanka-servers/kept")
 BED = KEPT.with_name(os.environ.get("BED", "bed"))

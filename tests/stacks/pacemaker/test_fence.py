@@ -18,7 +18,7 @@ from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.operate import fence
 from tuchanka.stacks.pacemaker.render.fencing import agent_input
 from tuchanka.stacks.pacemaker.timing.timeouts import FAST
-from tuchanka.topology.types import Fencing, FencingDevice
+from tuchanka.topology.failover import Fencing, FencingDevice
 
 STATE = join_reports(CLUSTER, healthy())
 DEVICE = FencingDevice(B, "fence_ipmilan", {"ip": "192.0.2.1"}, bmc=True)

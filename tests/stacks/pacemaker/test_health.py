@@ -11,7 +11,7 @@ from tuchanka.cluster.health import CAUGHT_UP_BYTES, problems
 from tuchanka.cluster.state import DeviceState
 from tuchanka.stacks.pacemaker.observe.crm import INFINITY, CrmView
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
-from tuchanka.topology.types import Fencing, FencingLevel
+from tuchanka.topology.failover import Fencing, FencingLevel
 
 Harm = Callable[[dict[str, NodeReport]], None]
 

@@ -10,8 +10,8 @@ from tuchanka.stacks.pacemaker.timing.derive import KEYS, derive, timing_of
 from tuchanka.stacks.pacemaker.timing.predict import SLACK_S, predict_power_off, safety_margin_s
 from tuchanka.stacks.pacemaker.timing.rules import rules
 from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES
+from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.load import load
-from tuchanka.topology.types import ALL, STOCK, Helpers
 
 DEFAULT = load(None)
 

@@ -18,7 +18,7 @@ from tuchanka.stacks.pacemaker.timing.predict import (
 )
 from tuchanka.stacks.pacemaker.timing.predict import PHASES as OF_REACTION
 from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES, STEADY, Timing
-from tuchanka.topology.types import STOCK, Helpers
+from tuchanka.topology.failover import STOCK, Helpers
 from tuchanka.trials.faults.catalogue import CATALOGUE, REACTIONS
 
 HELPERS = [Helpers(*each) for each in product((False, True), repeat=len(fields(Helpers)))]

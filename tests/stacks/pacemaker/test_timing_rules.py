@@ -6,7 +6,7 @@ import pytest
 from tuchanka.stacks.pacemaker.timing.predict import SLACK_S, qdevice_heartbeat_ms, safety_margin_s
 from tuchanka.stacks.pacemaker.timing.rules import LEVELS, RULES, SUSE_RULES, least_fencing_ms, rules
 from tuchanka.stacks.pacemaker.timing.timeouts import CAUTIOUS, FAST, PROFILES, STEADY, Timing
-from tuchanka.topology.types import ALL, STOCK, Fencing, Helpers
+from tuchanka.topology.failover import ALL, STOCK, Fencing, Helpers
 
 SUSE_FENCING = "SUSE: fencing twice the watchdog"
 

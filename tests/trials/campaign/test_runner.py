@@ -22,8 +22,9 @@ from tuchanka.files import File
 from tuchanka.machines.base import Completed
 from tuchanka.measure.events import Event, EvidenceKept, RolledBack, RunStarted, TrialEnded, TrialStarted
 from tuchanka.stacks.pacemaker.stack import STACK
+from tuchanka.topology.failover import Helpers
 from tuchanka.topology.load import load
-from tuchanka.topology.types import Cluster, Helpers, Instance
+from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign import runner as module
 from tuchanka.trials.campaign.history import History
 from tuchanka.trials.campaign.plan import CampaignOptions, Planned, make_plan

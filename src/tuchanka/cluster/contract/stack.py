@@ -19,8 +19,9 @@ from tuchanka.measure.events.facts import NodeFacts
 from tuchanka.measure.events.journal import Fencing, JournalRule
 from tuchanka.prediction import Prediction, Reaction
 from tuchanka.services import registry
+from tuchanka.topology.failover import FencingDevice
 from tuchanka.topology.traits import NAMES, StackName
-from tuchanka.topology.types import Cluster, FencingDevice, Instance, Topology
+from tuchanka.topology.types import Cluster, Instance, Topology
 
 if TYPE_CHECKING:
     from tuchanka.cluster.deployment.model import Deployment, Lab

@@ -7,8 +7,9 @@ from typing import Protocol
 
 from tuchanka.machines.base import Node
 from tuchanka.system_paths import SystemPaths
+from tuchanka.topology.failover import IPMI_AGENTS
 from tuchanka.topology.traits import StackName
-from tuchanka.topology.types import IPMI_AGENTS, Topology
+from tuchanka.topology.types import Topology
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,7 +9,8 @@ from dataclasses import dataclass, replace
 
 from tuchanka.cluster.contract.configuration import Part, configuration_of
 from tuchanka.errors import DeploymentError
-from tuchanka.topology.types import Cluster, Fencing, Instance, Topology
+from tuchanka.topology.failover import Fencing
+from tuchanka.topology.types import Cluster, Instance, Topology
 
 Copy = tuple[Instance, str]
 """An instance, and a node of it."""

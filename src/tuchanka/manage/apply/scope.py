@@ -1,42 +1,15 @@
 """Which keys of a topology ``apply`` changes on a running cluster, and what to do about the others. Pure."""
 
-import re
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 
 from tuchanka.machines.systems.debian_image import added_packages
 from tuchanka.services import registry
-from tuchanka.topology.differ import differences
+from tuchanka.topology.differ import KeyChange, find_key_changes
 from tuchanka.topology.types import OWN_VERSION, Instance, Topology, Vip
 
-CLUSTER = r"clusters\.[^.]+"
-INSTANCE = rf"{CLUSTER}\.instances\.[^.]+"
-IN_PLACE = re.compile(
-    rf"{INSTANCE}\.(settings\..+|accept|hba|max_lag|ssl|listen_addresses|client_networks|synchronous.*|home)|sites\..+|heartbeat\.rate|drills\..+"
-    rf"|profile|timing\..+|helpers\..+|{CLUSTER}\.patroni\.(?!watchdog).+|({CLUSTER}\.nodes\.[^.]+|witness)\.site"
-)
-OF_MEMBERS = re.compile(
-    rf"witness|{CLUSTER}(\.witness|\.fencing\..+|\.nodes\.[^.]+(\.number)?)?|{INSTANCE}(\.nodes)?"
-)
-OF_SERVICES = re.compile(
-    r"services\.[^.]+|accounts\..+|archive(\.(keep|full|differential|archive_timeout|limit|when_stuck|\w+_file))?"
-    r"|archive\.(processes|asynchronous)"
-    rf"|{INSTANCE}\.(extensions|jobs.*)"
-)
-STANDBY_VIP = re.compile(rf"{INSTANCE}\.standby_vips.*")
-DIRECTORY = re.compile(rf"{CLUSTER}\.instances\.([^.]+)\.(?:data|wal)_directory.*")
 ANEW = "make a cluster with it beside this one, and copy the data with 'tuchanka move' or pg_dump"
-INSTEAD = {
-    rf"{INSTANCE}\.postgresql": "'tuchanka upgrade' changes the version",
-    rf"{CLUSTER}\.nodes\.[^.]+\.address": "add a node with that address, then remove this one",
-    rf"{CLUSTER}\.(nodes|instances)|clusters": "keep their order",
-}
 KNOW_THE_NODES = frozenset({"kdc", "zabbix"})
 """Services of a lab that were told the nodes and the VIPs when they were made."""
-
-
-def keys_of(was: Topology, now: Topology) -> list[str]:
-    """Return the keys that differ."""
-    return [line.partition(": ")[0] for line in differences(was, now)]
 
 
 def obstacles(was: Topology, now: Topology, unmade: Collection[str] = ()) -> list[tuple[str, str]]:
@@ -45,27 +18,35 @@ def obstacles(was: Topology, now: Topology, unmade: Collection[str] = ()) -> lis
     Clusters on servers that are ``unmade`` may change as they like.
     """
     free = tuple(f"clusters.{name}." for name in unmade if now.on_servers)
-    keys = (key for key in keys_of(was, now) if not f"{key}.".startswith(free))
-    return [(key, instead) for key in keys if (instead := _instead(key, was, now))]
+    changes = (change for change in find_key_changes(was, now) if not f"{change.key}.".startswith(free))
+    return [(change.key, instead) for change in changes if (instead := _find_alternative(change, was, now))]
 
 
-def _instead(key: str, was: Topology, now: Topology) -> str:
-    if STANDBY_VIP.fullmatch(key):
-        return _against_vips(was, now)
-    if key == "helpers.fencing_at_once" and any(cluster.fencing.device for cluster in now.clusters):
-        return f"it is the agent of the fencing devices, so keep it, or {ANEW}"
-    if named := DIRECTORY.fullmatch(key):
-        is_same = _instances(was)[named[1]].paths.storage == _instances(now)[named[1]].paths.storage
-        return "" if is_same else "add an instance with that directory, and copy the data with 'tuchanka move'"
-    if IN_PLACE.fullmatch(key) or (key == "machine.data_disk" and now.on_servers):
-        return ""
-    judges: dict[re.Pattern[str], Callable[[str, Topology, Topology], Iterator[str]]]
-    judges = {OF_MEMBERS: _against_members, OF_SERVICES: _against_services}
-    for keys, against in judges.items():
-        if keys.fullmatch(key):
-            why = next(against(key, was, now), "") or next(_against_image(was, now), "")
-            return why and f"{why}, so {ANEW}"
-    return next((text for keys, text in INSTEAD.items() if re.fullmatch(keys, key)), ANEW)
+def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
+    """Return what to do instead of a change that ``apply`` refuses; empty if ``apply`` makes the change."""
+    match change.kind:
+        case "in place":
+            alternative = ""
+        case "on servers":
+            alternative = "" if now.on_servers else ANEW
+        case "standby VIPs":
+            alternative = _against_vips(was, now)
+        case "fence agent":
+            has_devices = any(cluster.fencing.device for cluster in now.clusters)
+            alternative = f"it is the agent of the fencing devices, so keep it, or {ANEW}" if has_devices else ""
+        case "directory":
+            instance = change.key.split(".")[3]  # clusters.CLUSTER.instances.INSTANCE.KEY
+            is_same = _instances(was)[instance].paths.storage == _instances(now)[instance].paths.storage
+            alternative = (
+                "" if is_same else "add an instance with that directory, and copy the data with 'tuchanka move'"
+            )
+        case "members" | "services":
+            against = _against_members if change.kind == "members" else _against_services
+            why = next(against(change.key, was, now), "") or next(_against_image(was, now), "")
+            alternative = why and f"{why}, so {ANEW}"
+        case "never":
+            alternative = change.instead or ANEW
+    return alternative
 
 
 def _against_vips(was: Topology, now: Topology) -> str:

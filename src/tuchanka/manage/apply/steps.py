@@ -19,11 +19,12 @@ from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply import updates
 from tuchanka.manage.apply.model import Difference, Plan
 from tuchanka.manage.apply.reshape import Reshape, refuse_unsafe, reshape_of, versions_of, what_lasts
-from tuchanka.manage.apply.scope import ANEW, OF_MEMBERS, OF_SERVICES, keys_of, obstacles, standby_vips
+from tuchanka.manage.apply.scope import ANEW, obstacles, standby_vips
 from tuchanka.manage.apply.wanted import HOSTS, instances_on, usage_of
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.services import registry
 from tuchanka.services.base import Sql
+from tuchanka.topology.differ import find_key_changes
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 AT_LEAST = frozenset(
@@ -129,8 +130,8 @@ def decide(
     _refuse_conflicts(taken, left)
     updates.refuse_mixed_programs(taken, left)
     lasting = what_lasts(now, earlier)
-    keys = {key for other in earlier for key in keys_of(other, now)}
-    equips = any(OF_SERVICES.fullmatch(key) or OF_MEMBERS.fullmatch(key) for key in keys)
+    keys = [change for other in earlier for change in find_key_changes(other, now)]
+    equips = any(change.kind in {"members", "services"} for change in keys)
     regroups = any(reshape_of(cluster, earlier).regroups for cluster in running)
     files = _asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
     alone, joint = updates.split_paths(now, updates.outdated_paths(plan, taken))
@@ -221,7 +222,7 @@ def _replaced(plan: Plan, now: Topology, running: Sequence[Cluster], earlier: Se
     for cluster in running:
         had = (needed_by(other, versions_of(cluster.name, [other])) for other in (*earlier, now))
         for name in sorted({*plan.bare}.intersection(*had)):
-            if any(keys_of(other, now) for other in earlier):
+            if any(find_key_changes(other, now) for other in earlier):
                 hint = "'tuchanka apply' with the topology as it was applied last brings it back first"
                 raise DeploymentError("has nothing of its part any more", where=name, hint=hint)
             yield Step("replace", name, subjects=(cluster.name,))

@@ -8,7 +8,8 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Power, PowerLog
 from tuchanka.measure.events.journal import Fencing
-from tuchanka.topology.types import Cluster, FencingDevice
+from tuchanka.topology.failover import FencingDevice
+from tuchanka.topology.types import Cluster
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,8 @@ from tuchanka.stacks.pacemaker.timing.predict import (
 )
 from tuchanka.stacks.pacemaker.timing.rules import rules
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
-from tuchanka.topology.types import STOCK, Cluster, Topology
+from tuchanka.topology.failover import STOCK
+from tuchanka.topology.types import Cluster, Topology
 
 
 class PacemakerBlueprint:

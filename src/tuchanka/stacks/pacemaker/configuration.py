@@ -35,7 +35,8 @@ from tuchanka.stacks.pacemaker.restore import node_command
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.system_paths import PATHS
-from tuchanka.topology.types import STOCK, Cluster, Instance, Topology
+from tuchanka.topology.failover import STOCK
+from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import paced
 
 QUERY_S, SETTLE_S, START_S = 8, 60, 1800

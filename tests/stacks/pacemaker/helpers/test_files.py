@@ -35,7 +35,7 @@ from tuchanka.stacks.pacemaker.helpers.files import (
     helper_files,
     text,
 )
-from tuchanka.topology.types import ALL, STOCK, Helpers
+from tuchanka.topology.failover import ALL, STOCK, Helpers
 
 NAMES = [field.name for field in fields(Helpers)]
 PARTS = {"first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address"}

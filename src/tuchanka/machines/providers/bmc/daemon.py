@@ -28,8 +28,8 @@ from tuchanka.machines.base import Machine, Power, Provider, bmc_of
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.bmc.control import STATE_FILE, BmcSpec, Order, State, answer, orders, parsed_state
 from tuchanka.machines.providers.bridge import BRIDGE, interface
+from tuchanka.topology.failover import BMC_USER
 from tuchanka.topology.load import load
-from tuchanka.topology.types import BMC_USER
 from tuchanka.waiting import wait_until
 
 CHASSIS = Path(__file__).parent / "chassis.pl"

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from importlib import resources
 
 from tuchanka.files import File
-from tuchanka.topology.types import Helpers
+from tuchanka.topology.failover import Helpers
 
 FOLDER = "/usr/lib/ocf/resource.d/tuchanka"
 AGENT = f"{FOLDER}/pgsqlms"

@@ -19,7 +19,8 @@ from tuchanka.stacks.pacemaker.observe.crm import CrmView, device_resource, pars
 from tuchanka.stacks.pacemaker.observe.journal import recent_fencings
 from tuchanka.stacks.pacemaker.observe.readiness import Inspected, findings, read_constraints, read_inspected
 from tuchanka.stacks.pacemaker.observe.state import Constraint, PacemakerCopy, PacemakerNode, PacemakerState
-from tuchanka.topology.types import Cluster, FencingDevice, Instance
+from tuchanka.topology.failover import FencingDevice
+from tuchanka.topology.types import Cluster, Instance
 
 ROLES = {"Promoted": "primary", "Unpromoted": "standby", "Master": "primary", "Slave": "standby"}
 

@@ -17,7 +17,8 @@ from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate.switchover import standby_refusal
 from tuchanka.stacks.pacemaker.render.fencing import agent_input
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
-from tuchanka.topology.types import Cluster, FencingDevice
+from tuchanka.topology.failover import FencingDevice
+from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
 
 ANSWER_S = 30.0

@@ -11,7 +11,8 @@ from tuchanka.stacks.pacemaker.helpers.files import at_once
 from tuchanka.stacks.pacemaker.observe.crm import device_resource
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.templating import fill
-from tuchanka.topology.types import IPMI_AGENTS, Cluster, FencingDevice
+from tuchanka.topology.failover import IPMI_AGENTS, FencingDevice
+from tuchanka.topology.types import Cluster
 
 PROGRAMS = "/usr/lib/tuchanka/fencing"
 SECRETS = "/etc/tuchanka/fencing"

@@ -13,7 +13,8 @@ from tuchanka.stacks.pacemaker.adopt.cib import seconds
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms
 from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES, Timing
-from tuchanka.topology.types import IPMI_AGENTS, Cluster, Fencing, FencingDevice, Topology
+from tuchanka.topology.failover import IPMI_AGENTS, Fencing, FencingDevice
+from tuchanka.topology.types import Cluster, Topology
 
 KEYS: tuple[str, ...] = tuple(field.name for field in fields(Timing) if field.name.endswith(("_ms", "_s")))
 """The keys of ``[timing]``, in the order of ``Timing``."""

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Annotated, Literal
 
-from tuchanka.topology.types import ALL, WATCHDOG, Fencing, Helpers
+from tuchanka.topology.failover import ALL, WATCHDOG, Fencing, Helpers
 
 NOTED_MS = 300
 MONITOR_BUSY = 3
