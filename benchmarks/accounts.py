@@ -59,7 +59,7 @@ def logins(lab: Path) -> None:
             said = tuchanka(lab, "exec", "witness", "--", "sh", "-c", AT_ONCE, "sh", str(count))
             waited = sorted(int(one) / 1000 for one in said.split())
             print(f"{len(waited)} logins at once: refused after {spread(waited)}")
-            row = f"logins at once while the directory hangs: {count}"
+            row = f"concurrent logins while the LDAP directory hangs: {count}"
             record("others", "benchmarks/accounts.py", {row: {"measured": f"refused after {waited[-1]:.1f} s"}})
         assert heartbeat.stdout
         events = [json.loads(line) for line in heartbeat.stdout]

@@ -123,7 +123,7 @@ def accidents(lab: Lab) -> tuple[str, str]:
     exact = sum(not one["missing"] and not one["surplus"] for one in points)
     took = [one["seconds"] for one in points]
     hindered = [one["trial"] for one in trials if outcome(one, "unhindered") != "kept"]
-    return "ten accidents, looked at aside as of the second before", (
+    return "ten recoveries to one second before a `DELETE`, with `--aside`", (
         f"{exact} of {len(trials)} exact; open after {statistics.median(took):.1f} s (at most {max(took):.1f}); "
         f"beats refused or late in {len(hindered)} of {len(trials)}"
     )
@@ -166,7 +166,7 @@ def away(lab: Lab) -> tuple[str, str]:
     took = timed(lambda: lab.run("restore", other))
     how = "WAL from the archive" if "the archive has what the primary no longer has" in plan else "another way"
     measured = f"streaming {replay_s(lab, other):.1f} s after its start, by {how}; healthy after {took:.1f} s"
-    return "a standby away for 512 MiB of WAL, wal_keep_size 256 MiB", measured
+    return "restore of a standby that missed 512 MiB of WAL, with `wal_keep_size` 256 MiB", measured
 
 
 def replay_s(lab: Lab, node: str) -> float:
@@ -185,7 +185,7 @@ def loss(lab: Lab) -> tuple[str, str]:
     # The trial leaves everything as it is for a while before it restores.
     lost = next(one["t"] for one in events if one["kind"] == "copies-lost")
     begun = min(one["t"] for one in events if one["kind"] == "restore-started")
-    return "every data directory lost", (
+    return "recovery after the loss of every data directory", (
         f"writable again {trial['reaction_s'] - (begun - lost):.0f} s after the restore began, healthy after "
         f"{trial['restored_s']:.0f} s; {trial['lost']} of {trial['acknowledged']} commits lost"
     )

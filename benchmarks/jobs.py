@@ -59,7 +59,7 @@ def main() -> None:
     print(f"{len(written)} minutes with a run, {sum(count > 1 for count in written.values())} with more than one")
     print(f"{len(absent)} without: {len(absent & missed)} of them said to be missed, {job['failed']} runs failed")
     told = f"{len(absent)} runs missed, {len(absent & missed)} of them reported"
-    record("others", "benchmarks/jobs.py", {f"a job a minute, {rounds} power losses": {"measured": told}})
+    record("others", "benchmarks/jobs.py", {f"a job every minute, during {rounds} power losses": {"measured": told}})
 
 
 if __name__ == "__main__":

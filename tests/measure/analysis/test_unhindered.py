@@ -9,7 +9,7 @@ from tuchanka.measure.analysis.trial_record import trial_records
 from tuchanka.measure.analysis.verdict import judge_trial
 from tuchanka.measure.events import Event, FaultHealed, FaultInjected, TrialStarted, Write
 
-PROMISE = "no write is refused or late while the fault lasts"
+PROMISE = "no write is refused or delayed while the fault lasts"
 HEALED = 120.0
 
 

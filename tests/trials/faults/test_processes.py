@@ -58,7 +58,7 @@ def test_when_it_took_effect(tmp_path: Path):
 @pytest.mark.parametrize(
     ("answer", "words"),
     [
-        (Completed(3, "", ""), "tuchanka2a: no process to freeze: all processes of the instance"),
+        (Completed(3, "", ""), "tuchanka2a: no process to freeze: all PostgreSQL processes of the instance"),
         (Completed(4, "", ""), "tuchanka2a: can't freeze processes: one would not stop"),
         (Completed(1, "", "Traceback\nOSError: no"), "OSError: no"),
     ],

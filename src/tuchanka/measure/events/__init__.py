@@ -53,7 +53,7 @@ def _names(kind: type) -> tuple[str, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Clock(Event):
-    """At monotonic ``t`` the wall clock of the host read ``wall`` (seconds since the epoch)."""
+    """The host's wall clock (``wall``, in seconds since the epoch) at the monotonic time ``t``."""
 
     kind: ClassVar[str] = "clock"
     wall: float
@@ -61,7 +61,7 @@ class Clock(Event):
 
 @dataclass(frozen=True, slots=True)
 class RunStarted(Event):
-    """What is measured, with what, on what. ``versions`` maps a program to its version.
+    """The subject and the environment of the run. ``versions`` maps each program to its version.
 
     A run that was interrupted and goes on has another one. ``command`` is the command line that repeats it.
     ``helpers`` says of each helper whether it was in force; empty where that wasn't recorded.
@@ -80,7 +80,7 @@ class RunStarted(Event):
 
 @dataclass(frozen=True, slots=True)
 class CampaignPlanned(Event):
-    """What was asked for, and the trials that follow from it and the seed.
+    """The campaign's parameters, and the trials derived from the parameters and the seed.
 
     Each of ``trials`` is number, cluster, instance, fault and target as asked for (a role or a name). ``rounds`` and
     ``duration_s`` (seconds) are null where nothing was said. ``command`` is the command line that repeats it all.
@@ -111,7 +111,7 @@ class CampaignPlanned(Event):
 
 @dataclass(frozen=True, slots=True)
 class TrialStarted(Event):
-    """A trial begins: the cluster was healthy. ``predicted`` maps a phase to its seconds, in order.
+    """A trial started on a healthy cluster. ``predicted`` maps each phase to its seconds, in order.
 
     ``instances`` maps every instance of the cluster to its nodes; ``broken`` are the machines that the target stands
     for; ``promises`` maps the checks to be made to what the topology promises (``campaign.promises``; empty: what
@@ -134,7 +134,7 @@ class TrialStarted(Event):
 
 @dataclass(frozen=True, slots=True)
 class Write(Event):
-    """One beat of the writer through the primary VIP, planned for ``due``; ``t`` is when its outcome was known.
+    """One write through the primary's VIP, scheduled for ``due``; ``t`` is when the outcome was known.
 
     ``acknowledged``: the COMMIT was answered. ``warned``: it was answered with a warning (in ``error``), as it is
     where the wait for a synchronous standby was cancelled. ``refused``: the server said no, or the statement was
@@ -152,7 +152,7 @@ class Write(Event):
 
 @dataclass(frozen=True, slots=True)
 class WritesServed(Event):
-    """Calm: each write from ``first`` to ``last`` was acknowledged, after ``longest_s`` at most.
+    """All writes from ``first`` to ``last`` were acknowledged, each within ``longest_s``.
 
     It stands for as many ``write`` events; ``due`` is when the first was due, ``t`` when the last was answered.
     """
@@ -167,7 +167,7 @@ class WritesServed(Event):
 
 @dataclass(frozen=True, slots=True)
 class Read(Event):
-    """One beat of a reader through a standby VIP; ``t`` is when the answer came or was given up.
+    """One read through a standby VIP; ``t`` is when the answer arrived or the read timed out.
 
     ``ok`` is false where nothing was read. ``seq`` is the newest sequence number seen (0: none yet) and ``age`` the
     seconds between that row's writing and ``t``. ``connection`` is the number of the connection that was read from
@@ -188,7 +188,7 @@ class Read(Event):
 
 @dataclass(frozen=True, slots=True)
 class RoleProbe(Event):
-    """What a node answered, asked directly whether it would accept a write between ``due`` and ``t``.
+    """Whether a node accepted writes, by a direct query between ``due`` and ``t``.
 
     ``lsn`` is the log position in bytes that it had (a primary: written, a standby: received); None where it didn't
     say. ``closed``: it is unreachable because its kernel or server answered that nobody is let in now.
@@ -205,7 +205,7 @@ class RoleProbe(Event):
 
 @dataclass(frozen=True, slots=True)
 class Streaming(Event):
-    """The standbys that a primary sees, asked at ``due``: name → ``state/sync_state`` of pg_stat_replication."""
+    """A primary's standbys at ``due``: name → ``state/sync_state`` from pg_stat_replication."""
 
     kind: ClassVar[str] = "streaming"
     instance: str
@@ -216,7 +216,7 @@ class Streaming(Event):
 
 @dataclass(frozen=True, slots=True)
 class VipHolders(Event):
-    """Who answered one ARP request for a VIP, sent at ``due``; ``t`` is when the last answer came (or ``due``).
+    """The nodes that answered an ARP request for a VIP, sent at ``due``; ``t`` is the last answer (or ``due``).
 
     ``nodes`` are the names of the nodes, or the hardware address where it is no node's.
     """
@@ -230,7 +230,7 @@ class VipHolders(Event):
 
 @dataclass(frozen=True, slots=True)
 class VipAnnounced(Event):
-    """A node told the network, unasked, that a VIP is there (gratuitous ARP)."""
+    """A node announced a VIP by gratuitous ARP."""
 
     kind: ClassVar[str] = "vip-announced"
     instance: str
@@ -240,7 +240,7 @@ class VipAnnounced(Event):
 
 @dataclass(frozen=True, slots=True)
 class RecorderLate(Event):
-    """The recorder itself missed its rate: a beat due at ``due`` was only started at ``t``."""
+    """The heartbeat process was delayed: a beat scheduled for ``due`` started at ``t``."""
 
     kind: ClassVar[str] = "recorder-late"
     what: str
@@ -259,7 +259,7 @@ class FaultInjected(Event):
 
 @dataclass(frozen=True, slots=True)
 class FaultHealed(Event):
-    """The fault was taken back at ``t``."""
+    """The fault was healed at ``t``."""
 
     kind: ClassVar[str] = "fault-healed"
     trial: int
@@ -269,7 +269,7 @@ class FaultHealed(Event):
 
 @dataclass(frozen=True, slots=True)
 class ServiceHeld(Event):
-    """The fault was left as it was for ``seconds``, until ``t``: the service can't come back before the healing."""
+    """The fault was held for ``seconds``, until ``t``, because the service cannot recover before the healing."""
 
     kind: ClassVar[str] = "service-held"
     trial: int
@@ -278,7 +278,7 @@ class ServiceHeld(Event):
 
 @dataclass(frozen=True, slots=True)
 class ServiceStable(Event):
-    """Writes and fresh reads were back and had stayed back."""
+    """Writes and fresh reads had resumed and were stable."""
 
     kind: ClassVar[str] = "service-stable"
     trial: int
@@ -286,7 +286,7 @@ class ServiceStable(Event):
 
 @dataclass(frozen=True, slots=True)
 class CommitsCounted(Event):
-    """The sequence numbers found on the surviving primary, as closed ranges; ``up_to`` was the last sent."""
+    """The sequence numbers on the surviving primary, as closed ranges; ``up_to`` is the last number sent."""
 
     kind: ClassVar[str] = "commits-counted"
     trial: int
@@ -298,7 +298,7 @@ class CommitsCounted(Event):
 
 @dataclass(frozen=True, slots=True)
 class Journal(Event):
-    """A line of a node's journal, its time translated to ours. ``unit`` is the syslog identifier."""
+    """An entry of a node's journal, with its time on the host's clock. ``unit`` is the syslog identifier."""
 
     kind: ClassVar[str] = "journal"
     node: str
@@ -308,7 +308,7 @@ class Journal(Event):
 
 @dataclass(frozen=True, slots=True)
 class ClocksCompared(Event):
-    """At ``t``, give or take ``error``, the node's clocks read ``monotonic`` and ``wall``, all in seconds.
+    """A node's clocks (``monotonic`` and ``wall``) at ``t``, accurate to ``error``; all in seconds.
 
     ``boot`` is the ID of its boot, as its journal has it; half the time that the answer took is the error.
     """
@@ -323,7 +323,7 @@ class ClocksCompared(Event):
 
 @dataclass(frozen=True, slots=True)
 class MachineStopped(Event):
-    """A machine stopped running at ``t``, as its provider saw it.
+    """A machine stopped at ``t``, according to its provider.
 
     ``reason`` is watchdog, bmc (its own, or one that takes it for another), power-off, reset, or ended.
     ``frozen`` and ``thawed`` are when it was last frozen before, and when it went on, if it did (monotonic seconds).
@@ -338,7 +338,7 @@ class MachineStopped(Event):
 
 @dataclass(frozen=True, slots=True)
 class Audited(Event):
-    """What a node showed after the trial (``found``) and before it (``before``).
+    """A node's state after the trial (``found``) and before the trial (``before``).
 
     ``power_log``: its machine's provider remembers when it stopped, so that no ``machine-stopped`` means no stop.
     """
@@ -370,7 +370,7 @@ class Audited(Event):
 
 @dataclass(frozen=True, slots=True)
 class AlarmsSeen(Event):
-    """The ``alarms`` that were on, and everything that was ``wrong`` with the cluster and the services around it."""
+    """The active ``alarms``, and all problems of the cluster and its services (``wrong``)."""
 
     kind: ClassVar[str] = "alarms-seen"
     trial: int
@@ -380,7 +380,7 @@ class AlarmsSeen(Event):
 
 @dataclass(frozen=True, slots=True)
 class LogWaits(Event):
-    """So many ``waiting_bytes`` of an instance's log waited for the archive on a node."""
+    """The amount of an instance's unarchived WAL on a node (``waiting_bytes``)."""
 
     kind: ClassVar[str] = "log-waits"
     instance: str
@@ -390,7 +390,7 @@ class LogWaits(Event):
 
 @dataclass(frozen=True, slots=True)
 class PointRestored(Event):
-    """An instance was looked at on ``node`` as it had been ``at`` a time (seconds since 1970); it took ``seconds``.
+    """An instance was recovered on ``node`` to the time ``at`` (seconds since the epoch), in ``seconds``.
 
     Of the ``rows`` that had been acknowledged by then ``missing`` weren't there; ``surplus`` are those that were
     written later, and there all the same.
@@ -408,7 +408,7 @@ class PointRestored(Event):
 
 @dataclass(frozen=True, slots=True)
 class CopiesLost(Event):
-    """At ``t`` every copy of an instance was lost; what had been written ``archived_s`` before has to be archived."""
+    """All data of an instance was lost at ``t``; commits older than ``archived_s`` must be in the archive."""
 
     kind: ClassVar[str] = "copies-lost"
     instance: str
@@ -417,7 +417,7 @@ class CopiesLost(Event):
 
 @dataclass(frozen=True, slots=True)
 class DatabaseMoved(Event):
-    """A database was to move from ``instance`` to ``target``, and ``serving`` has its clients now.
+    """A move of a database from ``instance`` to ``target`` ended; ``serving`` is now the active instance.
 
     Both had ``rows`` rows; ``differences`` names the tables that weren't equal. It was closed for ``gap_s`` seconds.
     """
@@ -433,7 +433,7 @@ class DatabaseMoved(Event):
 
 @dataclass(frozen=True, slots=True)
 class LoadServed(Event):
-    """What the clients of the load met between ``due`` and ``t``: the numbers of their transactions, by outcome.
+    """The numbers of the load's transactions between ``due`` and ``t``, by outcome.
 
     Numbers are closed ranges; the outcomes are those of ``Write``. ``waits`` has pairs: seconds, to two digits, from
     when a transaction was due to the answer, and how many waited for so long.
@@ -451,7 +451,7 @@ class LoadServed(Event):
 
 @dataclass(frozen=True, slots=True)
 class LoadCounted(Event):
-    """The load's transactions that the primary on ``node`` has, asked after the load had ended: closed ranges."""
+    """The load's transactions on the primary (``node``) after the load had ended, as closed ranges."""
 
     kind: ClassVar[str] = "load-counted"
     trial: int
@@ -462,7 +462,7 @@ class LoadCounted(Event):
 
 @dataclass(frozen=True, slots=True)
 class TransactionsJudged(Event):
-    """What several sessions' transactions say of the isolation that was promised.
+    """The result of checking the workload's transactions against their isolation level.
 
     ``file`` beside the history has all of them; ``model`` is what was promised. ``lost`` were acknowledged and are
     gone, ``misled`` had read what is gone; where ``keeps_all`` is false that is as promised. Each of ``anomalies``
@@ -490,7 +490,7 @@ class TransactionsJudged(Event):
 
 @dataclass(frozen=True, slots=True)
 class RestoreStarted(Event):
-    """A restore of the node began."""
+    """A restore of the node started."""
 
     kind: ClassVar[str] = "restore-started"
     trial: int
@@ -499,7 +499,7 @@ class RestoreStarted(Event):
 
 @dataclass(frozen=True, slots=True)
 class Healthy(Event):
-    """The cluster was seen healthy again."""
+    """The cluster was healthy again."""
 
     kind: ClassVar[str] = "healthy"
     trial: int
@@ -508,7 +508,7 @@ class Healthy(Event):
 
 @dataclass(frozen=True, slots=True)
 class TrialEnded(Event):
-    """The trial ended; ``problem`` says what kept it from its end, and is empty where nothing did.
+    """The trial ended; ``problem`` is the reason if the trial was aborted, and is otherwise empty.
 
     ``interrupted``: the campaign was cancelled during the trial. Histories that are older than this value have the
     problem "interrupted" instead.
@@ -522,7 +522,7 @@ class TrialEnded(Event):
 
 @dataclass(frozen=True, slots=True)
 class EvidenceKept(Event):
-    """The nodes' own words about a failed trial were kept in ``folder``, beside the history."""
+    """The nodes' logs of a failed trial were saved in ``folder``, beside the history."""
 
     kind: ClassVar[str] = "evidence-kept"
     trial: int
@@ -531,7 +531,7 @@ class EvidenceKept(Event):
 
 @dataclass(frozen=True, slots=True)
 class RolledBack(Event):
-    """The trial left a cluster that could not be repaired; it went back to ``snapshot`` and was started anew."""
+    """The cluster could not be repaired, so it was rolled back to ``snapshot`` and restarted."""
 
     kind: ClassVar[str] = "rolled-back"
     trial: int

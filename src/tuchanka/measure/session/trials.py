@@ -15,12 +15,12 @@ from tuchanka.measure.events import (
 
 WATCHED, OUTAGE = "watch", "outage"
 PROMISES = {
-    "writes": "writes come back, and stay",
+    "writes": "writes resume and keep succeeding",
     "commits": "no acknowledged commit is lost",
-    "refused commits": "what was refused is not there",
+    "refused commits": "no refused write is committed",
 }
 OF_NODES = {"one primary": "no two nodes accept writes at once"}
-OF_READS = {"reads": "fresh reads come back", "reads stay": "what was read stays"}
+OF_READS = {"reads": "fresh reads resume", "reads stay": "no row that a client has read is lost"}
 
 
 @dataclass

@@ -105,9 +105,9 @@ class Loss:
 
 
 POWER = Loss("cuts the node's power", power_off, (Power,), "target")
-LINK = Loss("pulls the node's cable, while the node runs on", unlink, (Link, Power), "by vote")
+LINK = Loss("disconnects the node's network link while the node keeps running", unlink, (Link, Power), "by vote")
 NEIGHBOURS = Loss(
-    "cuts the node off from all other machines, while it runs on and the clients see it",
+    "isolates the node from all other machines, while clients can still reach the node",
     block_with("cut-off", lambda target: both_ways(target.machine_names, others(target))),
     (Traffic, Power),
     "by vote",
@@ -162,7 +162,7 @@ def device_fault(
             scope="node",
             needs=(needs,),
             does=does,
-            expect="nothing that clients notice: nobody has to be fenced",
+            expect="clients are not affected, because no node has to be fenced",
             proves=alone,
             apply=apply,
             heal=heal,
@@ -195,28 +195,28 @@ FAULTS = (
     *device_fault(
         "bmc-forgot",
         set_behaviour("forgot"),
-        does="lets a node's BMC say 'off' whatever the node does, as one whose node was moved to another slot",
+        does="makes a node's BMC always report 'off', as if the server had been moved to another slot",
         alone="that a wrong answer does no harm as long as nobody asks",
         loss=NEIGHBOURS,
-        expect="the node counts as off unasked, and a standby is promoted beside it until its watchdog ends it",
+        expect="the node counts as fenced but keeps running: two primaries until its watchdog fires",
         proves="that a node which is 'off already' must be known to be the right one; the verdict shows the harm",
     ),
     *device_fault(
         "bmc-lies",
         set_behaviour("lies"),
-        does="lets a node's BMC obey no command, and say 'off' once it was told to switch off",
+        does="makes a node's BMC ignore commands, but report 'off' after a power-off command",
         alone="that a lie does no harm as long as nobody asks",
         loss=NEIGHBOURS,
-        expect="a standby is promoted beside the old primary, until that one's watchdog ends it: two primaries",
+        expect="a standby is promoted beside the old primary: two primaries until the old node's watchdog fires",
         proves="that fencing is worth what the device's word is worth, and that the verdict shows the harm",
     ),
     *device_fault(
         "bmc-off",
         set_behaviour("off"),
-        does="takes the power of a node's BMC",
+        does="cuts the power of a node's BMC",
         alone="that a dead device stops nothing before it is needed",
         loss=POWER,
-        expect="as after a power loss without a device: the others wait until the node's watchdog must have fired",
+        expect="the other nodes wait for the watchdog's timeout, and promote a standby",
         proves="what a device that died with its node costs: not more than to have none",
         returns=survives_without_device,
         predicts="failover without device",
@@ -224,11 +224,13 @@ FAULTS = (
     *device_fault(
         "bmc-refuses",
         set_behaviour("refuses"),
-        does="lets a node's BMC tell the truth and refuse every command",
+        does="makes a node's BMC report the true power state, but reject every command",
         alone="that a right that was taken from the agent's user shows in no service",
         # Of a node without power it would say, truly, that it is off: then there is nothing to refuse.
         loss=LINK,
-        expect="the node is cut off, and resets itself; the others wait until its watchdog must have fired",
+        expect=(
+            "the isolated node resets itself; the other nodes wait for the watchdog's timeout, and promote a standby"
+        ),
         proves="that a refusal is no fencing, and costs not more than to have no device",
         returns=survives_without_device,
         predicts="failover without device",
@@ -236,10 +238,10 @@ FAULTS = (
     *device_fault(
         "bmc-slow",
         set_behaviour("slow"),
-        does="lets a node's BMC take longer for an answer than any level of fencing waits",
+        does="makes a node's BMC answer more slowly than any fencing timeout allows",
         alone="that nobody waits for a device that isn't needed",
         loss=POWER,
-        expect="as after a power loss without a device: the others wait until the node's watchdog must have fired",
+        expect="the other nodes wait for the watchdog's timeout, and promote a standby",
         proves="that the watchdog's time counts from when the device is asked, and not from its deadline",
         returns=survives_without_device,
         predicts="failover without device",
@@ -249,10 +251,10 @@ FAULTS = (
         block_with(
             "bmc-unreachable", lambda target: (c for pair in hit_nodes(target) for c in from_the_other_side(*pair))
         ),
-        does="cuts a node's BMC off from the nodes of the other sites; in one site: from all other nodes",
+        does="cuts a node's BMC off from the nodes in other sites, or from all other nodes if there is one site",
         alone="that a broken network of the BMCs shows in no service",
         loss=POWER,
-        expect="a node of the BMC's own site switches it off, if there is one; else the others wait for its watchdog",
+        expect="a node in the BMC's site fences the node; without such a node, the cluster waits for the watchdog",
         proves="that what only one side can reach is asked from there, or costs not more than to have no device",
         returns=survives_without_device,
         predicts="failover without device",
@@ -262,11 +264,10 @@ FAULTS = (
     *device_fault(
         "bmc-wrong-node",
         mix_bmcs_up,
-        does="lets a node's BMC tell the state of a standby and switch that one, "
-        "as where two addresses were mixed up",
+        does="connects a node's BMC to a standby instead, as if two addresses had been swapped",
         alone="that addresses which were mixed up show in nothing before they are used",
         loss=POWER,
-        expect="a healthy standby is switched off in the node's place: of two nodes none is left until the healing",
+        expect="a healthy standby is powered off instead of the lost node; a pair has no node left until the healing",
         proves="that a device has to be tried on its own node, and that the verdict names the bystander",
         returns=rest_serves,
         predicts=None,
@@ -278,8 +279,8 @@ FAULTS = (
         stack="pacemaker",
         scope="cluster",
         needs=(Traffic,),
-        does="cuts the nodes of the sites from each other; all see the BMCs, the witness and the clients see all",
-        expect="one side has the quorum, and switches the other's nodes off; it serves",
+        does="cuts the links between the sites' nodes; the BMCs, the witness and the clients stay reachable",
+        expect="the side with quorum powers off the other side's nodes, and provides the service",
         proves="that of two sides which could shoot each other exactly one survives",
         apply=block_with(
             "fence-race", lambda target: (cut for cluster in target.clusters for cut in between_nodes(cluster))
@@ -294,10 +295,10 @@ FAULTS = (
     *device_fault(
         "watchdog-dead",
         disable_watchdogs,
-        does="lets a node's watchdog take what feeds it, and never fire",
+        does="makes a node's watchdog accept keepalives, but never fire",
         alone="that nobody notices a dead watchdog before it is needed",
         loss=NEIGHBOURS,
-        expect="with a device the node is switched off; with the watchdog alone it counts as fenced and runs on",
+        expect="a fencing device powers the node off; without a device, the node counts as fenced but keeps running",
         proves="what rests on the watchdog alone, and that a device before it needs none; the verdict shows the harm",
         needs=WatchdogFailure,
         unfit=fenced_by_watchdogs,
@@ -310,7 +311,7 @@ FAULTS = (
         scope="node",
         needs=(Runner, *NEIGHBOURS.needs),
         does=f"sends SIGSTOP to Pacemaker's controller and to sbd; then {NEIGHBOURS.does}",
-        expect="the primary serves until its watchdog resets the node; the others wait for that, and promote",
+        expect="the primary accepts writes until its watchdog resets the node; a standby is promoted afterwards",
         proves="that the wait for a lost node outlasts its watchdog, also a watchdog that resets late",
         apply=cut_off_with_frozen_sbd,
         heal=reconnect_and_wake,

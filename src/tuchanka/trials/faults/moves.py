@@ -182,7 +182,6 @@ async def heal(target: Target) -> None:
 def _loss_of(
     side: Literal["source", "target"],
     apply: Callable[[Target], Awaitable[float]],
-    comes: str,
     role: Literal["primary", "standby"],
 ) -> Fault:
     return Fault(
@@ -190,9 +189,8 @@ def _loss_of(
         family="moves",
         scope="node",
         needs=(Runner, Power),
-        does=f"copies a database to another instance of the cluster, and cuts the power of the primary it {comes}",
-        expect="the service fails over; the copy begins anew between the two primaries that there are, "
-        "and is cut over",
+        does=f"starts moving a database to another instance, and cuts the power of the {side} instance's primary",
+        expect="a standby is promoted; the copy restarts between the current primaries, and the cutover succeeds",
         proves=f"that a move outlives a failover of its {side}, with every row, once",
         apply=apply,
         heal=heal,
@@ -210,8 +208,10 @@ FAULTS = (
         family="moves",
         scope="cluster",
         needs=(Runner,),
-        does="copies a database to another instance of the cluster, and cuts it over while that one applies nothing",
-        expect="the cut is taken back after its budget, a second; the source serves on, and has lost nothing",
+        does="starts moving a database to another instance, and cuts over while the target applies no changes",
+        expect=(
+            "the cutover is cancelled after its budget of one second; the source stays in service without data loss"
+        ),
         proves="that a cut that would take too long doesn't happen at all",
         apply=refuse_cut,
         heal=remove_database,
@@ -220,6 +220,6 @@ FAULTS = (
         gives_up="in order",
         promises=("move taken back",),
     ),
-    _loss_of("source", lose_source, "comes from", "primary"),
-    _loss_of("target", lose_target, "goes to", "standby"),
+    _loss_of("source", lose_source, "primary"),
+    _loss_of("target", lose_target, "standby"),
 )

@@ -66,13 +66,14 @@ def of_instances(title: str = "") -> Callable[[Spot], tuple[Processes, ...]]:
 PYTHON = "/usr/bin/python3.13"
 """What runs Patroni on the machines' Debian."""
 RESET_FIRST = (
-    "the server goes on without it, until the watchdog resets the node, shortly before the lease is over; without a "
-    "watchdog there are two primaries until the restore, and what is written to the old one is lost"
+    "PostgreSQL keeps running until the watchdog resets the node, shortly before the leader key "
+    "expires; without a watchdog, there are two primaries until the restore, and commits on the old "
+    "primary are lost"
 )
-SELF_FENCE = "the watchdog resets the node, and a standby takes over as after a power loss"
-RESTARTED = "pacemakerd starts it again within a second; the database and its clients notice nothing"
+SELF_FENCE = "the watchdog resets the node, and a standby is promoted"
+RESTARTED = "pacemakerd restarts the daemon within a second; clients are not affected"
 # The DC may look before the controller is back (it ends with the executor), and finds a peer without one.
-RACES = "pacemakerd starts it again within a second, nobody notices; or the DC is quicker, and fences the node"
+RACES = "pacemakerd restarts the daemon within a second, unless the DC fences the node first"
 
 PROGRAMS = (
     Program(
@@ -86,14 +87,14 @@ PROGRAMS = (
     ),
     Program(
         "pacemaker-based",
-        "Pacemaker's keeper of the configuration",
+        "Pacemaker's CIB manager",
         processes_of("/usr/lib/pacemaker/pacemaker-based"),
         killed=Expected(
-            "the controller ends with it, the others see that and fence the node; a standby is promoted",
+            "Pacemaker's controller also exits, so the other nodes fence the node; a standby is promoted",
             "controller lost",
         ),
         frozen=Expected(
-            "the watch finds that it hangs, and kills it; then as kill-pacemaker-based", "controller hung"
+            "pacemaker-watch kills the hung daemon; the result is that of kill-pacemaker-based", "controller hung"
         ),
         proves="that a node whose Pacemaker has no configuration any more is given up, frozen or dead",
         stack="pacemaker",
@@ -105,13 +106,15 @@ PROGRAMS = (
             f"Pacemaker's {part}",
             processes_of(f"/usr/lib/pacemaker/pacemaker-{name}"),
             killed=Expected(killed, "daemon lost"),
-            frozen=Expected("pacemakerd kills it after half a minute; nobody notices", "daemon hung"),
+            frozen=Expected(
+                "pacemakerd kills the hung daemon after about 30 s; clients are not affected", "daemon hung"
+            ),
             proves="that Pacemaker heals or gives up a node whose daemon is dead or hangs",
             stack="pacemaker",
         )
         for name, part, killed in (
             ("controld", "controller", RACES),
-            ("attrd", "keeper of attributes", RESTARTED),
+            ("attrd", "attribute manager", RESTARTED),
             ("fenced", "fencer", RESTARTED),
             ("execd", "executor of resource agents", RACES),
             ("schedulerd", "scheduler", RESTARTED),
@@ -119,13 +122,17 @@ PROGRAMS = (
     ),
     Program(
         "pacemakerd",
-        "Pacemaker's first process alone",
+        "pacemakerd only",
         processes_of("/usr/sbin/pacemakerd"),
         killed=Expected(
-            "systemd starts it again, and it takes over the daemons that still run; nobody notices", "supervisor lost"
+            "systemd restarts pacemakerd, which adopts the running daemons; clients are not affected",
+            "supervisor lost",
         ),
         frozen=Expected(
-            f"the watch finds that it hangs, and kills it; then as kill-pacemakerd. If too late, {SELF_FENCE}",
+            (
+                "pacemaker-watch kills the hung pacemakerd, and systemd restarts it; if that takes too long, "
+                f"{SELF_FENCE}"
+            ),
             "supervisor hung",
         ),
         proves="that the one who watches the daemons is watched",
@@ -133,30 +140,32 @@ PROGRAMS = (
     ),
     Program(
         "postgres",
-        "all processes of the instance",
+        "all PostgreSQL processes of the instance",
         of_instances(),
-        killed=Expected("the watch sees it end, and starts it again where it was, as what it was", "crash"),
+        killed=Expected("postgres-watch restarts PostgreSQL on the same node, in the same role", "crash"),
         frozen=Expected(
-            "connections hang; the watch sees it stopped, kills it and starts it again where it was", "hang"
+            "connections hang until postgres-watch kills PostgreSQL and restarts it on the same node", "hang"
         ),
         proves="what a dead or hanging database costs, and that clients on hanging connections get away",
     ),
     Program(
         "postmaster",
-        "the first process of the instance alone",
+        "the postmaster only",
         of_instances("^/"),
-        killed=Expected("its children notice and end; then as kill-postgres", "crash"),
-        frozen=Expected("open sessions work on, new ones hang; then as freeze-postgres", "hang"),
+        killed=Expected("the child processes exit, and postgres-watch restarts PostgreSQL on the same node", "crash"),
+        frozen=Expected(
+            "open sessions keep working and new connections hang, until postgres-watch restarts PostgreSQL", "hang"
+        ),
         proves="that a database which only serves old sessions is found",
     ),
     Program(
         "qdevice",
-        "corosync-qdevice, both processes",
+        "both processes of corosync-qdevice",
         processes_of("/usr/sbin/corosync-qdevice"),
-        killed=Expected("systemd starts it again; the node has quorum by the other's vote meanwhile", "unnoticed"),
-        frozen=Expected(
-            "the node's side of the quorum device is silent; the others' votes suffice, nobody notices", "unnoticed"
+        killed=Expected(
+            "systemd restarts corosync-qdevice; meanwhile the nodes' own votes provide quorum", "unnoticed"
         ),
+        frozen=Expected("the nodes' own votes provide quorum; clients are not affected", "unnoticed"),
         proves="that the quorum device isn't a single point of failure",
         stack="pacemaker",
     ),
@@ -165,10 +174,11 @@ PROGRAMS = (
         "corosync-qnetd on the witness",
         processes_of("/usr/bin/corosync-qnetd"),
         killed=Expected(
-            "systemd starts it again, and the clusters' quorum devices connect anew; nobody notices", "unnoticed"
+            "systemd restarts corosync-qnetd, and the nodes reconnect; clients are not affected", "unnoticed"
         ),
         frozen=Expected(
-            "the clusters lose its vote and go on without; nobody notices until a node is lost, too", "unnoticed"
+            "the clusters continue without the witness's vote; clients are not affected unless a node also fails",
+            "unnoticed",
         ),
         proves="that the witness isn't a single point of failure",
         scope="witness",
@@ -176,19 +186,19 @@ PROGRAMS = (
     ),
     Program(
         "sbd",
-        "sbd, all its processes",
+        "all processes of sbd",
         processes_of("/usr/sbin/sbd"),
         killed=Expected(
-            f"systemd stops Pacemaker, to start sbd again, and nobody feeds the watchdog meanwhile; {SELF_FENCE}",
+            f"systemd stops Pacemaker to restart sbd, and the watchdog is not fed meanwhile; {SELF_FENCE}",
             "self-fence",
         ),
-        frozen=Expected(f"nobody feeds the watchdog any more; {SELF_FENCE}", "self-fence"),
+        frozen=Expected(f"sbd stops feeding the watchdog; {SELF_FENCE}", "self-fence"),
         proves="that no node goes on without sbd; frozen, that the watchdog is armed and fires by itself",
         stack="pacemaker",
     ),
     Program(
         "patroni",
-        "Patroni, and leaves its server alone",
+        "the Patroni process only",
         processes_of(PYTHON, "/usr/bin/patroni "),
         killed=Expected(RESET_FIRST, "self-fence"),
         frozen=Expected(RESET_FIRST, "self-fence"),
@@ -199,8 +209,12 @@ PROGRAMS = (
         "etcd",
         "etcd",
         processes_of("/usr/bin/etcd"),
-        killed=Expected("systemd starts it again; Patroni asks another member, and nobody notices", "unnoticed"),
-        frozen=Expected("the others elect a leader; Patroni asks another member, and nobody notices", "unnoticed"),
+        killed=Expected(
+            "systemd restarts etcd, and Patroni uses another member; clients are not affected", "unnoticed"
+        ),
+        frozen=Expected(
+            "the other members elect a leader, and Patroni uses another member; clients are not affected", "unnoticed"
+        ),
         proves="that no member of etcd is a single point of failure",
         stack="patroni",
     ),
@@ -208,20 +222,20 @@ PROGRAMS = (
         "vip-manager",
         "vip-manager",
         processes_of("/usr/bin/vip-manager"),
-        killed=Expected("systemd starts it again, and the address stays where it is", "unnoticed"),
-        frozen=Expected("the address stays where it is, also if the primary moves meanwhile", "unnoticed"),
+        killed=Expected("systemd restarts vip-manager, and the VIP stays on its node", "unnoticed"),
+        frozen=Expected("the VIP stays on its node, even if the primary moves", "unnoticed"),
         proves="that the service doesn't need it for as long as the primary stays",
         stack="patroni",
     ),
     Program(
         "walreceiver",
-        "the process of a standby that receives the log",
+        "a standby's walreceiver",
         of_instances("^postgres: .*walreceiver"),
         killed=Expected(
-            "the standby starts another after wal_retrieve_retry_interval; commits that wait for it go on then", None
+            "a new walreceiver starts after wal_retrieve_retry_interval, and synchronous commits then continue", None
         ),
         frozen=Expected(
-            "the primary drops the standby after wal_sender_timeout; first aid starts it again, and it catches up",
+            "the primary drops the standby after wal_sender_timeout; first aid then restarts the standby",
             None,
         ),
         proves="how long replication, and with synchronous replication every commit, waits for a broken receiver",

@@ -113,7 +113,7 @@ def _then_primary(way: Failure, service: str, heal: Heal) -> Fault:
         scope="node",
         needs=NEEDS,
         does=f"{way.does}; then cuts the primary's power",
-        expect="what happens with a service that works",
+        expect="a standby is promoted, exactly as if the service were healthy",
         proves="that neither a promotion nor a standby that looks for its new primary waits for it",
         apply=fail,
         heal=heal,
@@ -163,16 +163,16 @@ FAULTS = (
     *failures(
         DIRECTORY,
         _wake(SLAPD) + _start(SLAPD),
-        "nobody logs in by the directory's password, and services notice nothing",
+        "logins with an LDAP password fail; other clients are not affected",
         Failure(
             "directory-off",
-            "stops the directory",
+            "stops the LDAP directory",
             _stop(SLAPD),
             "that services don't depend on the directory, and that nobody loses a role with it",
         ),
         Failure(
             "directory-hung",
-            "freezes the directory, which takes connections then, and answers none",
+            "freezes the LDAP directory, so that connections are accepted but never answered",
             _freeze(SLAPD),
             "that a login which waits for the directory is given up in time",
         ),
@@ -180,7 +180,7 @@ FAULTS = (
     *failures(
         KDC,
         _wake(KRB5_KDC) + UNSKEW + _start(KRB5_KDC),
-        "nothing that clients notice: standbys have their tickets for a day, and a password after that",
+        "clients are not affected; standbys use their tickets for a day, and then their password",
         Failure(
             "kdc-off",
             "stops the KDC",
@@ -189,13 +189,13 @@ FAULTS = (
         ),
         Failure(
             "kdc-hung",
-            "freezes the KDC, which takes questions then, and answers none",
+            "freezes the KDC, so that requests are never answered",
             _freeze(KRB5_KDC),
             "that nothing waits for a KDC that doesn't answer",
         ),
         Failure(
             "kdc-skewed",
-            f"gives the KDC a clock that is {SKEW_MINUTES} minutes ahead, so that nobody gets or takes its tickets",
+            f"sets the KDC's clock {SKEW_MINUTES} minutes ahead, so that its tickets cannot be obtained or used",
             SKEW,
             "that tickets which nobody takes keep no standby from the primary",
         ),
@@ -203,7 +203,7 @@ FAULTS = (
     *failures(
         ZABBIX,
         _start(ZABBIX_SERVER),
-        "nothing that clients notice; nobody on duty hears of anything, and 'tuchanka alarms' says so",
+        "clients are not affected; Zabbix sends no notifications, which 'tuchanka alarms' reports",
         Failure(
             "monitor-off",
             "stops the Zabbix server",
