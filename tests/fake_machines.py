@@ -9,6 +9,8 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from urllib.parse import quote, unquote
+
 from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName, in_words
 from tuchanka.files import File
 from tuchanka.machines.base import BmcBehaviour, Completed, Cut, Missing, PowerState, WatchdogState
@@ -185,11 +187,28 @@ class FakeMachine:
         self._must_be_on()
         if self.is_frozen:
             raise DeadlineExceeded(f"{in_words(argv)!r} had not ended after {timeout:g} s", where=self.name)
+        if argv[:3] == ["perl", "-", "start"]:
+            return await self._run_unit(dict(word.split("=", 1) for word in argv[4:]), stdin.decode())
+        if argv[:3] in (["perl", "-", "follow"], ["perl", "-", "stop"]):
+            return Completed(0, "running=0\n", "")
         completed = self.provider.answer(self._take("run", " ".join(argv), stdin, user)) or Completed(0, "", "")
         if check and completed.status != 0:
             output = completed.stderr or completed.stdout
             raise CommandFailed(self.name, in_words(argv), completed.status, output)
         return completed
+
+    async def _run_unit(self, options: Mapping[str, str], program: str) -> Completed:
+        """Run the commands of long work one by one, and answer as ``work_unit.pl`` does at their end."""
+        state = {**options, "running": "0", "status": "0", "stdout": "", "stderr": ""}
+        for number, line in enumerate(program.rpartition("__END__\n")[2].splitlines(), 1):
+            when, user, given, *argv = map(unquote, line.split(" "))
+            if state["status"] != "0" and when != "always":
+                continue
+            try:
+                await self.run(argv, stdin=given[1:].encode(), user=None if user == "-" else user)
+            except CommandFailed as error:
+                state |= {"status": str(error.status), "stderr": error.output, "step": str(number)}
+        return Completed(0, "".join(f"{key}={quote(value)}\n" for key, value in state.items()), "")
 
     async def command(self, argv: Sequence[str]) -> list[str]:
         """Return a command that only says what would be run."""

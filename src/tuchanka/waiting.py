@@ -121,7 +121,12 @@ async def wait_until(
 
 
 async def while_progressing(
-    work: Coroutine[Any, Any, T], count_done: Callable[[], Awaitable[int]], *, still_s: float, what: str
+    work: Coroutine[Any, Any, T],
+    count_done: Callable[[], Awaitable[int]],
+    *,
+    still_s: float,
+    what: str,
+    where: str = "",
 ) -> T:
     """Return what the work gives; it is cancelled when ``count_done`` has not grown for ``still_s`` seconds.
 
@@ -138,6 +143,10 @@ async def while_progressing(
 
     try:
         await wait_until(has_ended, deadline_s=still_s, interval_s=0, what=what, remaining=lambda: {what: -done})
+    except DeadlineExceeded as error:
+        stalled = f"{what} made no progress for {paced(still_s):g} s"
+        raise DeadlineExceeded(stalled, where=where, hint="check locks, disks and network, then try again") from error
+    else:
         return await task
     finally:
         task.cancel()

@@ -1,36 +1,79 @@
 """Long work on a real machine ends when its processes stop working, and not before."""
 
 import asyncio
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
 
 import pytest
 
-from tests.patience import HANGS_S
+from tests.measure.heartbeat.server import Server, binaries, created
+from tests.patience import HANGS_S, until
 from tuchanka.errors import DeadlineExceeded
-from tuchanka.postgres.long_work import STEP_BYTES, Meter, run_long
+from tuchanka.postgres.long_work import PROGRAM, Meter, run_long
 from tuchanka.postgres.this_machine import ThisMachine
 
+HERE = ThisMachine("here")
+PROGRAMS = binaries()
 
-def test_only_real_work_counts_and_it_stays_counted():
-    meter = Meter()
-    assert meter.count_steps(f"7 {STEP_BYTES - 1} 3\n8  \n") == 0
-    assert meter.count_steps(f"7 {3 * STEP_BYTES} 3\n9 0 250") == meter.count_steps("") == 5
+
+@pytest.fixture(autouse=True)
+def frequent_measurements(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tuchanka.waiting.LOOK_EVERY_S", 0.05)
+    monkeypatch.setattr("tuchanka.postgres.long_work.MEASURE_EVERY_S", 0)
+
+
+@pytest.fixture
+def server() -> Iterator[Server]:
+    if PROGRAMS is None:
+        pytest.skip("no PostgreSQL server programs on this host")
+    with created(PROGRAMS) as one:
+        yield one
+
+
+def measure(*selection: str) -> dict[str, int]:
+    shown = subprocess.run(["perl", "-", "measure", *selection], input=PROGRAM, text=True, capture_output=True, check=True)
+    assert not shown.stderr
+    return {name: int(steps) for name, steps in map(str.split, shown.stdout.splitlines())}
+
+
+def test_work_stays_counted_after_its_process_has_ended():
+    meter = Meter(HERE)
+    assert meter.count_steps("7 0\n8\n") == 0
+    assert meter.count_steps("7 3\n9 2") == meter.count_steps("7 1") == meter.count_steps("") == 5
 
 
 @pytest.mark.slow
 def test_the_work_of_a_child_is_seen_and_a_command_that_only_waits_is_killed(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("tuchanka.waiting.LOOK_EVERY_S", 0.05)
     counts = []
     count_steps = Meter.count_steps
     monkeypatch.setattr(Meter, "count_steps", lambda *told: counts.append(count_steps(*told)) or counts[-1])
     works_then_waits = ["sh", "-c", "head -c 50000000 /dev/zero > /dev/null; sleep 1000"]
 
     async def run_until_it_has_worked() -> None:
-        running = asyncio.create_task(run_long(ThisMachine("here"), works_then_waits, what="the copy"))
+        running = asyncio.create_task(run_long(HERE, works_then_waits, what="the copy"))
         while not (counts and counts[-1] > 90):  # noqa: ASYNC110 - the meter has no event
             await asyncio.sleep(0.01)
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
 
     asyncio.run(asyncio.wait_for(run_until_it_has_worked(), HANGS_S))
-    with pytest.raises(DeadlineExceeded, match=r"the end of the copy on here did not happen within 0\.2 s"):
-        asyncio.run(run_long(ThisMachine("here"), ["sleep", "1000"], what="the copy", still_s=0.2))
+    with pytest.raises(DeadlineExceeded, match=r"here: the copy made no progress for 0\.2 s"):
+        asyncio.run(run_long(HERE, ["sleep", "1000"], what="the copy", still_s=0.2))
+
+
+@pytest.mark.slow
+def test_a_server_counts_while_it_stops_and_not_while_it_serves(server: Server):
+    """The work of clients must not prolong the wait for a stop that has never begun."""
+    assert server.process is not None
+    server.sql("create table big as select generate_series(1, 200000)", "checkpoint", database="postgres")
+    assert measure(f"server={server.data}") == {}
+    question = "select pid from pg_stat_activity where backend_type = 'checkpointer'"
+    checkpointer = int(server.sql(question, database="postgres")[0][0])
+    os.kill(checkpointer, signal.SIGSTOP)
+    try:
+        os.kill(server.process.pid, signal.SIGINT)
+        until(lambda: sum(measure(f"server={server.data}").values()) >= 5, "the checkpointer's megabytes")
+    finally:
+        os.kill(checkpointer, signal.SIGCONT)

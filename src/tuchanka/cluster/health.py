@@ -11,6 +11,8 @@ from tuchanka.topology.types import Cluster
 
 # A standby this far behind is still catching up: more than one WAL segment (16 MB by default).
 CAUGHT_UP_BYTES = 16 << 20
+# A busy primary writes more than that in a moment. The delay alone would not do: it stands still when a link is cut.
+BUSY_LAG_S, BUSY_LAG_BYTES = 2.0, 256 << 20
 # What a switchover waits for, or what doesn't concern it.
 NOT_PLANNED = frozenset({"query", "behind", "file", "certificate", "slot", "boot"})
 # What keeps no copy from taking over, nor from starting again.
@@ -133,6 +135,12 @@ def _of_instances(state: ClusterState) -> Iterator[str]:
                     yield f"{instance.name} on {copy.node} {found.says}: {found.todo}"
 
 
+def is_catching_up(copy: Copy) -> bool:
+    """Say whether a standby is further behind than the WAL that its primary writes in a moment."""
+    keeps_pace = copy.lag_s is not None and copy.lag_s <= BUSY_LAG_S
+    return (copy.lag_bytes or 0) > (BUSY_LAG_BYTES if keeps_pace else CAUGHT_UP_BYTES)
+
+
 def _of_copy(copy: Copy, instance: InstanceState) -> str:
     """Return the first reason that is true; most say that the rest can't be judged."""
     standby = copy.role == "standby"
@@ -146,7 +154,7 @@ def _of_copy(copy: Copy, instance: InstanceState) -> str:
         (copy.role == "primary" and copy.in_recovery, "is called primary but is in recovery"),
         (standby and not copy.in_recovery, "is called standby but accepts writes"),
         (behind_a_primary and copy.state != "streaming", f"is {copy.state or 'not streaming'}"),
-        (behind_a_primary and (copy.lag_bytes or 0) > CAUGHT_UP_BYTES, "is catching up"),
+        (behind_a_primary and is_catching_up(copy), "is catching up"),
         (behind_a_primary and copy.unelectable is not None, copy.unelectable.says if copy.unelectable else ""),
     )
     return next((reason for holds, reason in reasons if holds), "")

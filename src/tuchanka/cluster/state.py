@@ -12,6 +12,7 @@ from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.readiness import Reason
+from tuchanka.postgres.work_state import WorkState
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,7 +20,7 @@ class NodeState:
     """A node as its stack and its machine show it.
 
     ``unclean``: the others wait until they can be sure that it is off. ``silent``: the machine is on and didn't
-    answer in time, so whether the stack runs there isn't known.
+    answer in time, so whether the stack runs there isn't known. ``work`` is the long work that runs there.
     """
 
     name: str
@@ -33,6 +34,7 @@ class NodeState:
     watchdog: WatchdogState
     silent: bool = False
     why_silent: str = ""
+    work: tuple[WorkState, ...] = ()
 
     @property
     def silence(self) -> str:

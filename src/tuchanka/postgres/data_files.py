@@ -18,9 +18,21 @@ from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Runner
 from tuchanka.postgres import storage
 from tuchanka.postgres.long_work import run_long
+from tuchanka.postgres.work_state import Note, ignore_note
+from tuchanka.postgres.work_unit import Command, Work, run_work
 
 Verb = Literal[
-    "prepare", "take-place", "keep-copy", "put-aside", "drop-old", "drop-copies", "delete", "part", "join", "link-wal"
+    "prepare",
+    "name-wal-copy",
+    "take-place",
+    "keep-copy",
+    "put-aside",
+    "drop-old",
+    "drop-copies",
+    "delete",
+    "part",
+    "join",
+    "link-wal",
 ]
 SCRIPT = Path(__file__).with_name("data_files.sh").read_text(encoding="utf-8")
 REPLACING = frozenset({"prepare", "keep-copy", "put-aside", "delete"})
@@ -39,11 +51,34 @@ def command(paths: InstancePaths, verb: Verb, locations: Iterable[str] = (), *, 
     return as_user(owner, ["sh", "-s", verb, paths.data, str(paths.version), paths.wal, *locations])
 
 
-async def handle(machine: Runner, paths: InstancePaths, verb: Verb, locations: Iterable[str] = ()) -> str:
+def as_command(paths: InstancePaths, verb: Verb, locations: Iterable[str] = ()) -> Command:
+    """Return what ``handle`` runs, as a command of a unit; ``make_directories`` has to precede it."""
+    return Command(["sh", "-s", verb, paths.data, str(paths.version), paths.wal, *locations], stdin=SCRIPT)
+
+
+async def make_directories(
+    machine: Runner, paths: InstancePaths, locations: Iterable[str] = (), *, replacing: bool = True
+) -> None:
+    """Make the directories that only root can make: the tablespaces' ``locations``, and the parents of the data.
+
+    Raises:
+        DeploymentError: a disk is not mounted, or a directory can't be replaced; nothing was changed.
+    """
+    if replacing:
+        await storage.make_parents(machine, paths)
+        await storage.run_as_root(machine, "replace", (paths.data,))
+    if locations := tuple(locations):
+        await storage.run_as_root(machine, "tablespace", locations)
+
+
+async def handle(
+    machine: Runner, paths: InstancePaths, verb: Verb, locations: Iterable[str] = (), *, note: Note = ignore_note
+) -> str:
     """Do one of these to the data of a stopped server, with its tablespaces.
 
     - ``prepare``: make every folder that a copy from a primary needs, whose tablespaces have these ``locations``;
       returned is the one for its WAL, where that has a disk or a folder of its own.
+    - ``name-wal-copy``: only return that directory.
     - ``take-place``: have that copy, ``DATA.copying``, take the data's place, which is kept as ``DATA.old``.
     - ``keep-copy``: copy the data to ``DATA.old``. ``put-aside``: rename it to that. ``drop-old``: delete that.
     - ``drop-copies``: delete copies that never became whole. ``delete``: delete the data itself.
@@ -57,10 +92,9 @@ async def handle(machine: Runner, paths: InstancePaths, verb: Verb, locations: I
         CommandFailed, DeadlineExceeded: it failed; it can be repeated.
     """
     locations = tuple(locations)
-    if verb in REPLACING:
-        await storage.make_parents(machine, paths)
-        await storage.run_as_root(machine, "replace", (paths.data,))
-    if locations:
-        await storage.run_as_root(machine, "tablespace", locations)
+    await make_directories(machine, paths, locations, replacing=verb in REPLACING)
+    if verb == "keep-copy":  # the other verbs rename or delete, and continue where they were interrupted
+        await run_work(machine, Work("local copy", paths, [as_command(paths, verb)], program="cp"), note)
+        return ""
     done = await run_long(machine, command(paths, verb, locations), stdin=SCRIPT.encode(), what=verb)
     return done.stdout.strip()

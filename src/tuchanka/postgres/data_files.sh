@@ -147,6 +147,10 @@ case $verb in
             echo "$home.copying"
         fi
         ;;
+    name-wal-copy)
+        home=$(wal_home)
+        echo "${home:+$home.copying}"
+        ;;
     take-place)
         aside
         sync -f "$copying"

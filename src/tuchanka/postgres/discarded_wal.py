@@ -6,6 +6,7 @@ from tuchanka.errors import DeploymentError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Runner
 from tuchanka.postgres.controldata import lsn, parse_controldata, parse_history
+from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.pg_ctl import runs
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.wal import Segment, segment_name
@@ -89,22 +90,22 @@ async def save_wal(machine: Runner, paths: InstancePaths, wal: DiscardedWal) -> 
         DeploymentError: a segment can't be copied.
     """
     source = f"{paths.data}/pg_wal"
-    listed = await machine.run(
-        ["sh", "-c", WRITTEN, "wal", source, str(wal.segment_bytes)], user="postgres", timeout=FILE_S, check=False
-    )
+    listing = ["sh", "-c", WRITTEN, "wal", source, str(wal.segment_bytes)]
+    listed = await run_long(machine, listing, user="postgres", what="the listing of the WAL", check=False)
     for file in filter(wal.includes, listed.stdout.split()):
         argv = ["sh", "-ec", COPY, "save-wal", f"{source}/{file}", wal.directory]
         done = await machine.run(argv, user="postgres", timeout=FILE_S, check=False)
         if done.status:
             what = f"{wal.instance}: the WAL that the restore would discard can't be saved: {done.stderr.strip()}"
             raise DeploymentError(what, where=machine.name, hint=f"make room in {SAVED}, or link it to another disk")
-    await machine.run(["sh", "-c", PRUNE, "prune", f"{SAVED}/{wal.instance}"], user="postgres", check=False)
+    prune = ["sh", "-c", PRUNE, "prune", f"{SAVED}/{wal.instance}"]
+    await run_long(machine, prune, user="postgres", what="the deletion of saved WAL", check=False)
 
 
-async def drop_later_timelines(machine: Runner, paths: InstancePaths) -> None:
-    """Remove what pg_rewind has left of a timeline above the primary's: the segment in which that timeline began.
+def drop_later_timelines_command(paths: InstancePaths) -> list[str]:
+    """Return the command that removes what pg_rewind has left of a timeline above the primary's.
 
-    With it the copy would count as the most advanced one in an election, and as diverged in the next restore.
+    With that timeline's first segment the copy would count as the most advanced in an election, and as diverged in
+    the next restore.
     """
-    argv = ["sh", "-ec", DROP_LATER, "pg_wal", f"{paths.programs}/pg_controldata", paths.data]
-    await machine.run(argv, user="postgres", timeout=FILE_S)
+    return ["sh", "-ec", DROP_LATER, "pg_wal", f"{paths.programs}/pg_controldata", paths.data]

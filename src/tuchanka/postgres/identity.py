@@ -39,4 +39,9 @@ async def refuse_other_server(machine: "Runner", paths: InstancePaths, port: int
 
 async def forget_identifier(machine: "Runner", instance: str) -> None:
     """Let the agent accept the data that is there next; tuchanka is about to replace it, or has replaced it."""
-    await machine.run(["rm", "-f", f"{RECORDS}/{instance}"])
+    await machine.run(forget_identifier_command(instance))
+
+
+def forget_identifier_command(instance: str) -> list[str]:
+    """Return root's command for ``forget_identifier``."""
+    return ["rm", "-f", f"{RECORDS}/{instance}"]

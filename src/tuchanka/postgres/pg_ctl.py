@@ -5,8 +5,11 @@ from collections.abc import Sequence
 from tuchanka.errors import CommandFailed
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Runner
+from tuchanka.postgres.long_work import wait_for_servers
+from tuchanka.waiting import UNLIMITED_S
 
-SERVER_S = 60.0
+WAIT = ("-w", "-s", "-t", f"{UNLIMITED_S:.0f}")
+"""Recovery and the shutdown checkpoint grow with the data, so pg_ctl waits for as long as they make progress."""
 # Where Debian's own programs have it, too, and logrotate finds it. The server writes there until it has read where it
 # is to log. Arguments: that file, and the command that starts the server; what was added there is why it failed.
 START = """\
@@ -25,13 +28,13 @@ def runs(data: str) -> str:
     return f"pwdx $(pgrep -x postgres) 2>/dev/null | cut -d ' ' -f 2- | grep -qxF \"$(readlink -m {data})\""
 
 
-async def start(machine: Runner, paths: InstancePaths, *, settings: str = "", timeout: float = SERVER_S) -> None:
+async def start(machine: Runner, paths: InstancePaths, *, settings: str = "") -> None:
     """Start the server and wait until it takes connections; ``settings`` are further options such as ``-c a=b``.
 
     Raises:
-        CommandFailed, DeadlineExceeded: it didn't within ``timeout`` seconds.
+        CommandFailed, DeadlineExceeded: the server did not start, or its recovery makes no progress.
     """
-    await _run(machine, paths, _start(paths, settings, timeout), "postgres", timeout)
+    await _run(machine, paths, start_command(paths, settings), "postgres")
 
 
 async def start_to_stay(
@@ -39,7 +42,6 @@ async def start_to_stay(
     paths: InstancePaths,
     *,
     settings: str = "",
-    timeout: float = SERVER_S,
     properties: Sequence[str] = ("Before=pacemaker.service",),
     name: str = "",
 ) -> None:
@@ -49,36 +51,40 @@ async def start_to_stay(
     say something else.
     """
     unit = ["systemd-run", "--quiet", "--collect", "--uid=postgres", "--gid=postgres", "--property=Type=forking"]
-    unit += [f"--property=TimeoutStartSec={timeout:.0f}", "--property=KillSignal=SIGINT"]
+    unit += ["--property=TimeoutSec=infinity", "--property=KillSignal=SIGINT"]
     unit += [*(f"--property={one}" for one in properties), *([f"--unit={name}"] if name else []), "--"]
-    await _run(machine, paths, [*unit, *_start(paths, settings, timeout)], None, timeout)
+    await _run(machine, paths, [*unit, *start_command(paths, settings)], None)
 
 
-def _start(paths: InstancePaths, settings: str, timeout: float) -> list[str]:
-    command = [f"{paths.programs}/pg_ctl", "start", "-D", paths.config, "-w", "-s", "-l", paths.log]
-    return [*command, "-t", f"{timeout:.0f}", "-o", f"{settings} -c logging_collector=off".strip()]
+def start_command(paths: InstancePaths, settings: str = "") -> list[str]:
+    """Return the command by which postgres starts the server, and waits for it."""
+    command = [f"{paths.programs}/pg_ctl", "start", "-D", paths.config, *WAIT, "-l", paths.log]
+    return [*command, "-o", f"{settings} -c logging_collector=off".strip()]
 
 
-async def _run(machine: Runner, paths: InstancePaths, command: list[str], user: str | None, timeout: float) -> None:
+def explain_start(paths: InstancePaths, command: Sequence[str]) -> list[str]:
+    """Return a command that runs ``command``, and prints what the server has logged if that fails."""
+    return ["sh", "-c", START, "start", paths.log, *command]
+
+
+async def _run(machine: Runner, paths: InstancePaths, command: list[str], user: str | None) -> None:
     """Run a command that starts the server; if it fails, the error is the server's own."""
-    done = await machine.run(
-        ["sh", "-c", START, "start", paths.log, *command], user=user, timeout=timeout, check=False
-    )
+    argv, what = explain_start(paths, command), f"the start of {paths.instance}"
+    done = await wait_for_servers(machine, argv, [paths.data], what=what, user=user, check=False)
     if done.status:
         raise CommandFailed(machine.name, "pg_ctl start", done.status, done.stderr or done.stdout)
 
 
-async def stop(machine: Runner, paths: InstancePaths, *, timeout: float = SERVER_S, check: bool = True) -> None:
+async def stop(machine: Runner, paths: InstancePaths, *, check: bool = True) -> None:
     """Stop the server with a checkpoint, and wait for its end.
 
     Without ``check`` it may have ended in a crash. A postmaster.pid that it left is deleted: pg_ctl would stop who
     has that number now, and no server would start.
 
     Raises:
-        CommandFailed, DeadlineExceeded: it didn't within ``timeout`` seconds, or none ran and ``check`` is true.
+        CommandFailed, DeadlineExceeded: the stop makes no progress, or no server ran and ``check`` is true.
     """
-    command = [f"{paths.programs}/pg_ctl", "stop", "-D", paths.data, "-m", "fast", "-w", "-s"]
-    command += ["-t", f"{timeout:.0f}"]
+    command = [f"{paths.programs}/pg_ctl", "stop", "-D", paths.data, "-m", "fast", *WAIT]
     if not check:
         command = [
             "sh",
@@ -87,7 +93,8 @@ async def stop(machine: Runner, paths: InstancePaths, *, timeout: float = SERVER
             "stop",
             *command,
         ]
-    await machine.run(command, user="postgres", timeout=timeout, check=check)
+    what = f"the stop of {paths.instance}"
+    await wait_for_servers(machine, command, [paths.data], what=what, user="postgres", check=check)
 
 
 async def port(machine: Runner, paths: InstancePaths) -> int | None:

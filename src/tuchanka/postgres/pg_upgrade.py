@@ -5,15 +5,17 @@ old data can be served again; from its first start on there is no way back.
 """
 
 import re
+from collections.abc import Awaitable
 
 from tuchanka.errors import CommandFailed, DeploymentError
 from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.machines.base import Runner
 from tuchanka.postgres import storage
+from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.psql import psql
+from tuchanka.postgres.work_state import Note, ignore_note
+from tuchanka.postgres.work_unit import Command, Work, run_work, stop_work
 
-CHECK_S = 600.0
-LINK_S = 3600.0
 REPORTS = "pg_upgrade_output.d"
 LOG = re.compile(r'Consult the last few lines of "([^"]+)"')
 ERROR = re.compile(r"\b(?:error|ERROR|FATAL|PANIC): ")
@@ -86,7 +88,7 @@ async def update_extensions(machine: Runner, new: InstancePaths, port: int) -> N
         PG_SOCKETS,
         str(port),
     ]
-    await machine.run(command, user="postgres", timeout=LINK_S, check=False)
+    await run_long(machine, command, user="postgres", port=port, what="the update of the extensions", check=False)
 
 
 async def lost(machine: Runner, old: InstancePaths, port: int) -> tuple[str, ...]:
@@ -130,17 +132,18 @@ async def check(machine: Runner, old: InstancePaths, new: InstancePaths) -> None
     Raises:
         DeploymentError: something would; the reason.
     """
-    await _run(machine, old, new, CHECK_S, "--check")
+    argv = _in_work_folder(old, new, "--check")
+    await _explain_failure(machine, old, new, run_long(machine, argv, user="postgres", what="pg_upgrade --check"))
 
 
-async def link(machine: Runner, old: InstancePaths, new: InstancePaths) -> None:
-    """Make the new data; both servers are stopped.
+async def link(machine: Runner, old: InstancePaths, new: InstancePaths, note: Note = ignore_note) -> None:
+    """Make the new data, in a unit on the machine (``work_unit``); both servers are stopped.
 
     Raises:
         DeploymentError: it failed; the reason. ``take_back`` makes the old data usable again.
     """
-    await _run(machine, old, new, LINK_S)
-    await machine.run(["touch", f"{work_folder(new)}/done"], user="postgres")
+    commands = (Command(_in_work_folder(old, new)), Command(["touch", f"{work_folder(new)}/done"]))
+    await _explain_failure(machine, old, new, run_work(machine, Work("pg_upgrade", new, commands), note))
 
 
 async def linked(machine: Runner, new: InstancePaths) -> bool:
@@ -157,18 +160,22 @@ async def take_back(machine: Runner, old: InstancePaths, new: InstancePaths) -> 
 
     Never after the new server's first start.
     """
+    await stop_work(machine, new)
     stop = [f"{new.programs}/pg_ctl", "stop", "-D", new.data, "-m", "immediate", "-w", "-s"]
     await machine.run(stop, user="postgres", check=False)
     argv = ["sh", "-c", TAKE_BACK, "sh", old.data, new.data, work_folder(new), REPORTS]
-    await machine.run(argv, user="postgres", timeout=LINK_S)
+    await run_long(machine, argv, user="postgres", what="the return to the old data")
     await storage.remove(machine, *new.storage)
 
 
-async def _run(machine: Runner, old: InstancePaths, new: InstancePaths, seconds: float, *words: str) -> None:
+def _in_work_folder(old: InstancePaths, new: InstancePaths, *words: str) -> list[str]:
+    return ["sh", "-c", 'cd "$0" && exec "$@"', work_folder(new), *command(old, new, *words)]
+
+
+async def _explain_failure(machine: Runner, old: InstancePaths, new: InstancePaths, run: Awaitable[object]) -> None:
     folder = work_folder(new)
-    inside = ["sh", "-c", 'cd "$0" && exec "$@"', folder, *command(old, new, *words)]
     try:
-        await machine.run(inside, user="postgres", timeout=seconds)
+        await run
     except CommandFailed as error:
         why = reason(error.output)
         if log := LOG.search(error.output):

@@ -12,8 +12,6 @@ from tuchanka.machines.base import Runner
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.controldata import least_settings
 
-RECOVER_S = 3600.0
-
 
 async def recover(machine: Runner, paths: InstancePaths) -> None:
     """Start the server as a standby, wait until its data is consistent, and stop it; it is never promoted.
@@ -24,23 +22,23 @@ async def recover(machine: Runner, paths: InstancePaths) -> None:
         CommandFailed, DeadlineExceeded: it didn't become consistent.
     """
     await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")
-    await pg_ctl.stop(machine, paths, timeout=RECOVER_S, check=False)  # one that an interrupted recovery left
+    await pg_ctl.stop(machine, paths, check=False)  # one that an interrupted recovery left
     try:
         await _start(machine, paths)
     except TuchankaError:
         with contextlib.suppress(TuchankaError):
-            await pg_ctl.stop(machine, paths, timeout=RECOVER_S)
+            await pg_ctl.stop(machine, paths)
         raise
-    await pg_ctl.stop(machine, paths, timeout=RECOVER_S)
+    await pg_ctl.stop(machine, paths)
 
 
 async def _start(machine: Runner, paths: InstancePaths) -> None:
     """Start it; if that fails, with what the WAL was written with: ``max_connections`` may be lower by now."""
     try:
-        await pg_ctl.start(machine, paths, timeout=RECOVER_S)
+        await pg_ctl.start(machine, paths)
     except CommandFailed:
         control = await machine.run(["env", "LC_ALL=C", f"{paths.programs}/pg_controldata", paths.data], check=False)
         settings = " ".join(f"-c {name}={value}" for name, value in least_settings(control.stdout).items())
         if not settings:
             raise
-        await pg_ctl.start(machine, paths, settings=settings, timeout=RECOVER_S)
+        await pg_ctl.start(machine, paths, settings=settings)

@@ -7,16 +7,19 @@ afterwards. So nothing that could read the primary's files stays behind.
 
 import contextlib
 import secrets
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Protocol
 
 from tuchanka.errors import TuchankaError
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Copier, Runner
-from tuchanka.postgres.data_files import handle
-from tuchanka.postgres.long_work import run_long
+from tuchanka.postgres import data_files
+from tuchanka.postgres.checkpoint import checkpoint
+from tuchanka.postgres.discarded_wal import drop_later_timelines_command
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.replicator import tls_options
+from tuchanka.postgres.work_state import Note, ignore_note
+from tuchanka.postgres.work_unit import Command, Work, find_work, run_work
 
 LOGIN_S = 3600.0
 """For so long the role's password is valid; pg_rewind connects at its start, and stays connected."""
@@ -54,21 +57,27 @@ def drop_sql(node: str) -> str:
 def make_sql(node: str, password: str) -> str:
     """Return the statements that make the role, valid for the time that a run may take."""
     grants = "".join(f'grant execute on function pg_catalog.{one} to "{role(node)}";\n' for one in FUNCTIONS)
-    # The checkpoint makes the control file say the timeline of a primary that was promoted just now.
     return (
         drop_sql(node)
         + f"create role \"{role(node)}\" login password '{password}';\n"
         + f"do $do$ begin execute format('alter role %I valid until %L', '{role(node)}', "
-        + f"now() + interval '{LOGIN_S:.0f} seconds'); end $do$;\n{grants}checkpoint;\n"
+        + f"now() + interval '{LOGIN_S:.0f} seconds'); end $do$;\n{grants}"
     )
 
 
 async def rewind(
-    machine: Rewound, source: Runner, paths: InstancePaths, *, address: str, port: int, archived: bool = False
+    machine: Rewound,
+    source: Runner,
+    paths: InstancePaths,
+    *,
+    address: str,
+    port: int,
+    archived: bool = False,
+    note: Note = ignore_note,
 ) -> None:
     """Rewind the machine's stopped copy to the primary on ``source``, at this address, and make it a standby.
 
-    ``archived``: what its own log lacks is fetched from the archive.
+    The rewind is a unit on the machine (``work_unit``). ``archived``: missing WAL is fetched from the archive.
 
     Raises:
         CommandFailed, DeadlineExceeded: it failed; the data may be half changed, and is marked as that.
@@ -78,14 +87,19 @@ async def rewind(
     line = f"*:{port}:postgres:{name}:{password}\n"
     server = f"host={address} port={port} dbname=postgres connect_timeout=10 user={name} passfile={paths.rewinder}"
     server += await tls_options(machine, paths)
+    # The control file of a primary that was promoted just now names the new timeline only after a checkpoint.
+    await checkpoint(source, paths, port)
     try:
         await psql(source, port, make_sql(machine.name, password))
         write = ["sh", "-c", 'umask 077; rm -f "$0"; cat > "$0"', paths.rewinder]
         await machine.run(write, stdin=line.encode(), user="postgres")
         locations = (await psql(source, port, LOCATIONS)).stdout.splitlines()
-        await _rewind(machine, paths, server, filter(None, locations), archived=archived)
+        await _rewind(machine, paths, server, tuple(filter(None, locations)), note, archived=archived)
     finally:
-        await tidy(machine, source, paths, port)
+        # A rewind that goes on needs its role; the password expires, and the next restore drops the role.
+        with contextlib.suppress(TuchankaError):
+            if await find_work(machine, paths) is None:
+                await tidy(machine, source, paths, port)
 
 
 async def tidy(machine: Runner, source: Runner, paths: InstancePaths, port: int) -> None:
@@ -97,16 +111,22 @@ async def tidy(machine: Runner, source: Runner, paths: InstancePaths, port: int)
 
 
 async def _rewind(
-    machine: Runner, paths: InstancePaths, server: str, locations: Iterable[str], *, archived: bool
+    machine: Runner, paths: InstancePaths, server: str, locations: Sequence[str], note: Note, *, archived: bool
 ) -> None:
     mark, signal = paths.rewinding, f"{paths.data}/standby.signal"
-    # Data that crashed is recovered first, by a single-user server, which can't be a standby.
-    await machine.run(["sh", "-c", f"touch {mark} && sync -f {mark} && rm -f {signal}"], user="postgres")
-    await handle(machine, paths, "part", locations)
+    await data_files.make_directories(machine, paths, locations, replacing=False)
     command = [f"{paths.programs}/pg_rewind", "--target-pgdata", paths.data, "--source-server", server]
     command += ["--config-file", f"{paths.config}/postgresql.conf", "--progress"]
     if archived:
         command = ["env", PATIENT, *command, "--restore-target-wal"]
-    await run_long(machine, command, user="postgres", what="pg_rewind")
-    await handle(machine, paths, "join")
-    await machine.run(["sh", "-c", f"touch {signal} && sync -f {signal} && rm -f {mark}"], user="postgres")
+    commands = (
+        # Data that crashed is recovered first, by a single-user server, which can't be a standby.
+        Command(["sh", "-c", f"touch {mark} && sync -f {mark} && rm -f {signal}"]),
+        data_files.as_command(paths, "part", locations),
+        Command(command),
+        data_files.as_command(paths, "join"),
+        Command(drop_later_timelines_command(paths)),
+        Command(["sh", "-c", f"touch {signal} && sync -f {signal} && rm -f {mark}"]),
+        Command(["rm", "-f", paths.rewinder], cleanup=True),
+    )
+    await run_work(machine, Work("rewind", paths, commands, program="pg_rewind", throttled=True), note)

@@ -7,7 +7,9 @@ from contextlib import asynccontextmanager
 
 from tuchanka.errors import CommandFailed, DeadlineExceeded
 from tuchanka.machines.base import ENVIRONMENT, Runner
+from tuchanka.postgres.long_work import STILL_S, Meter
 from tuchanka.postgres.psql import ANSWER_S, AS_POSTGRES, command
+from tuchanka.waiting import UNLIMITED_S
 
 # Of one line that a statement gives, in bytes; asyncio's own limit is 64 KiB.
 LONGEST_LINE = 1 << 26
@@ -17,8 +19,10 @@ CLOSE_S = 5.0
 class Session:
     """A running psql. The first statement that fails ends it, and with it the session."""
 
-    def __init__(self, machine: str, process: asyncio.subprocess.Process) -> None:
-        self.machine = machine
+    def __init__(self, runner: Runner, port: int, process: asyncio.subprocess.Process) -> None:
+        self.runner = runner
+        self.machine = runner.name
+        self.port = port
         self.process = process
         self.mark = secrets.token_hex(8)
         self.asked = 0
@@ -56,6 +60,11 @@ class Session:
         except ConnectionError as error:
             raise await self._failure() from error
 
+    async def ask_long(self, statements: str, *, what: str, still_s: float = STILL_S) -> list[str]:
+        """Run statements like ``ask``, for as long as the server works on them; ``what`` names them in an error."""
+        meter = Meter(self.runner, backends=(self.port, f"{self.pid} in (pid, leader_pid)"))
+        return await meter.watch(self.ask(statements, timeout=UNLIMITED_S), what=what, still_s=still_s)
+
     async def _failure(self) -> CommandFailed:
         said = await self.process.stderr.read() if self.process.stderr else b""
         return CommandFailed(self.machine, "psql", await self.process.wait(), said.decode(errors="replace"))
@@ -74,7 +83,7 @@ async def session(machine: Runner, port: int, database: str = "postgres") -> Asy
         *argv, stdin=pipe, stdout=pipe, stderr=pipe, env=ENVIRONMENT, limit=LONGEST_LINE
     )
     try:
-        opened = Session(machine.name, process)
+        opened = Session(machine, port, process)
         # Notices would fill a stream that is read only when something has failed.
         opened.pid = int((await opened.ask("set client_min_messages = error; select pg_backend_pid();"))[0])
         yield opened

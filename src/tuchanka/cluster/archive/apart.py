@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
+from tuchanka.waiting import UNLIMITED_S
 
 ALONE = {
     "archive_mode": "off",
@@ -101,7 +102,7 @@ CREATE = re.compile(r'Tablespace/CREATE: \d+ "([^\n]*)"$', re.MULTILINE)
 
 def replay(aside: InstancePaths, later: Sequence[str]) -> list[str]:
     """Return the command that starts the replaying server; ``later``: where later tablespaces of the instance are."""
-    spaces = ["unshare", "--mount", "--propagation=private"]
+    spaces = ["env", f"PGCTLTIMEOUT={UNLIMITED_S:.0f}", "unshare", "--mount", "--propagation=private"]
     return [*spaces, "sh", "-c", REPLAY, "replay", aside.data, aside.config, aside.programs, *later]
 
 

@@ -4,16 +4,21 @@ import re
 
 from tuchanka.cluster.archive import pgbackrest
 from tuchanka.cluster.archive.contents import must_answer, push_histories
+from tuchanka.cluster.archive.data_directory import REPORTING
 from tuchanka.cluster.archive.pgbackrest import Backup, Kind
 from tuchanka.cluster.archive.restore import Start, Target, find_start
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import CommandFailed, DeploymentError
+from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Runner
+from tuchanka.postgres.long_work import STILL_S, Meter, psql_long, run_long
 from tuchanka.postgres.psql import psql
+from tuchanka.postgres.work_state import Note, ignore_note
+from tuchanka.postgres.work_unit import Command, Work, find_work, run_work, wait_for_work
 from tuchanka.quoting import literal
 from tuchanka.services.archive.paths import keeper_unit
 from tuchanka.topology.types import Instance
-from tuchanka.waiting import wait_until
+from tuchanka.waiting import UNLIMITED_S, wait_until
 
 
 def must_be_archived(deployment: Deployment, instance: Instance) -> None:
@@ -47,9 +52,12 @@ async def must_reach(
 
 # --- Backups on request, and the check of what the store has: pgBackRest on the primary's node
 
-BACKUP_S = 24 * 3600.0
 PUSH_S = 60.0
+"""Without a file that arrives in the archive."""
 IN_RECOVERY = "select pg_is_in_recovery()"
+LANE = "backup"
+BACKING_UP = r"pgbackrest .*--stanza={} .*\bbackup\b"
+SIZE = "select sum(pg_database_size(oid)) from pg_database"
 LOCKED = "unable to acquire lock"
 # What is archived last says little: it may be the history of a timeline, or a part of a file. The commit, of nothing,
 # is later than every time that can be asked for: without one PostgreSQL can't tell that it has come to that time.
@@ -59,25 +67,28 @@ select from pg_switch_wal();
 select name from pg_ls_archive_statusdir() where name like '%.ready';
 """
 DATA = "show data_directory"
-PUSHED = "select count(*) = 0 from pg_ls_archive_statusdir() where name in ({names})"
+PUSHED = "select count(*) from pg_ls_archive_statusdir() where name in ({names})"
 
 
 async def make_backup(
-    machine: Runner, node: str, instance: str, kind: Kind, postgresql: int, port: int = 5432
+    machine: Runner, node: str, instance: str, kind: Kind, postgresql: int, port: int = 5432, note: Note = ignore_note
 ) -> Backup:
-    """Make a backup and return it; one that the keeper is making is waited for first.
+    """Make a backup in a unit on the node, or attach to the same backup; any other backup is waited for first.
 
     Where there is no archive yet, or one of an older version of PostgreSQL, the keeper begins it, with a full backup.
 
     Raises:
         DeploymentError: it failed; why.
     """
+    paths, others = InstancePaths(postgresql, instance), Meter(machine, commands=[BACKING_UP.format(instance)])
 
     async def made() -> bool:
         try:
-            await machine.run(pgbackrest.backup_command(instance, kind), user="postgres", timeout=BACKUP_S)
+            await run_work(machine, work, note)
         except CommandFailed as error:
             if LOCKED in error.output:
+                note("waiting for another backup")
+                await others.measure()
                 return False
             if (await psql(machine, port, IN_RECOVERY, check=False)).stdout.strip() != "f":
                 raise DeploymentError(
@@ -95,12 +106,21 @@ async def make_backup(
     # pgBackRest tries for long where the store refuses, and says less of why.
     found = await must_answer(machine, node, instance)
     if found.version != str(postgresql):
-        keeper = f"{keeper_unit(instance)}.service"
-        await machine.run(["systemctl", "start", keeper], timeout=BACKUP_S, check=False)
+        keeper = ["systemctl", "start", f"{keeper_unit(instance)}.service"]
+        await others.watch(machine.run(keeper, timeout=UNLIMITED_S, check=False), what="the first backup")
         if first := (await must_answer(machine, node, instance)).last_full:
             return first
-    await psql(machine, port, pgbackrest.BEFORE, timeout=BACKUP_S)
-    await wait_until(made, deadline_s=BACKUP_S, interval_s=1.0, what="the end of another backup")
+    name = f"{kind} backup"
+    if (running := await find_work(machine, paths, lane=LANE)) and running.kind != name:
+        await wait_for_work(machine, paths, note, lane=LANE)
+    await psql_long(machine, port, pgbackrest.BEFORE, what="the checkpoint")
+    total = int((await psql_long(machine, port, SIZE, what="the size")).stdout or 0) if kind == "full" else 0
+    backup = [Command([*pgbackrest.backup_command(instance, kind), REPORTING])]
+    work = Work(
+        name, paths, backup, lane=LANE, program="pgbackrest", counter="rchar", total_bytes=total, throttled=True
+    )
+    what = "the end of another backup"
+    await wait_until(made, deadline_s=STILL_S, interval_s=1.0, what=what, remaining=lambda: others.remaining)
     last = (await must_answer(machine, node, instance)).last
     assert last is not None  # noqa: S101 - it was made just now
     return last
@@ -110,21 +130,25 @@ async def push_all(machine: Runner, node: str, instance: str, port: int) -> None
     """Have everything that was written up to now archived.
 
     Raises:
-        DeploymentError: it isn't within a minute.
+        DeadlineExceeded: no WAL segment has arrived for a minute.
     """
     await push_histories(machine, instance, (await psql(machine, port, DATA)).stdout.strip())
     waiting = (await psql(machine, port, SWITCH)).stdout.split()
     if not waiting:
         return
     question = PUSHED.format(names=",".join(map(literal, waiting)))
+    left = len(waiting)
 
     async def pushed() -> bool:
-        return (await psql(machine, port, question)).stdout.strip() == "t"
+        nonlocal left
+        left = int((await psql(machine, port, question)).stdout)
+        return left == 0
 
     await wait_until(
         pushed,
         deadline_s=PUSH_S,
         interval_s=0.2,
+        remaining=lambda: {"segments": left},
         what=f"the WAL of {instance} on its way from {node} to the archive",
         hint="'tuchanka archive status' shows how the archive is",
     )
@@ -139,7 +163,7 @@ async def verify_files(machine: Runner, node: str, instance: str) -> tuple[str, 
     if not (await must_answer(machine, node, instance)).exists:
         return ()
     command = pgbackrest.command(instance, "--output=text", "--verbose", "verify")
-    done = await machine.run(command, user="postgres", timeout=BACKUP_S, check=False)
+    done = await run_long(machine, command, user="postgres", what="the verification", check=False)
     if not done.stdout.strip():
         raise DeploymentError(
             f"the archive of {instance} can't be verified: {pgbackrest.reason(done.stderr)}",

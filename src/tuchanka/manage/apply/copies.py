@@ -9,6 +9,9 @@ from tuchanka.machines.base import Node
 from tuchanka.manage.apply import changes, kept
 from tuchanka.postgres import data_files, pg_ctl, storage
 from tuchanka.postgres.base_backup import base_backup
+from tuchanka.postgres.checkpoint import checkpoint
+from tuchanka.postgres.work_state import Note, ignore_note
+from tuchanka.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.stacks.common.instance import IS_EMPTY, refuse_data, refuse_files
 from tuchanka.stacks.common.replication_tls import secure_replication
 from tuchanka.topology.types import Instance
@@ -60,13 +63,18 @@ async def make_room(deployment: Deployment, instance: Instance, change: int) -> 
     changes.keep_note(deployment.path, "instance", instance.name, changes.BEGUN)
 
 
-async def copy_to(deployment: Deployment, instance: Instance, node: str, primary: str) -> None:
-    """Give the node a copy, unless it has one."""
+async def copy_to(
+    deployment: Deployment, instance: Instance, node: str, primary: str, note: Note = ignore_note
+) -> None:
+    """Give the node a copy, unless it has one; a copy that is still running is waited for."""
     machine = deployment.machine(node)
+    await wait_for_work(machine, instance.paths, note)
     await refuse_foreign(deployment, instance, node, (primary,))
     await secure_replication(deployment, instance)
     if not await system_of(machine, instance.paths):
-        await base_backup(machine, instance.paths, str(deployment.topology.machine(primary).address), instance.port)
+        await checkpoint(deployment.machine(primary), instance.paths, instance.port)
+        address = str(deployment.topology.machine(primary).address)
+        await base_backup(machine, instance.paths, address, instance.port, note=note)
 
 
 async def set_aside(machine: Node, paths: InstancePaths, change: int) -> None:
@@ -79,6 +87,7 @@ async def set_aside(machine: Node, paths: InstancePaths, change: int) -> None:
         raise DeploymentError(
             f"a server still runs on {paths.data}", where=machine.name, hint="stop it, and apply again"
         )
+    await stop_work(machine, paths)
     if await system_of(machine, paths):
         await kept.record_directories(machine, paths)
         await data_files.set_aside(machine, paths, change)

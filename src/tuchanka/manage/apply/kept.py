@@ -15,6 +15,7 @@ from tuchanka.machines.providers.paths import DATA
 from tuchanka.manage.apply import changes
 from tuchanka.manage.install.pipeline import go_back
 from tuchanka.postgres import data_files, pg_ctl
+from tuchanka.postgres.long_work import run_long
 from tuchanka.waiting import apart
 
 KEPT = re.compile(rf"(\d+)\t(.+){re.escape(data_files.KEPT)}(\d+)(?:\.half)?")
@@ -22,7 +23,6 @@ USUAL = re.compile(rf"{DATA}/(\d+)/(\w+)")
 RECORD = "/var/lib/tuchanka/kept"
 """A line of JSON for each instance with directories of its own that was set aside: no topology may name it now."""
 APPEND = 'mkdir -p "${0%/*}"; grep -qsxF "$1" "$0" || echo "$1" >> "$0"; sync "$0"'
-SIZE_S = 600.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ async def find_on(machine: Node) -> list[Kept]:
     lines = (await machine.run(["sh", "-c", 'test ! -e "$0" || cat "$0"', RECORD])).stdout.splitlines()
     recorded = {paths.data: paths for paths in (InstancePaths(**json.loads(line)) for line in lines)}
     patterns = " ".join(f"{data}{data_files.KEPT}*" for data in (f"{DATA}/*/*", *recorded))
-    shown = await machine.run(["sh", "-c", f"du -sB1 {patterns}"], timeout=SIZE_S, check=False)
+    shown = await run_long(machine, ["sh", "-c", f"du -sB1 {patterns}"], what="du", check=False)
     copies = []
     for match in filter(None, map(KEPT.fullmatch, shown.stdout.splitlines())):
         size, data, change = match.groups()

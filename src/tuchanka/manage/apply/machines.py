@@ -23,14 +23,13 @@ from tuchanka.manage.apply.wanted import instances_on
 from tuchanka.manage.install import machines, pipeline
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.operations import up
+from tuchanka.postgres.long_work import run_long
 from tuchanka.services import registry
 from tuchanka.services.archive import repository
 from tuchanka.services.archive.paths import PROBE
 from tuchanka.services.archive.service import SERVER
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
-
-SYNC_S = 600.0
 
 
 async def make(deployment: Deployment, names: Sequence[str], progress: Progress) -> None:
@@ -65,7 +64,7 @@ async def _install(servers: Deployment, name: str, progress: Progress) -> None:
 
 async def sync(machine: Node) -> None:
     """Have all on its disks that was written so far."""
-    await machine.run(["sync"], timeout=SYNC_S)
+    await run_long(machine, ["sync"], what="sync")
 
 
 async def found(deployment: Deployment, cluster: Cluster, change: int, progress: Progress) -> None:

@@ -55,8 +55,10 @@ async def _copy(course: Course, step: Step, _change: int, progress: Progress) ->
     deployment = course.deployment
     cluster = deployment.topology.cluster_of(step.where)
     instance = cluster.instance(step.instance)
-    with progress.step("copy", step.where):
-        await copies.copy_to(deployment, instance, step.where, await primary_node(deployment, cluster, instance))
+    with progress.step("copy", step.where) as note:
+        await copies.copy_to(
+            deployment, instance, step.where, await primary_node(deployment, cluster, instance), note
+        )
 
 
 async def _regroup(course: Course, step: Step, _change: int, progress: Progress) -> None:

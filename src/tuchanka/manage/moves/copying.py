@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 import time
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, replace
@@ -29,6 +30,8 @@ from tuchanka.manage.moves.global_objects import (
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import PATIENCE_S, Side, blockers, let_in, patiently
 from tuchanka.manage.moves.statements import NAME, OURS, PUBLISHED, passing_slot
+from tuchanka.manage.moves.gauge import Gauge
+from tuchanka.postgres.long_work import psql_long
 from tuchanka.postgres.psql import psql
 from tuchanka.quoting import identifier
 from tuchanka.waiting import together
@@ -41,7 +44,6 @@ from tuchanka.waiting import together
 #
 # Source: PostgreSQL, "Logical Replication" (Publication, Restrictions), "ALTER TABLE" and "CREATE PUBLICATION".
 
-SCHEMA_S = 600.0
 AGAIN_S = 1.0
 GENERATED_SINCE = 18
 """From this version on updates are refused where whole rows are the identity, and have a generated column."""
@@ -274,7 +276,9 @@ async def let_follow(side: Side, database: str, note: Note, *, generated: bool) 
 
     For ``generated`` see ``poor``.
     """
-    await psql(side.machine, side.port, OURS + HOLD + STEPS, database=database, timeout=SCHEMA_S)
+    await psql_long(
+        side.machine, side.port, OURS + HOLD + STEPS, database=database, what="the preparation of the schema"
+    )
     end = time.monotonic() + PATIENCE_S
     while found := (await psql(side.machine, side.port, CONCURRENT, database=database)).stdout.splitlines():
         note(f"waits for {'; '.join(found)}")
@@ -307,7 +311,7 @@ async def strip_database(side: Side, database: str, note: Note) -> None:
         await psql(side.machine, side.port, f"{OURS}drop publication if exists {NAME};\n", database=database)
         await do_steps(side, database, UNDO, note)
         taken_back = OURS + STRIP + replicate_no_more(database)
-        await psql(side.machine, side.port, taken_back, database=database, timeout=SCHEMA_S)
+        await psql_long(side.machine, side.port, taken_back, database=database, what="the cleanup of the schema")
 
 
 async def do_steps(side: Side, database: str, steps: str, note: Note, *, due: str = AT_ONCE) -> None:
@@ -316,10 +320,14 @@ async def do_steps(side: Side, database: str, steps: str, note: Note, *, due: st
     Raises:
         DeadlineExceeded: a table was in use without a pause.
     """
-    await psql(side.machine, side.port, OURS + STEPS + steps, database=database, timeout=SCHEMA_S)
+    await psql_long(
+        side.machine, side.port, OURS + STEPS + steps, database=database, what="the planning of the schema changes"
+    )
     end = time.monotonic() + PATIENCE_S
     doing = OURS + DO.format(due=due)
-    while left := (await psql(side.machine, side.port, doing, database=database, timeout=PATIENCE_S)).stdout:
+    while left := (
+        await psql_long(side.machine, side.port, doing, database=database, what="a schema change", still_s=PATIENCE_S)
+    ).stdout:
         first, *more = left.splitlines()
         what = f"{first}" + (f" and {len(more)} more" if more else "")
         note(f"{what}: waits until nobody uses it")
@@ -333,9 +341,14 @@ async def do_steps(side: Side, database: str, steps: str, note: Note, *, due: st
 # Without a table that came to its end, or a byte that was copied.
 STILL_S = 120.0
 LOOK_S = 0.5
-ANALYZE_S = 6 * 3600.0
 SYSTEM = "select system_identifier from pg_control_system();\n"
 COPIED = "select coalesce(sum(bytes_processed), 0) from pg_stat_progress_copy;\n"
+# A table that is copied has to apply what was written meanwhile. This number falls for as long as a slot advances;
+# the slot of a whole database counts only while it gains on the publisher.
+UNAPPLIED = """
+select (coalesce(sum(case when slot_name ~ '_sync_' then '0/0' else pg_current_wal_lsn() end - confirmed_flush_lsn), 0)
+ / 1048576)::bigint from pg_replication_slots where slot_type = 'logical';
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -377,7 +390,7 @@ async def copy_anew(deployment: Deployment, move: Move, publisher: Side, subscri
         follow = sql.subscribe(slot, publisher.connection(database), copy=True)
         # A dump leaves out that an extension's tables are published.
         begin = sql.OURS + PUBLISH + sql.EMPTY + follow
-        await psql(subscriber.machine, subscriber.port, begin, database=database, timeout=SCHEMA_S)
+        await psql_long(subscriber.machine, subscriber.port, begin, database=database, what="the subscription")
     return made.known
 
 
@@ -473,17 +486,20 @@ async def wait_copied(
         DeadlineExceeded: nothing has moved for ``STILL_S``, and nobody was waited for.
     """
     last, since = (0, 0), time.monotonic()
+    least_behind, gauge = math.inf, Gauge(publisher, subscriber, databases)
     while True:
         now = await tables(subscriber, databases)
         if now.whole:
             break
         left, total = now.left, now.tables
         copied = int((await psql(subscriber.machine, subscriber.port, COPIED)).stdout)
-        note(f"{total - left} of {total} tables" + (f", {copied >> 20} MiB of the next" if copied else ""))
+        note(await gauge.measure() or f"{total - left} of {total} tables")
         if (left, copied) != last:
-            last, since = (left, copied), time.monotonic()
+            last, since, least_behind = (left, copied), time.monotonic(), math.inf
         elif why := await broken():
             raise DeploymentError(why, where=subscriber.name)
+        elif (behind := int((await psql(publisher.machine, publisher.port, UNAPPLIED)).stdout)) < least_behind:
+            since, least_behind = time.monotonic(), behind
         elif others := await blockers(publisher):
             since = time.monotonic()
             note(f"{total - left} of {total} tables, waits for {others}")
@@ -496,7 +512,9 @@ async def wait_copied(
         await asyncio.sleep(LOOK_S)
     for database in databases:
         await complete_keys(subscriber, database, note)
-        await psql(subscriber.machine, subscriber.port, sql.OURS + sql.ANALYZE, database=database, timeout=ANALYZE_S)
+        await psql_long(
+            subscriber.machine, subscriber.port, sql.OURS + sql.ANALYZE, database=database, what="ANALYZE"
+        )
         await fill_views(publisher, subscriber, database, note)
 
 
@@ -505,6 +523,10 @@ async def fill_views(publisher: Side, subscriber: Side, database: str, note: Not
     views = (await psql(publisher.machine, publisher.port, sql.OURS + sql.FILLED, database=database)).stdout
     if views:
         note(f"{database}: refreshes materialized views")
-        await psql(
-            subscriber.machine, subscriber.port, sql.OURS + views + sql.FILL, database=database, timeout=ANALYZE_S
+        await psql_long(
+            subscriber.machine,
+            subscriber.port,
+            sql.OURS + views + sql.FILL,
+            database=database,
+            what="the refresh of the materialized views",
         )

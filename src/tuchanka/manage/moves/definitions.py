@@ -9,9 +9,9 @@ from typing import Any, TypeAlias
 from tuchanka.manage.moves.global_objects import Globals, create_database
 from tuchanka.manage.moves.side import Side
 from tuchanka.manage.moves.statements import OURS
-from tuchanka.postgres.psql import command, dbname, psql
+from tuchanka.postgres.long_work import psql_long, run_long
+from tuchanka.postgres.psql import command, dbname
 
-DUMP_S = 600.0
 # The dump is in the database's own encoding, and has bytes that are none where that is SQL_ASCII.
 AS_BYTES = ["bash", "-o", "pipefail", "-c", '"$@" | base64 --wrap=0', "dump"]
 
@@ -22,14 +22,20 @@ async def make_database(source: Side, target: Side, database: str, of_source: Gl
     Raises:
         CommandFailed: it can't be made there; psql's line says why.
     """
-    await psql(target.machine, target.port, create_database(database, of_source.databases[database]), timeout=DUMP_S)
+    await psql_long(
+        target.machine, target.port, create_database(database, of_source.databases[database]), what="CREATE DATABASE"
+    )
     dumping = [f"{source.paths.programs}/pg_dump", "--schema-only", "-p", str(source.port), "--", dbname(database)]
-    dump = await source.machine.run([*AS_BYTES, *dumping], user="postgres", timeout=DUMP_S)
+    dump = await run_long(source.machine, [*AS_BYTES, *dumping], user="postgres", port=source.port, what="pg_dump")
     text = base64.b64decode(dump.stdout)
-    children = (await psql(source.machine, source.port, OURS + CHILDREN, database=database, timeout=DUMP_S)).stdout
+    children = (
+        await psql_long(
+            source.machine, source.port, OURS + CHILDREN, database=database, what="the listing of the partitions"
+        )
+    ).stdout
     text = adapted(text, json.loads(children), older=target.paths.version < source.paths.version)
     making = ["env", "PGOPTIONS=-c session_replication_role=replica", *command(target.port, database)]
-    await target.machine.run(making, stdin=text, user="postgres", timeout=DUMP_S)
+    await run_long(target.machine, making, stdin=text, user="postgres", port=target.port, what="the schema's restore")
 
 
 # --- A dump as the target needs it. Pure

@@ -100,7 +100,6 @@ def _in(databases: Iterable[str]) -> str:
 
 # --- Whether two databases have the same rows, in the snapshots that their sessions hold
 
-COMPARE_S = 6 * 3600.0
 BUCKETS = 4096
 SHOWN = 3
 
@@ -176,7 +175,7 @@ async def compare_rows(database: str, sides: Mapping[str, Session]) -> tuple[int
 async def _both(question: str, sessions: tuple[Session, ...]) -> list[list[str]]:
     """Ask both sides, and keep no lock on a table: a client that empties it would wait for the end of all."""
     alone = f"savepoint one; {question} rollback to one;"
-    return await together(*(session.ask(alone, timeout=COMPARE_S) for session in sessions))
+    return await together(*(session.ask_long(alone, what="the comparison") for session in sessions))
 
 
 def _emptied(table: str) -> str:

@@ -15,14 +15,13 @@ from tuchanka.manage.moves.guards import OWN_DATABASES, rival
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import Side, databases_of, side_of
 from tuchanka.manage.moves.statements import NAME, OURS, TABLES_OF_USERS
-from tuchanka.postgres.psql import psql
+from tuchanka.postgres.long_work import psql_long
 from tuchanka.sizes import size
 from tuchanka.topology.remarks import counted
 from tuchanka.waiting import together
 
 # --- What a plan has to know of both servers
 
-LOOK_S = 300.0
 SAMPLE = 64 << 20
 """Of so many bytes of its largest table it is measured how fast a database can be read."""
 LEAST_SAMPLE = 8 << 20
@@ -125,13 +124,18 @@ class Facts:
 async def ask_server(side: Side, databases: tuple[str, ...]) -> Facts:
     """Ask the server of one side."""
     room = ["df", "--output=avail", "--block-size=1", side.paths.data]
-    free, server = await together(side.machine.run(room), psql(side.machine, side.port, OF_SERVER, timeout=LOOK_S))
+    free, server = await together(
+        side.machine.run(room), psql_long(side.machine, side.port, OF_SERVER, what="the look at the server")
+    )
     beside = await read_globals(side)
     said = json.loads(server.stdout)
     shelved = tuple(name for name in databases if name in said["shelved"])
     asked = [name for name in databases if name not in shelved]
     found = await together(
-        *(psql(side.machine, side.port, OF_DATABASE, database=one, timeout=LOOK_S) for one in asked)
+        *(
+            psql_long(side.machine, side.port, OF_DATABASE, database=one, what="the look at a database")
+            for one in asked
+        )
     )
     seen = {name: json.loads(answer.stdout) for name, answer in zip(asked, found, strict=True)}
     rates = {}
@@ -167,7 +171,7 @@ select format('select case when clock_timestamp() > %L then %L when exists (sele
 
 async def _orphans(side: Side, database: str) -> list[str]:
     """Return the foreign keys that have rows without parents; those that take too long are left out."""
-    told = await psql(side.machine, side.port, ORPHANS, database=database, timeout=LOOK_S)
+    told = await psql_long(side.machine, side.port, ORPHANS, database=database, what="the check of the foreign keys")
     return [line for line in told.stdout.splitlines() if line and not line.startswith("?")]
 
 
@@ -176,7 +180,7 @@ async def _rate(side: Side, database: str, table: str, size: int) -> float:
     part = min(1.0, SAMPLE / size)
     sample = f"\\copy (select * from {table} tablesample system ({100 * part:.6f})) to /dev/null\n"
     began = time.monotonic()
-    await psql(side.machine, side.port, sample, database=database, timeout=LOOK_S)
+    await psql_long(side.machine, side.port, sample, database=database, what="the sample copy")
     return size * part / (time.monotonic() - began)
 
 

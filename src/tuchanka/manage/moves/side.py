@@ -165,7 +165,7 @@ async def patiently(side: Side, database: str, statements: str, note: Note) -> l
         CommandFailed: one failed, or the server has gone.
     """
     async with session(side.machine, side.port, database) as waiting:
-        work = asyncio.ensure_future(waiting.ask(NOTICED + statements, timeout=PATIENCE_S))
+        work = asyncio.ensure_future(waiting.ask_long(NOTICED + statements, what="a statement", still_s=PATIENCE_S))
         try:
             while not (await asyncio.wait({work}, timeout=ASK_S))[0]:
                 if found := await blockers(side, waiting.pid):

@@ -56,9 +56,9 @@ async def back_up(
     deployment: Deployment, instance: Instance, primary: str, kind: pgbackrest.Kind, progress: Progress
 ) -> Backup:
     """Make a backup now, on the node with the primary."""
-    with progress.step("backup", primary):
+    with progress.step("backup", primary) as note:
         return await make_backup(
-            deployment.machine(primary), primary, instance.name, kind, instance.postgresql, instance.port
+            deployment.machine(primary), primary, instance.name, kind, instance.postgresql, instance.port, note
         )
 
 

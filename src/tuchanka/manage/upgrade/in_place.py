@@ -79,7 +79,7 @@ async def hand(
         await endpoint.prepare(deployment, old, new)
         async with sessions_with(old, move.databases) as there, sessions_with(new, move.databases) as here:
             # A server that is stopped in the gap writes there what it hasn't written yet.
-            await together(there.admin.ask("checkpoint;"), here.admin.ask("checkpoint;"))
+            await together(*(side.admin.ask_long("checkpoint;", what="the checkpoint") for side in (there, here)))
             began = time.monotonic()
             with progress.step("hand over", f"→ {new.name}"):
                 done = await take(there, here, move, budget_s)

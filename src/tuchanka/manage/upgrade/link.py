@@ -27,16 +27,19 @@ from tuchanka.manage.upgrade.new_version import (
 )
 from tuchanka.postgres import pg_ctl, pg_upgrade, storage
 from tuchanka.postgres.base_backup import base_backup
+from tuchanka.postgres.copy_space import ask_position, estimate_wal
+from tuchanka.postgres.long_work import run_long
+from tuchanka.postgres.work_unit import find_work, wait_for_work
+from tuchanka.sizes import size
 from tuchanka.stacks.common.instance import initdb, refuse_data
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together
 
-ANALYZE_S = 4 * 3600.0
-STOP_S = 300.0
-# Prints what would be free on the disk with another copy of the data directory on it.
+# Arguments: the data directory, and where a broken copy may be. Prints the available bytes, then those of the data.
 ROOM = """\
 free=$(df --block-size=1 --output=avail "$0" | tail -n 1)
-echo $((free - $(du --summarize --block-size=1 "$0" | cut -f 1)))
+echo $((free + $(du --summarize --total --block-size=1 "$1" 2> /dev/null | tail -n 1 | cut -f 1)))
+du --summarize --block-size=1 "$0" | cut -f 1
 """
 
 
@@ -85,11 +88,20 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
     if missing or primary is None:
         raise DeploymentError(f"is not healthy: {missing[0]}", where=cluster.name, hint="see 'tuchanka status'")
     for node in instance.nodes:
-        left = (await deployment.machine(node).run(["sh", "-c", ROOM, instance.paths.data], timeout=STOP_S)).stdout
-        if node != primary and int(left) < 0:
-            what = f"{-int(left) >> 20} MiB more are needed to copy the new version beside the old one"
-            raise DeploymentError(what, where=node, hint="make room")
+        if node != primary:
+            await _check_space(deployment.machine(node), deployment.machine(primary), instance, to)
     return Upgrade(instance.name, primary, instance.postgresql, to)
+
+
+async def _check_space(standby: Node, primary: Node, instance: Instance, to: int) -> None:
+    """Refuse a standby whose disk can't hold the new version's copy, and the WAL that arrives during that copy."""
+    argv = ["sh", "-c", ROOM, instance.paths.data, replace(instance, postgresql=to).paths.copying]
+    free, data = map(int, (await run_long(standby, argv, what="the look at the disk")).stdout.split())
+    wal = 0 if instance.paths.wal else await estimate_wal(data, lambda: ask_position(primary, instance.port))
+    if free < data + wal:
+        what = f"the new version's copy needs {size(data + wal - free)} more disk space"
+        what += f", including about {size(wal)} of WAL that arrives meanwhile" if wal else ""
+        raise DeploymentError(what, where=standby.name, hint="free disk space")
 
 
 def both(instance: Instance, upgrade: Upgrade) -> tuple[Instance, Instance]:
@@ -138,6 +150,9 @@ async def carry_out(
     _remember(deployment, upgrade)
     with progress.step("maintenance", cluster.name) as note:
         await set_maintenance(deployment, cluster, "on", note)
+    if await find_work(machine, new.paths):
+        with progress.step("pg_upgrade", upgrade.node) as note:
+            await wait_for_work(machine, new.paths, note)
     if not await pg_upgrade.linked(machine, new.paths):
         await _link(deployment, cluster, old, new, upgrade, progress)
     with progress.step("start", upgrade.node):
@@ -157,11 +172,11 @@ async def _link(
     with progress.step("stop", old.name):
         await _stop(machine, old)
         await together(*(_stop(deployment.machine(name), old) for name in old.nodes if name != upgrade.node))
-    with progress.step("pg_upgrade", upgrade.node):
+    with progress.step("pg_upgrade", upgrade.node) as note:
         try:
             if upgrade.begun:
                 await _make_empty(deployment, machine, old, new)
-            await pg_upgrade.link(machine, old.paths, new.paths)
+            await pg_upgrade.link(machine, old.paths, new.paths, note)
         except (DeploymentError, DeadlineExceeded):
             if await pg_upgrade.linked(machine, new.paths):
                 raise
@@ -200,7 +215,7 @@ async def take_back(deployment: Deployment, instance: Instance, upgrade: Upgrade
 
 async def _stop(machine: Node, instance: Instance) -> None:
     if await pg_ctl.port(machine, instance.paths):
-        await pg_ctl.stop(machine, instance.paths, timeout=STOP_S)
+        await pg_ctl.stop(machine, instance.paths)
 
 
 async def _start(machine: Node, instance: Instance) -> None:
@@ -212,10 +227,13 @@ async def _start(machine: Node, instance: Instance) -> None:
 
 async def _copy(deployment: Deployment, machine: Node, new: Instance, source: str, progress: Progress) -> None:
     """Make a standby of the new version; the old version's data stays, as long as nothing else has all of it."""
-    with progress.step("base backup", machine.name):
+    with progress.step("base backup", machine.name) as note:
+        await wait_for_work(machine, new.paths, note)
         if (await machine.run(["test", "-e", new.paths.data], check=False)).status != 0:
             await own_folders(machine, new)
-            await base_backup(machine, new.paths, str(deployment.topology.machine(source).address), new.port)
+            await base_backup(
+                machine, new.paths, str(deployment.topology.machine(source).address), new.port, note=note
+            )
         await _start(machine, new)
 
 
@@ -225,7 +243,7 @@ async def _analyze(machine: Node, new: Instance, progress: Progress) -> None:
         await pg_upgrade.update_extensions(machine, new.paths, new.port)
     with progress.step("statistics", machine.name):
         for command in pg_upgrade.analyze(new.paths, new.port):
-            await machine.run(command, user="postgres", timeout=ANALYZE_S)
+            await run_long(machine, command, user="postgres", port=new.port, what="ANALYZE")
 
 
 async def clean(deployment: Deployment, instance: Instance, upgrade: Upgrade, progress: Progress) -> None:

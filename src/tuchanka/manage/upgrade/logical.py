@@ -31,9 +31,10 @@ from tuchanka.manage.moves.side import Side, databases_of, in_other_version, let
 from tuchanka.manage.upgrade import new_version as servers
 from tuchanka.manage.upgrade.new_version import adopt, put_files, with_instance
 from tuchanka.postgres import pg_ctl, pg_upgrade, storage
-from tuchanka.postgres.base_backup import base_backup
+from tuchanka.postgres.base_backup import base_backup, is_fresh_copy
+from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.psql import psql
-from tuchanka.postgres.recover import RECOVER_S
+from tuchanka.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together
 
@@ -151,11 +152,15 @@ async def finish(deployment: Deployment, move: Move, note: Note = lambda _: None
     both = versions(deployment, move)
     await must_serve(await side_of(deployment, move.serving), move)
     await servers.remove_servers(deployment, in_other_version(both.serving, both.following.postgresql))
+    half = both.serving.paths.beside(".copy")  # of an interrupted copy of the data files
+    await together(*(_remove_copy(deployment.machine(name), half) for name in both.serving.nodes))
     await engine.strip(deployment, move, note)
     record.forget(deployment.path, move)
 
 
 SINCE = 17
+FOLLOWS = "tuchanka.follows"
+"""In the new version's data directory from when its primary follows the old version until it has its standbys."""
 TABLESPACES = "select spcname from pg_tablespace where pg_tablespace_location(oid) <> '' limit 1"
 # The publisher's own user, by its socket; what a move holds there holds not us.
 PUBLISHER = f"host={PG_SOCKETS} port={{port}} user=postgres options='-c session_replication_role=replica'"
@@ -194,29 +199,46 @@ async def check_data_files(deployment: Deployment, instance: Instance, to: int) 
 async def copy_data_files(deployment: Deployment, move: Move, progress: Progress) -> Move:
     """Replace the servers that follow by copies of the data files that do, too; return the move as it is kept.
 
+    After an interruption the next call uses the base backup, or the new version's primary, if that is complete.
+
     Raises:
         DeploymentError: pg_upgrade refuses.
-        CommandFailed, DeadlineExceeded: another step failed; the next call begins anew.
+        CommandFailed, DeadlineExceeded: another step failed.
     """
     old, new = await engine.sides(deployment, move)
+    home, follows = old.machine.name, f"{new.paths.data}/{FOLLOWS}"
+    if (await old.machine.run(["test", "-e", follows], check=False)).status != 0:
+        await _convert_copy(deployment, move, old, new, progress)
+        await old.machine.run(["touch", follows], user="postgres")
+    with progress.step("standbys", new.name) as note:
+        await servers.make_standbys(deployment, new.instance, home, note)
+    await together(*(storage.remove(deployment.machine(name), follows) for name in new.instance.nodes))
+    return await engine.begun(deployment, move)
+
+
+async def _convert_copy(deployment: Deployment, move: Move, old: Side, new: Side, progress: Progress) -> None:
+    """Make the new version's primary of a base backup, and have it follow the old version."""
     machine, home = old.machine, old.machine.name
     half = old.paths.beside(".copy")
     with progress.step("base backup", home) as note:
-        await _remove_copy(machine, half)
+        await wait_for_work(machine, half, note)
+        is_copied = await is_fresh_copy(machine, half, machine, old.paths)
+        if not is_copied:
+            await _remove_copy(machine, half)
         for database in move.databases:
             await let_follow(old, database, note, generated=new.paths.version >= GENERATED_SINCE)
             await psql(machine, old.port, sql.OURS + sql.forget_copies(), database=database)
         await forget_slots(old, move.databases)
-        await base_backup(machine, half, PG_SOCKETS, old.port, user="postgres")
+        if not is_copied:
+            await base_backup(machine, half, PG_SOCKETS, old.port, user="postgres", note=note)
         await _configure_copy(machine, old, half)
     with progress.step("pg_createsubscriber", home):
-        await machine.run(
-            createsubscriber_command(old, half, new.name, move.databases), user="postgres", timeout=RECOVER_S
-        )
-    with progress.step("pg_upgrade", home):
+        command = createsubscriber_command(old, half, new.name, move.databases)
+        await run_long(machine, command, user="postgres", what="pg_createsubscriber")
+    with progress.step("pg_upgrade", home) as note:
         await pg_upgrade.make_work_folder(machine, new.paths)
         await servers.make_empty(deployment, new.instance, home)
-        await pg_upgrade.link(machine, half, new.paths)
+        await pg_upgrade.link(machine, half, new.paths, note)
         await servers.start_servers(deployment, new.instance, home, (home,))
         await _remove_copy(machine, half)
         await storage.remove(machine, pg_upgrade.work_folder(new.paths))
@@ -226,8 +248,6 @@ async def copy_data_files(deployment: Deployment, move: Move, progress: Progress
             await silence(new, database)
             await psql(machine, new.port, sql.OURS + sql.adopt(old.connection(database)), database=database)
             await psql(machine, old.port, sql.OURS + sql.forget_copies(), database=database)
-        await servers.make_standbys(deployment, new.instance, home)
-    return await engine.begun(deployment, move)
 
 
 def createsubscriber_command(old: Side, half: InstancePaths, follower: str, databases: Iterable[str]) -> list[str]:
@@ -261,5 +281,6 @@ async def _configure_copy(machine: Node, old: Side, half: InstancePaths) -> None
 
 
 async def _remove_copy(machine: Node, half: InstancePaths) -> None:
-    await storage.remove(machine, half.data)
+    await stop_work(machine, half)
+    await storage.remove(machine, half.data, half.copying)
     await storage.remove_config(machine, half)

@@ -14,9 +14,11 @@ from tuchanka.manage.moves.side import PASSWORD_FILE
 from tuchanka.manage.upgrade.by_hand import take_system_settings, with_changes
 from tuchanka.manage.upgrade.maintenance import reconfigurer_of, set_maintenance
 from tuchanka.postgres import pg_ctl, storage
-from tuchanka.postgres.base_backup import base_backup
+from tuchanka.postgres.base_backup import base_backup, is_fresh_copy
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.replicator import tls_options
+from tuchanka.postgres.work_state import ignore_note
+from tuchanka.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.services.archive.service import SERVER
 from tuchanka.services.extensions import created
 from tuchanka.stacks.common.instance import initdb, replicator_sql
@@ -117,7 +119,6 @@ def with_instance(topology: Topology, upgraded: Instance) -> Topology:
 
 # The archive is the other version's, and so are the standbys that a commit waits for.
 ALONE = "-c archive_mode=off -c synchronous_standby_names="
-STOP_S = 60.0
 
 
 async def make_servers(deployment: Deployment, new: Instance, primary: str) -> None:
@@ -142,14 +143,19 @@ async def make_empty(deployment: Deployment, new: Instance, primary: str) -> Non
     await take_system_settings(deployment.machine(primary), old.paths, new.paths)
 
 
-async def make_standbys(deployment: Deployment, new: Instance, primary: str) -> None:
-    """Copy the running server on ``primary`` to the instance's other nodes, and start its standbys there."""
+async def make_standbys(deployment: Deployment, new: Instance, primary: str, note: Note = ignore_note) -> None:
+    """Copy the running server on ``primary`` to the other nodes that have no copy, and start its standbys there."""
     address = str(deployment.topology.machine(primary).address)
 
     async def standby(name: str) -> None:
         node = deployment.machine(name)
-        await own_folders(node, new)
-        await base_backup(node, new.paths, address, new.port)
+        await wait_for_work(node, new.paths, note)
+        if await pg_ctl.port(node, new.paths) is not None:
+            return
+        if not await is_fresh_copy(node, new.paths, deployment.machine(primary), new.paths):
+            await storage.remove(node, *new.paths.storage)
+            await own_folders(node, new)
+            await base_backup(node, new.paths, address, new.port, note=note)
         await start_servers(deployment, new, primary, (name,))
 
     await together(*(standby(name) for name in new.nodes if name != primary))
@@ -170,12 +176,13 @@ async def start_servers(deployment: Deployment, new: Instance, primary: str, nam
 
 async def stop_server(machine: Node, instance: Instance) -> None:
     """Stop the version's server on a node, if one runs."""
-    await pg_ctl.stop(machine, instance.paths, timeout=STOP_S, check=False)
+    await pg_ctl.stop(machine, instance.paths, check=False)
 
 
 async def _clear(machine: Node, new: Instance) -> None:
+    await stop_work(machine, new.paths)
     await stop_server(machine, new)
-    await storage.remove(machine, *new.paths.storage)
+    await storage.remove(machine, *new.paths.storage, new.paths.copying)
 
 
 async def remove_servers(deployment: Deployment, new: Instance) -> None:

@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Mapping
 from typing import Any, TypeAlias
 
+from tuchanka.postgres import work_state
 from tuchanka.postgres.controldata import lsn, parse_history
 from tuchanka.postgres.discarded_wal import HISTORY
 from tuchanka.postgres.identity import STOP_IT, describe_other_server, other_server_command
@@ -71,8 +72,8 @@ def replays(instance: Instance) -> str:
 
 
 def sections(cluster: Cluster, node: str) -> dict[str, str]:
-    """Return section → the shell command that asks a copy of the node."""
-    found = {}
+    """Return section → the shell command that asks a copy of the node, or shows the long work there."""
+    found = {} if cluster.found else {"work": work_state.SHOW}
     for instance in cluster.instances:
         if node in instance.nodes:
             psql = shlex.join(

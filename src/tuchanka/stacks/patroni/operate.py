@@ -303,7 +303,7 @@ async def stop_copies(node: Node, chosen: Sequence[Instance]) -> None:
 async def _end_server(node: Node, instance: Instance) -> None:
     """Stop a server that outlived its Patroni, which was killed."""
     if await pg_ctl.port(node, instance.paths) is not None:
-        await pg_ctl.stop(node, instance.paths, timeout=STOP_S)
+        await pg_ctl.stop(node, instance.paths)
 
 
 async def _disable(node: Node, names: Iterable[str]) -> None:

@@ -5,8 +5,9 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import TracebackType
-from typing import Self
+from typing import Annotated, Self
 
+import typer
 from rich.console import Console
 from rich.progress import Progress as Bars
 from rich.progress import SpinnerColumn, TextColumn, TimeElapsedColumn
@@ -14,10 +15,30 @@ from rich.text import Text
 
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.logbook import log_step
+from tuchanka.postgres.work_state import Measurement, thin_out
+from tuchanka.postgres.work_unit import limit_rate, parse_rate
+
+
+def _limit_rate(context: typer.Context, text: str | None) -> None:
+    if text is not None:
+        context.with_resource(limit_rate(parse_rate(text)))
+
+
+MaxRate = Annotated[
+    str | None,
+    typer.Option(
+        "--max-rate",
+        metavar="RATE",
+        help="Limit each copy of data to so many bytes per second, such as 50MB.",
+        callback=_limit_rate,
+        show_default=False,
+    ),
+]
+"""An option that takes effect by itself, for the whole command."""
 
 
 class TerminalProgress:
-    """Shows steps while they run (on a terminal) and how long each took."""
+    """Shows steps while they run, and how long each took. In a pipe, long work prints a line now and then."""
 
     def __init__(self) -> None:
         self.console = Console(stderr=True, highlight=False)
@@ -49,9 +70,16 @@ class TerminalProgress:
         task = self.bars.add_task(stage, stage=stage, node=node, note="", total=None)
         notes = [""]
 
+        def print_line(text: str) -> None:
+            self.console.print(Text(f"… {stage:<10} {node:<14} {text}"), soft_wrap=True)
+
+        print_now_and_then = thin_out(print_line)
+
         def note(text: str) -> None:
             notes[0] = text
             self.bars.update(task, note=text[:80])
+            if isinstance(text, Measurement) and not self.console.is_terminal:
+                print_now_and_then(text)
 
         mark, style = "✗", "red"
         try:

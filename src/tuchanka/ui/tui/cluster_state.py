@@ -32,6 +32,7 @@ def state_view(state: ClusterState, problems: Sequence[str]) -> RenderableType:
         heading,
         *(Text(f"  - {problem}", "red") for problem in problems),
         *(Text(f"  - {waits}", "yellow") for waits in restarts(state)),
+        *(Text(f"  - {node.name}: {work}", "yellow") for node in state.nodes for work in node.work),
         Text(f"  {votes}; {state.COORDINATOR} {state.coordinator or 'none'}", "dim"),
         _nodes(state),
         _instances(state),

@@ -12,6 +12,7 @@ from tuchanka.cluster.state import (
 )
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.postgres.tls import listen_addresses
+from tuchanka.postgres.work_state import WorkState, read_running
 from tuchanka.sections import read_sections
 from tuchanka.stacks.common.copies import Answer, copies, read_answers
 from tuchanka.stacks.common.readiness import pending
@@ -48,6 +49,7 @@ class NodeReport:
     constraints: tuple[Constraint, ...] = ()
     written: int = 0
     why_silent: str = ""
+    work: tuple[WorkState, ...] = ()
 
 
 def read_report(
@@ -68,6 +70,7 @@ def read_report(
         qdevice=sections.get("qdevice", ""),
         fencing=sections.get("fencing", ""),
         sql=read_answers(sections),
+        work=read_running(sections.get("work", "")),
         inspected=read_inspected(sections),
         constraints=read_constraints(sections.get("constraints", "")),
         written=int(said) if (said := sections.get("written", "")).isdecimal() else 0,
@@ -146,6 +149,7 @@ def _node(cluster: Cluster, name: str, look: NodeReport, view: CrmView) -> Pacem
         power=look.power,
         silent=look.silent,
         why_silent=look.why_silent,
+        work=look.work,
         stack_running=look.stack_running,
         online=bool(seen and seen.online),
         standby=bool(seen and seen.standby),

@@ -1,7 +1,7 @@
 """Starts and stops clusters, puts nodes in standby, and clusters in maintenance, and waits until that holds."""
 
 import contextlib
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
 from typing import Literal
 
@@ -12,6 +12,8 @@ from tuchanka.cluster.health import problems
 from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, TuchankaError
 from tuchanka.instance_paths import START_AGREED
 from tuchanka.machines.base import Node, Power, make_ready
+from tuchanka.postgres.long_work import wait_for_servers
+from tuchanka.stacks.common.transitions import Transitions
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.switchover import catch_up_without, standby_refusal
@@ -40,7 +42,13 @@ async def start_node(cluster: Cluster, node: Node) -> None:
 async def end_wait(cluster: Cluster, node: Node) -> None:
     """End a node's own wait for the others after its boot, and the servers that run for that."""
     if cluster.start_on_boot:
-        await node.run(["systemctl", "stop", ON_BOOT, SHOWN], timeout=STOP_S, check=False)
+        await _stop_units(cluster, node, ON_BOOT, SHOWN, check=False)
+
+
+async def _stop_units(cluster: Cluster, node: Node, *units: str, check: bool = True) -> None:
+    """Stop units, for as long as the shutdown of the node's servers makes progress."""
+    data = [instance.paths.data for instance in cluster.instances]
+    await wait_for_servers(node, ["systemctl", "stop", *units], data, what=f"the stop of {units[0]}", check=check)
 
 
 async def stop_nodes(cluster: Cluster, nodes: Iterable[Node]) -> None:
@@ -53,7 +61,7 @@ async def stop_nodes(cluster: Cluster, nodes: Iterable[Node]) -> None:
     if cluster.start_on_boot:  # what a command has stopped stays so
         await together(*(node.run(["systemctl", "disable", "--quiet", "--now", ON_BOOT]) for node in stopped))
     for service in reversed(services(cluster)):
-        await together(*(_stop_service(node, service) for node in stopped))
+        await together(*(_stop_service(cluster, node, service) for node in stopped))
 
 
 async def stop_node(cluster: Cluster, node: Node) -> None:
@@ -61,14 +69,14 @@ async def stop_node(cluster: Cluster, node: Node) -> None:
     await stop_nodes(cluster, (node,))
 
 
-async def _stop_service(node: Node, service: str) -> None:
+async def _stop_service(cluster: Cluster, node: Node, service: str) -> None:
     """Stop one service of the stack.
 
     A node whose pacemakerd was replaced is reset by its watchdog while it stops (docs/reference/failover.md), when
     its resources are stopped already. That is as good a stop.
     """
     try:
-        await node.run(["systemctl", "stop", service], timeout=STOP_S)
+        await _stop_units(cluster, node, service)
     except MachineError:
         await node.wait_ready()
         if (await node.run(["systemctl", "is-active", service], check=False)).stdout.strip() != "inactive":
@@ -129,12 +137,13 @@ async def wait_healthy(
     """
     last: tuple[str, ...] = ("not looked at yet",)
     reached: Hashable = None
-    backlog: Mapping[str, int] = {}
+    transitions = Transitions(deployment, cluster)
 
     async def healthy() -> PacemakerState | None:
-        nonlocal last, reached, backlog
+        nonlocal last, reached
         state = await observe(deployment, cluster)
-        last, reached, backlog = problems(state, cluster), state.reached, state.backlog
+        last, reached = problems(state, cluster), state.reached
+        await transitions.measure(state)
         with contextlib.suppress(IndexError):
             note(last[0])
         return None if last and not unless(state) else state
@@ -145,7 +154,7 @@ async def wait_healthy(
         interval_s=0.3,
         what=f"a healthy {cluster.name}",
         why_not=lambda: ", ".join(last),
-        remaining=lambda: backlog,
+        remaining=transitions.remaining,
         reached=lambda: reached,
         hint="'tuchanka status' shows the whole",
     )
@@ -256,10 +265,12 @@ async def _until(
 ) -> PacemakerState:
     last = "not looked at yet"
     reached: Hashable = None
+    transitions = Transitions(deployment, cluster)
 
     async def holds() -> PacemakerState | None:
         nonlocal last, reached
         state = await observe(deployment, cluster)
+        await transitions.measure(state)
         last, reached = missing(state), state.reached
         note(last)
         return None if last else state
@@ -270,6 +281,7 @@ async def _until(
         interval_s=0.3,
         what=what,
         why_not=lambda: last,
+        remaining=transitions.remaining,
         reached=lambda: reached,
         hint="'tuchanka status' shows the whole",
     )

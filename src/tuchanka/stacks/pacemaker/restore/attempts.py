@@ -4,7 +4,7 @@
 """
 
 import re
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import get_args
 
@@ -15,10 +15,12 @@ from tuchanka.postgres import pg_ctl, replicator, trial_start
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.data_files import handle
 from tuchanka.postgres.discarded_wal import save_wal
-from tuchanka.postgres.identity import forget_identifier
+from tuchanka.postgres.identity import forget_identifier_command
 from tuchanka.postgres.long_work import run_long
-from tuchanka.postgres.recover import RECOVER_S, recover
+from tuchanka.postgres.recover import recover
 from tuchanka.postgres.trial_start import NOT_THE_DATA
+from tuchanka.postgres.work_state import Note, ignore_note
+from tuchanka.postgres.work_unit import Command, find_work, wait_for_work
 from tuchanka.stacks.pacemaker.restore.plan import Method, RestoreStep
 
 # Of what the server itself can't read a base backup can't be made. Its user is asked, as the server would be; what is
@@ -117,7 +119,18 @@ def wants_trial(action: str, instance: str, given_up: Collection[str]) -> bool:
     return action in {"rewind", "delta", "base-backup"} or (action == "restart" and instance in given_up)
 
 
-async def change_data(machine: Runner, paths: InstancePaths, step: RestoreStep) -> None:
+async def plan_attaching(machine: Runner, instances: Iterable[InstancePaths]) -> tuple[RestoreStep, ...]:
+    """Return a step for each unit that works on the data now. Until it has ended, nothing else can be planned."""
+    return tuple(
+        [
+            RestoreStep("attach", paths.instance, f"{paths.instance}: attach to the running {state}, then plan again")
+            for paths in instances
+            if (state := await find_work(machine, paths))
+        ]
+    )
+
+
+async def change_data(machine: Runner, paths: InstancePaths, step: RestoreStep, note: Note = ignore_note) -> None:
     """Do what needs nothing but the copy itself.
 
     Raises:
@@ -126,8 +139,10 @@ async def change_data(machine: Runner, paths: InstancePaths, step: RestoreStep) 
     match action := step.action:
         case "save-wal" if step.wal:
             await save_wal(machine, paths, step.wal)
+        case "attach":
+            await wait_for_work(machine, paths, note)
         case "stop-server":
-            await pg_ctl.stop(machine, paths, timeout=RECOVER_S)
+            await pg_ctl.stop(machine, paths)
         case "restart":
             # Half copies of killed restores go; and a server that is started by hand is a standby, never a primary.
             await handle(machine, paths, "drop-copies")
@@ -135,18 +150,19 @@ async def change_data(machine: Runner, paths: InstancePaths, step: RestoreStep) 
         case "recover":
             await recover(machine, paths)
         case "keep-copy" | "drop-old":
-            await handle(machine, paths, action)
+            await handle(machine, paths, action, note=note)
         case "delete-data":
             await handle(machine, paths, "delete")
         case _:
             raise AssertionError(f"{action} changes no data by itself")
 
 
-async def copy_data(machine: Runner, paths: InstancePaths, *, primary: str, port: int) -> None:
+async def copy_data(
+    machine: Runner, paths: InstancePaths, *, primary: str, port: int, note: Note = ignore_note
+) -> None:
     """Do a base backup from the primary at this address; what an unfinished pg_rewind left goes with the old data."""
-    await base_backup(machine, paths, primary, port)
-    await forget_identifier(machine, paths.instance)
-    await machine.run(["rm", "-f", paths.rewinder], user="postgres")
+    forget = Command(forget_identifier_command(paths.instance), user=None), Command(["rm", "-f", paths.rewinder])
+    await base_backup(machine, paths, primary, port, note=note, afterwards=forget)
 
 
 Tried = Mapping[str, frozenset[Method]]
@@ -173,6 +189,10 @@ async def carry_out_steps(
         DeploymentError: a standby doesn't stream although its data was copied, or a copy wouldn't help.
     """
     tried: dict[str, frozenset[Method]] = {}
+    while any(step.action == "attach" for step in steps):
+        for step in steps:
+            await do(step)
+        steps = await plan_again(tried)
     while failed := await _attempt(steps, do, streams):
         for name, method in failed.items():
             said = await last_words(name)

@@ -3,31 +3,32 @@
 Asked by commands on the copy's machine, from outside or by the machine itself.
 """
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Runner
 from tuchanka.postgres import replicator, storage
 from tuchanka.postgres.controldata import ControlData, lsn, parse_controldata, parse_history, position_text
+from tuchanka.postgres.copy_space import estimate_wal
 from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.pg_ctl import runs
 from tuchanka.postgres.wal import NO_LOG, Log, Segment, end_of_run, newest_run, parse_waldump, segment_name, segments
 from tuchanka.postgres.written import NO_TAIL, STOPPED_BYTES, Tail, written_after
 from tuchanka.sections import read_sections
-from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room
+from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room, Seen, choose
 
-LOOK_S = 60.0
 # Where a folder isn't there yet, its disk is that of the nearest one above that is.
 NEAREST = 'nearest() { there=$1; while [ ! -e "$there" ]; do there=${there%/*}; there=${there:-/}; done; }'
 DISKS = (
     NEAREST
     + r"""
-version=$1; shift
+version=$1 name=$2; shift 2
 for place in "$@"; do
     nearest "$place"
     used=$(du -sbc "$place"/PG_"$version"_* 2>/dev/null | tail -n 1 | cut -f1)
-    echo "$(stat -c %d "$there") $(df -B1 --output=avail "$there" | tail -n 1) ${used:-0}"
+    left=$(du -sbc "$place/$name.copying" "$place.copying" 2>/dev/null | tail -n 1 | cut -f1)
+    echo "$(stat -L -c %d "$there") $(df -B1 --output=avail "$there" | tail -n 1) ${used:-0} ${left:-0}"
 done
 """
 )
@@ -40,6 +41,7 @@ def script(paths: InstancePaths) -> str:
         "wal": f"ls {paths.data}/pg_wal",
         "server": f"{runs(paths.data)} && echo runs",
         "data": f"du -sb {paths.data} | cut -f1",
+        "leftovers": f"du -sbc {paths.copying} {paths.old}.half 2>/dev/null | tail -n 1 | cut -f1",
         "history": f"newest=$(ls {paths.data}/pg_wal/*.history | tail -n 1); echo $newest; cat $newest </dev/null",
         "free": f"{NEAREST}; nearest {paths.data}; df -B1 --output=avail $there | tail -n 1",
         "written": f"TZ=UTC ls -l --time-style='+%F %T UTC' -t {paths.data}/pg_wal/ | grep -m 1 ^-",
@@ -64,10 +66,11 @@ def read_copy(text: str, *, where: str) -> CopySeen:
     found = segments(sections.get("wal", "").split(), data.segment_bytes) if data else ()
     if data:
         data = replace(data, timeline=max((data.timeline, *(segment.timeline for segment in found))))
+    free = sum(int(sections.get(name) or 0) for name in ("free", "leftovers"))
     return CopySeen(
         data=data,
         segments=found,
-        room=Room(data=int(sections.get("data") or 0), free=int(sections.get("free") or 0)),
+        room=Room(data=int(sections.get("data") or 0), free=free),
         kept=bool(sections.get("kept")),
         half_rewound=bool(sections.get("rewinding")),
         stray=bool(sections.get("stray")),
@@ -91,7 +94,7 @@ async def look_at_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
         DeploymentError: its disk is not mounted; the copy would pass for lost, and an older one could be promoted.
     """
     await storage.run_as_root(machine, "mount", paths.storage)
-    done = await machine.run(["sh"], stdin=script(paths).encode(), timeout=LOOK_S, check=False)
+    done = await run_long(machine, ["sh"], stdin=script(paths).encode(), what="the look at its files", check=False)
     seen = read_copy(done.stdout, where=machine.name)
     return replace(seen, log=await read_log(machine, paths, seen))
 
@@ -180,22 +183,38 @@ def first_left(found: Iterable[Segment], data: ControlData, position: int, reach
 async def look_at_room(machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen | None) -> Room:
     """Return the room for a copy of the primary, on each disk that it needs."""
     room = _room(copy, primary)
-    if primary is None or not primary.tablespaces:
+    if primary is None or not (primary.tablespaces or paths.wal):
         return room
-    places = [paths.data.rpartition("/")[0], *primary.tablespaces]
-    done = await machine.run(["sh", "-c", DISKS, "disks", str(paths.version), *places], timeout=LOOK_S, check=False)
+    parent, _, name = paths.data.rpartition("/")
+    beside = {**primary.tablespaces, **({paths.wal: 0} if paths.wal else {})}
+    places = [parent, *beside]
+    argv = ["sh", "-c", DISKS, "disks", str(paths.version), name, *places]
+    done = await run_long(machine, argv, what="the look at its disks", check=False)
     disks = [[int(number) for number in line.split()] for line in done.stdout.splitlines()]
     if len(disks) != len(places):
         return room
     others: dict[int, Room] = {}
-    for (disk, free, used), (location, needed) in zip(disks[1:], primary.tablespaces.items(), strict=True):
+    for (disk, free, used, left), (location, needed) in zip(disks[1:], beside.items(), strict=True):
         if disk == disks[0][0]:
+            room = replace(room, free=room.free + left)
             room = replace(room, data=room.data + used, primary=room.primary + (0 if primary.bytes else used))
             continue
         one = others.get(disk, Room(free=free, estimated=not primary.bytes, location=location))
+        one = replace(one, free=one.free + left, location=location if location == paths.wal else one.location)
         others[disk] = replace(one, data=one.data + used, primary=one.primary + (needed if primary.bytes else used))
         room = replace(room, primary=room.primary - (needed if primary.bytes else 0))
     return replace(room, others=tuple(others.values()))
+
+
+async def with_expected_wal(seen: Seen, paths: InstancePaths, ask_position: Callable[[], Awaitable[str]]) -> Seen:
+    """Return what was seen with the WAL that would arrive during a base backup, if the plan needs one."""
+    if seen.streaming or seen.primary in {None, seen.node} or choose(seen).method != "base-backup":
+        return seen
+    room = seen.copy.room
+    wal = await estimate_wal(room.primary + sum(other.primary for other in room.others), ask_position)
+    others = tuple(replace(other, wal=wal) if other.location == paths.wal else other for other in room.others)
+    on_own_disk = any(other.location == paths.wal for other in others)
+    return replace(seen, copy=replace(seen.copy, room=replace(room, others=others, wal=0 if on_own_disk else wal)))
 
 
 def _room(copy: CopySeen, found: PrimarySeen | None) -> Room:

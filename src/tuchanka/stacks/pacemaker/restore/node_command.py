@@ -15,8 +15,12 @@ from pathlib import Path
 from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
 from tuchanka.machines.base import Runner
 from tuchanka.postgres import replicator, trial_start
+from tuchanka.postgres.controldata import lsn
+from tuchanka.postgres.long_work import Meter, wait_for_servers
 from tuchanka.postgres.recover import recover
 from tuchanka.postgres.this_machine import ThisMachine
+from tuchanka.postgres.work_state import thin_out
+from tuchanka.postgres.work_unit import limit_rate, parse_rate
 from tuchanka.stacks.pacemaker.restore import attempts as able
 from tuchanka.stacks.pacemaker.restore import on_boot
 from tuchanka.stacks.pacemaker.restore.attempts import (
@@ -44,7 +48,6 @@ from tuchanka.waiting import wait_until
 
 SETTINGS = "/etc/tuchanka/restore.json"
 START_S = 90.0
-STOP_S = 300.0
 STREAMS_S = 120.0
 SERVED_S, BEGUN_S = 30.0, 600.0
 # What follows all else, in this order: the cluster can be told something only when it runs here again.
@@ -73,9 +76,11 @@ async def plan(
     Raises:
         RestoreRefused, DeploymentError: see ``make_plan``.
     """
+    chosen = [settings.instance(name) for name in names]
+    if attaching := await able.plan_attaching(machine, (kept.paths for kept in chosen)):
+        return attaching
     await replicator.has_password(machine)
     here = await look_here(machine, settings)
-    chosen = [settings.instance(name) for name in names]
     seen = tuple([await look_at_instance(machine, settings, kept, here, tried or {}) for kept in chosen])
     for one, kept in zip(seen, chosen, strict=True):
         if one.primary is None and not one.streaming:
@@ -137,10 +142,10 @@ async def start_after_boot(machine: Runner, settings: NodeSettings, say: Say) ->
     Raises:
         TuchankaError: that may go better a little later, or an administrator has to decide.
     """
-    await on_boot.stop_showing(machine)
+    await on_boot.stop_showing(machine, settings)
     if await on_boot.started(machine) or (begun := await on_boot.begin_together(machine, settings, say)) == "begun":
         return
-    await on_boot.stop_showing(machine)
+    await on_boot.stop_showing(machine, settings)
     if await on_boot.started(machine):
         return
     # A failover may be under way; and who is behind has nothing that the others could wait for.
@@ -159,7 +164,7 @@ async def start_after_boot(machine: Runner, settings: NodeSettings, say: Say) ->
         return
     steps = await plan(machine, settings, names, force=False)
     for step in steps:
-        if step.action in METHODS and step.action != "restart":
+        if step.action in {*METHODS, "attach"} - {"restart"}:
             say(f"{step.text}? That is left to an administrator: 'restore' here")
             return
     await Join(machine, settings, tuple(names), say, force=False).carry_out(steps)
@@ -184,6 +189,7 @@ class Restore:
         self.settings = settings
         self.names = names
         self.say = say
+        self.note = thin_out(say)
         self.force = force
 
     async def carry_out(self, steps: tuple[RestoreStep, ...]) -> None:
@@ -205,8 +211,10 @@ class Restore:
         self.say(step.text)
         match step.action:
             case "stop-cluster":
+                data = [kept.paths.data for kept in self.settings.instances]
                 for service in reversed(self.settings.services):
-                    await self.machine.run(["systemctl", "stop", service], timeout=STOP_S)
+                    stop = ["systemctl", "stop", service]
+                    await wait_for_servers(self.machine, stop, data, what=f"the stop of {service}")
             case "start-cluster":
                 await self._start()
             case "forget-score":
@@ -227,7 +235,7 @@ class Restore:
                     )
                 await change_data(self.machine, self.settings.instance(step.instance).paths, step)
             case _:
-                await change_data(self.machine, self.settings.instance(step.instance).paths, step)
+                await change_data(self.machine, self.settings.instance(step.instance).paths, step, self.note)
 
     async def _start(self) -> None:
         await self.machine.run(["systemctl", "start", *self.settings.services], timeout=START_S)
@@ -253,7 +261,7 @@ class Restore:
                 f"{name} has no primary any more", where=self.settings.cluster, hint="see 'mon' for why"
             )
         try:
-            await copy_data(self.machine, kept.paths, primary=kept.others[primary], port=kept.port)
+            await copy_data(self.machine, kept.paths, primary=kept.others[primary], port=kept.port, note=self.note)
         except CommandFailed as error:
             if file := able.of_the_primary(error.output):
                 raise able.unreadable(primary, name, file) from error
@@ -262,8 +270,14 @@ class Restore:
     async def _streams(self, names: tuple[str, ...]) -> list[str]:
         """Wait until the copies stream or it is clear that they won't; return those that don't."""
         watch = StreamingWatch(waiting=list(names))
+        starting = Meter(self.machine, servers=[self.settings.instance(name).paths.data for name in names])
+
+        def find_backlog() -> dict[str, int]:
+            replayed = {name: -lsn(position) for name, position in watch.positions.items() if position}
+            return {**starting.remaining, **{name: left for name, left in replayed.items() if name in watch.waiting}}
 
         async def settled() -> bool:
+            await starting.measure()
             here = await look_here(self.machine, self.settings)
             if not here.stack_running:
                 await self._start()
@@ -271,7 +285,7 @@ class Restore:
             return bool(watch.hopeless) or not watch.waiting
 
         try:
-            await wait_until(settled, deadline_s=STREAMS_S, interval_s=0.5, what="streaming")
+            await wait_until(settled, deadline_s=STREAMS_S, interval_s=0.5, what="streaming", remaining=find_backlog)
         except DeadlineExceeded:
             return watch.waiting
         return watch.hopeless
@@ -289,7 +303,7 @@ class Join(Restore):
 
 def _standby(here: Here, name: str) -> Standby:
     server = here.servers.get(name, NO_SERVER)
-    return Standby(server.streams, server.in_recovery is not None, name in here.failed)
+    return Standby(server.streams, server.in_recovery is not None, name in here.failed, server.position)
 
 
 def arguments(settings: NodeSettings, words: Sequence[str] | None) -> argparse.Namespace:
@@ -305,6 +319,7 @@ def arguments(settings: NodeSettings, words: Sequence[str] | None) -> argparse.N
         action="store_true",
         help="even if the node may hold the only copy, or the room is not known; no help against a primary",
     )
+    parser.add_argument("--max-rate", metavar="RATE", help="limit a copy to so many bytes per second, such as 50MB")
     parser.add_argument("--on-boot", action="store_true", help="what the node does after a boot: start_on_boot")
     parser.add_argument(
         "instances", nargs="*", metavar="INSTANCE", help=", ".join(kept.name for kept in settings.instances)
@@ -325,7 +340,8 @@ def main(words: Sequence[str] | None = None, settings_file: str = SETTINGS) -> i
             asyncio.run(start_after_boot(machine, settings, _say))
             return 0
         names = names or [kept.name for kept in settings.instances]
-        asyncio.run(restore(machine, settings, names, _say, force=read.force, dry_run=read.dry_run))
+        with limit_rate(None if read.max_rate is None else parse_rate(read.max_rate)):
+            asyncio.run(restore(machine, settings, names, _say, force=read.force, dry_run=read.dry_run))
     except TuchankaError as error:
         sys.stderr.write(f"restore: error: {error}\n")
         return error.exit_status

@@ -29,6 +29,7 @@ from tuchanka.stacks.pacemaker.restore.copy_facts import (
     look_at_copy,
     look_at_room,
     look_at_tail,
+    with_expected_wal,
 )
 from tuchanka.stacks.pacemaker.restore.plan import NO_PRIMARY, Method, Mode, PrimarySeen, Seen
 
@@ -95,7 +96,7 @@ def read_settings(text: str) -> NodeSettings:
 
 LOOK_S = 15.0
 ASK_S = 8.0
-SQL = "select pg_is_in_recovery(), (select status from pg_stat_wal_receiver)"
+SQL = "select pg_is_in_recovery(), (select status from pg_stat_wal_receiver), pg_last_wal_replay_lsn()"
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +105,7 @@ class Server:
 
     in_recovery: bool | None = None
     streams: bool = False
+    position: str = ""
 
 
 NO_SERVER = Server()
@@ -165,8 +167,9 @@ def read_here(settings: NodeSettings, text: str) -> Here:
 
 
 def _server(text: str) -> Server:
-    in_recovery, separator, receiver = text.partition("|")
-    return Server(in_recovery == "t", receiver == "streaming") if separator else NO_SERVER
+    in_recovery, separator, rest = text.partition("|")
+    receiver, _, position = rest.partition("|")
+    return Server(in_recovery == "t", receiver == "streaming", position) if separator else NO_SERVER
 
 
 async def look_here(machine: Runner, settings: NodeSettings) -> Here:
@@ -190,7 +193,7 @@ async def look_at_instance(
     elif not streaming:
         primary = await find_primary(machine, settings, kept)
         found = await look_at_primary(machine, kept, primary) if primary else None
-    return Seen(
+    seen = Seen(
         kept.name,
         settings.node,
         replace(copy, room=await look_at_room(machine, kept.paths, copy, found)),
@@ -203,6 +206,11 @@ async def look_at_instance(
         tail=await look_at_tail(machine, kept.paths, copy, found),
         other_log=await has_other_log(machine, kept.paths, copy, found, kept.others.get(str(primary), ""), kept.port),
     )
+
+    async def ask_position() -> str:
+        return (await look_at_primary(machine, kept, str(primary))).position
+
+    return await with_expected_wal(seen, kept.paths, ask_position)
 
 
 async def find_primary(machine: Runner, settings: NodeSettings, kept: KeptInstance) -> str | None:

@@ -19,6 +19,7 @@ from tuchanka.instance_paths import START_AGREED
 from tuchanka.machines.base import Runner
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.controldata import lsn, position_text
+from tuchanka.postgres.long_work import wait_for_servers
 from tuchanka.stacks.pacemaker.restore.copy_facts import has_other_log, look_at_copy
 from tuchanka.stacks.pacemaker.restore.node_state import (
     KeptInstance,
@@ -35,7 +36,6 @@ ON_BOOT = "tuchanka-on-boot.service"
 SHOWN = "tuchanka-shown-*.service"
 """Those of the servers that run meanwhile."""
 SETTING = "tuchanka.reached"
-RECOVER_S = 3600.0
 START_S = 90.0
 LOOK_S = 0.5
 # Who still waits for a node that is off takes so long until its next look.
@@ -137,7 +137,7 @@ async def begin_together(machine: Runner, settings: NodeSettings, say: Callable[
         say(f"{kept.name}: {first} has all commits, up to {position_text(copies[first].position)}")
         behind = behind or mine[kept.name].timeline < copies[first].timeline
     await asyncio.sleep(SEEN_S)
-    await stop_showing(machine)
+    await stop_showing(machine, settings)
     if behind:  # it may have commits that the others lack, and is restored when they serve
         return "behind"
     await keep_scores(machine, {kept.name: (settings.node, *kept.others) for kept in settings.instances}, chosen)
@@ -182,12 +182,12 @@ async def _show(machine: Runner, kept: KeptInstance, reached: Reached) -> None:
         machine,
         kept.paths,
         settings=f"-c {SETTING}={reached}",
-        timeout=RECOVER_S,
         properties=ends,
         name=SHOWN.replace("*", kept.name),
     )
 
 
-async def stop_showing(machine: Runner) -> None:
+async def stop_showing(machine: Runner, settings: NodeSettings) -> None:
     """Stop the servers that run outside of the cluster; safe to repeat."""
-    await machine.run(["systemctl", "stop", SHOWN], timeout=RECOVER_S, check=False)
+    data = [kept.paths.data for kept in settings.instances]
+    await wait_for_servers(machine, ["systemctl", "stop", SHOWN], data, what="the stop of the servers", check=False)

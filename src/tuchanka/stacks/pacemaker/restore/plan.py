@@ -7,6 +7,7 @@ from typing import Literal
 from tuchanka.cluster.archive.contents import ArchiveSeen
 from tuchanka.errors import DeploymentError, RestoreRefused
 from tuchanka.postgres.controldata import ControlData, lsn, position_text
+from tuchanka.postgres.copy_space import RESERVE_BYTES
 from tuchanka.postgres.discarded_wal import DiscardedWal
 from tuchanka.postgres.wal import NO_LOG, Log, Segment, common_redo, holds, newest_run, segment_name
 from tuchanka.postgres.written import NO_TAIL, Tail
@@ -15,8 +16,6 @@ from tuchanka.sizes import size
 Method = Literal["restart", "rewind", "delta", "base-backup"]
 # Beyond this a local copy of the data, to keep it, costs about what pg_rewind saves.
 KEEP_COPY_BYTES = 1 << 30
-# What a base backup needs beside the data itself: log that is written while it runs.
-RESERVE_BYTES = 256 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +23,8 @@ class Room:
     """Bytes: of the node's data, free where it lies, and of the primary's data. Zeroes where it isn't known.
 
     ``estimated``: what the primary's data takes is taken from the node's own copy. ``others`` are the disks that have
-    only tablespaces, one of them at ``location``.
+    only tablespaces or the WAL, one of them at ``location``. ``free`` includes what a broken copy has left, which the
+    next copy deletes first. ``wal`` is expected to arrive on this disk during a copy.
     """
 
     data: int = 0
@@ -33,11 +33,12 @@ class Room:
     estimated: bool = False
     location: str = ""
     others: tuple["Room", ...] = ()
+    wal: int = 0
 
     @property
     def reserve(self) -> int:
-        """What has to stay free: only beside the data itself is anything written while it is copied."""
-        return 0 if self.location else RESERVE_BYTES
+        """What has to stay free beside the copy; nothing is written to a disk with only tablespaces meanwhile."""
+        return self.wal + (0 if self.location else RESERVE_BYTES)
 
     @property
     def all_data(self) -> int:
@@ -268,6 +269,7 @@ def _missing(seen: Seen, data: ControlData, begin: str, *, archive: bool = False
 
 
 Action = Literal[
+    "attach",
     "stop-cluster",
     "stop-server",
     "restart",
@@ -421,11 +423,12 @@ def of_copy(one: Seen, choice: MethodChoice) -> tuple[list[RestoreStep], bool]:
     tight = room.too_small_for_both if room.primary else None
     if tight and (small := room.too_small):
         there = f" in {small.location}" if small.location else ""
+        wal = f", and about {size(small.wal)} of WAL arrives meanwhile" if small.wal else ""
         raise DeploymentError(
-            f"{name}: its data{there} takes {'about ' * small.estimated}{size(small.primary)}, "
-            f"{size(small.free + small.data)} can be had",
+            f"{name}: the copy{there} needs {'about ' * small.estimated}{size(small.primary)}{wal}; "
+            f"only {size(small.free + small.data)} is available",
             where=one.node,
-            hint="make room first",
+            hint="free disk space" + (", or restore when the primary writes less" if small.wal else ""),
         )
     aside = (
         "the data of before the unfinished restore stays kept" if one.copy.kept else "the node has no data to keep"

@@ -1,13 +1,10 @@
 """Brings a failed node back as a standby: looks at its copies and their primaries, plans, and acts."""
 
-import asyncio
-import contextlib
 import json
 import time
-from collections.abc import Collection, Coroutine, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 from tuchanka.cluster.archive.contents import ArchiveSeen, look_at_archive
 from tuchanka.cluster.archive.lineage import Lineage
@@ -16,19 +13,20 @@ from tuchanka.cluster.contract.stack import primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, UnknownName
+from tuchanka.errors import DeadlineExceeded, UnknownName
 from tuchanka.machines.base import Node, Runner, make_ready
 from tuchanka.postgres import replicator, trial_start
+from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.controldata import lsn, parse_history
+from tuchanka.postgres.copy_space import ask_position
 from tuchanka.postgres.data_files import handle
-from tuchanka.postgres.discarded_wal import drop_later_timelines
 from tuchanka.postgres.identity import refuse_other_server
-from tuchanka.postgres.psql import psql
+from tuchanka.postgres.long_work import psql_long
 from tuchanka.postgres.replicator import tablespaces
 from tuchanka.postgres.rewind import rewind, tidy
 from tuchanka.postgres.wal import SEGMENT_BYTES, segments
-from tuchanka.sizes import size
 from tuchanka.stacks.common.instance import replicator_files
+from tuchanka.stacks.common.transitions import Transitions
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.control import HEALTHY_S, end_wait, start_node, stop_node, wait_healthy
@@ -47,6 +45,7 @@ from tuchanka.stacks.pacemaker.restore.copy_facts import (
     look_at_copy,
     look_at_room,
     look_at_tail,
+    with_expected_wal,
 )
 from tuchanka.stacks.pacemaker.restore.plan import (
     NO_PRIMARY,
@@ -59,7 +58,7 @@ from tuchanka.stacks.pacemaker.restore.plan import (
 )
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import UNLIMITED_S, wait_until
+from tuchanka.waiting import wait_until
 
 # The control file's timeline is the old one until the first checkpoint after a promotion; the log's own is right.
 # (Before PostgreSQL 16 the whole of a file that may be missing can't be asked for without its length.)
@@ -74,7 +73,8 @@ select json_build_object(
     from pg_ls_waldir() where name like '%.history'),
  'tablespaces', (select coalesce(json_object_agg(pg_tablespace_location(oid), pg_tablespace_size(oid)), '{}')
     from pg_tablespace where pg_tablespace_location(oid) <> ''),
- 'bytes', (select sum(pg_database_size(oid)) from pg_database) + (select sum(size) from pg_ls_waldir()),
+ 'bytes', (select sum(pg_database_size(oid)) from pg_database)
+    + least((select sum(size) from pg_ls_waldir()), pg_size_bytes(current_setting('max_wal_size'))),
  'files', (select json_agg(name) from pg_ls_waldir()))
 from (select position, pg_walfile_name(position) as file
       from (select pg_current_wal_lsn() as position) as now) as here
@@ -100,7 +100,7 @@ async def look_at_instance(
     address = str(deployment.topology.machine(other).address) if other else ""
     compared = None if streaming else primary
     asked = compared if deployment.topology.archive is not None and instance.archive else None
-    return Seen(
+    seen = Seen(
         instance.name,
         node,
         replace(found, room=await look_at_room(machine, instance.paths, found, compared)),
@@ -114,6 +114,9 @@ async def look_at_instance(
         other_log=await has_other_log(machine, instance.paths, found, compared, address, instance.port),
         archive=await _archive(machine, instance, found, asked) if asked else None,
     )
+    return await with_expected_wal(
+        seen, instance.paths, lambda: ask_position(deployment.machine(str(other)), instance.port)
+    )
 
 
 async def _archive(machine: Runner, instance: Instance, copy: CopySeen, primary: PrimarySeen) -> ArchiveSeen:
@@ -126,7 +129,7 @@ async def _archive(machine: Runner, instance: Instance, copy: CopySeen, primary:
 
 async def look_at_primary(machine: Runner, instance: Instance, copy: CopySeen) -> PrimarySeen:
     """Ask the primary as the superuser."""
-    answer = json.loads((await psql(machine, instance.port, SQL)).stdout)
+    answer = json.loads((await psql_long(machine, instance.port, SQL, what="the look at the primary")).stdout)
     segment_bytes = copy.data.segment_bytes if copy.data else 16 << 20
     return PrimarySeen(
         timeline=int(answer["timeline"], 16),
@@ -150,6 +153,8 @@ async def do_step(deployment: Deployment, cluster: Cluster, node: str, step: Res
             await start_node(cluster, machine)
         case _:
             await _do(deployment, cluster, machine, step, note)
+            if step.action != "drop-old":
+                note(step.text)
 
 
 async def _do(deployment: Deployment, cluster: Cluster, machine: Node, step: RestoreStep, note: Note) -> None:
@@ -159,21 +164,23 @@ async def _do(deployment: Deployment, cluster: Cluster, machine: Node, step: Res
         case "rewind":
             source = await primary_node(deployment, cluster, instance)
             archived = deployment.topology.archive is not None and instance.archive
-            address = _address(deployment, source)
-            await rewind(
-                machine, deployment.machine(source), paths, address=address, port=instance.port, archived=archived
-            )
-            await drop_later_timelines(machine, paths)
+            address, primary = _address(deployment, source), deployment.machine(source)
+            await rewind(machine, primary, paths, address=address, port=instance.port, archived=archived, note=note)
         case "delta":
             address = _address(deployment, await primary_node(deployment, cluster, instance))
             await handle(machine, paths, "prepare", await tablespaces(machine, address, instance.port))
-            await delta_restore(machine, paths)
+            await delta_restore(machine, paths, note)
         case "base-backup":
             source = await primary_node(deployment, cluster, instance)
-            work = copy_data(machine, paths, primary=_address(deployment, source), port=instance.port)
-            await _watched(work, machine, paths.copying, note)
-            note(step.text)
+            # The copy begins with a checkpoint, whose progress can't be seen from its own node.
+            await checkpoint(deployment.machine(source), paths, instance.port)
+            await copy_data(machine, paths, primary=_address(deployment, source), port=instance.port, note=note)
             await tidy(machine, deployment.machine(source), paths, instance.port)
+        case "restart":  # also after a rewind that has ended unattended, and left its role
+            await change_data(machine, paths, step)
+            await tidy(
+                machine, deployment.machine(await primary_node(deployment, cluster, instance)), paths, instance.port
+            )
         case "forget-score" | "clean-up":
             await _tell_pacemaker(deployment, cluster, machine.name, step)
         case "drop-old":
@@ -181,7 +188,7 @@ async def _do(deployment: Deployment, cluster: Cluster, machine: Node, step: Res
             await change_data(machine, paths, step)
             note(f"{instance.name}: the standby streams, the old data is deleted")
         case _:
-            await change_data(machine, paths, step)
+            await change_data(machine, paths, step, note)
 
 
 def _address(deployment: Deployment, node: str) -> str:
@@ -201,12 +208,12 @@ async def _tell_pacemaker(deployment: Deployment, cluster: Cluster, node: str, s
 async def _wait_streaming(
     deployment: Deployment, cluster: Cluster, machine: Node, instance: Instance, note: Note
 ) -> None:
-    backlog: Mapping[str, int] = {}
+    transitions = Transitions(deployment, cluster)
 
     async def streams() -> bool:
-        nonlocal backlog
         state = await observe(deployment, cluster)
-        copy, backlog = state.instance(instance.name).copy(machine.name), state.backlog
+        copy = state.instance(instance.name).copy(machine.name)
+        await transitions.measure(state)
         note(f"{instance.name}: {(copy and copy.state) or 'not streaming yet'}")
         return copy is not None and copy.state == "streaming"
 
@@ -215,30 +222,9 @@ async def _wait_streaming(
         deadline_s=HEALTHY_S,
         interval_s=0.3,
         what=f"{instance.name} streaming on {machine.name}",
-        remaining=lambda: backlog,
+        remaining=transitions.remaining,
         hint="the old data stays where it is; restore again later",
     )
-
-
-async def _watched(work: Coroutine[Any, Any, None], machine: Node, folder: str, note: Note) -> None:
-    """Do the work, and tell how much is in the folder meanwhile."""
-
-    async def report() -> bool:
-        done = await machine.run(["du", "-sbL", folder], check=False)
-        if done.stdout:
-            note(f"{size(int(done.stdout.split()[0]))} copied")
-        return False
-
-    reports = asyncio.create_task(
-        wait_until(report, deadline_s=UNLIMITED_S, interval_s=1, what="the end of the copy")
-    )
-    try:
-        await work
-    finally:
-        reports.cancel()
-        # Whatever keeps the reports from being made is no reason to give up the copy.
-        with contextlib.suppress(asyncio.CancelledError, MachineError, DeploymentError):
-            await reports
 
 
 FENCED_S = 90.0
@@ -263,6 +249,8 @@ async def plan(
     """
     chosen = chosen_instances(cluster, node, instance)
     await make_ready(deployment.machine(node))
+    if attaching := await able.plan_attaching(deployment.machine(node), (one.paths for one in chosen)):
+        return attaching
     await end_wait(cluster, deployment.machine(node))
     state = await observe(deployment, cluster)
     seen = tuple([await look_at_instance(deployment, one, node, state, tried or {}) for one in chosen])
@@ -406,12 +394,12 @@ async def _streams(
     happens to a node that was lost while the coordinator was fetching its configuration; the next time it is let in.
     """
     watch = StreamingWatch(waiting=list(names))
-    backlog: Mapping[str, int] = {}
+    transitions = Transitions(deployment, cluster)
 
     async def settled() -> bool:
-        nonlocal backlog
         state = await observe(deployment, cluster)
-        here, backlog = state.node(node), state.backlog
+        here = state.node(node)
+        await transitions.measure(state)
         if here.power == "on" and not here.stack_running and not here.unclean:
             note("Pacemaker has ended itself: starting it again")
             await start_node(cluster, deployment.machine(node))
@@ -420,7 +408,9 @@ async def _streams(
 
     deadline_s = HEALTHY_S + timing_of(deployment.topology, cluster).start_timeout_s
     try:
-        await wait_until(settled, deadline_s=deadline_s, interval_s=0.3, what="streaming", remaining=lambda: backlog)
+        await wait_until(
+            settled, deadline_s=deadline_s, interval_s=0.3, what="streaming", remaining=transitions.remaining
+        )
     except DeadlineExceeded:
         return watch.waiting
     return watch.hopeless
