@@ -36,7 +36,7 @@ sites = {{ north = {{}}, south = {{}}, west = {{}} }}
 witness = {{ name = "witness", address = "192.168.77.251", site = "west" }}
 services.depot = {{ address = "192.168.77.250", site = "west", runs = ["store"] }}
 archive = {{ store = "depot" }}
-profile = "safe"
+profile = "cautious"
 
 [clusters.big]
 witness = true
