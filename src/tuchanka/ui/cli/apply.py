@@ -42,6 +42,7 @@ def apply(
         bool, typer.Option("--measure-watchdogs", help="Have each new server reset once, to time its watchdog.")
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan, and try the new files.")] = False,
+    _max_rate: MaxRate = None,
 ) -> None:
     """Make a lab, or your servers, what the topology says: [bold]tuchanka --topology my.toml apply[/].
 

@@ -25,7 +25,7 @@ from tuchanka.topology.types import Cluster, Instance
 from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
-from tuchanka.ui.cli.progress import TerminalProgress
+from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 from tuchanka.waiting import apart
 
 archive_app = typer.Typer(no_args_is_help=True, help="The archive of WAL and backups.")
@@ -102,6 +102,7 @@ def archive_backup(
     instance: OneInstance,
     full: Annotated[bool, typer.Option("--full", help="A full one, not only what differs.")] = False,
     dry_run: DryRun = False,
+    _max_rate: MaxRate = None,
 ) -> None:
     """Make a backup now: [bold]tuchanka archive backup krogan2 --full[/]."""
     # The lab isn't held: a backup may take hours, and a node may have to be repaired meanwhile.
@@ -157,6 +158,7 @@ def archive_restore(
     ] = None,
     dry_run: DryRun = False,
     yes: Yes = False,
+    _max_rate: MaxRate = None,
 ) -> None:
     """Get an earlier state back: [bold]tuchanka archive restore krogan2 --at 2026-11-27T14:05 --aside NODE:5499[/].
 

@@ -14,7 +14,7 @@ from tuchanka.manage.operations import up
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
-from tuchanka.ui.cli.progress import TerminalProgress
+from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
 
 def restore(
@@ -27,6 +27,7 @@ def restore(
     from_archive: Annotated[
         bool, typer.Option("--from-archive", help="A cluster of which no copy is left: from its archive.")
     ] = False,
+    _max_rate: MaxRate = None,
 ) -> None:
     """Bring a failed node back as a standby: [bold]tuchanka restore tuchanka2a --dry-run[/] says how."""
     announced: list[PlannedStep] = []

@@ -18,7 +18,7 @@ from tuchanka.ui.cli.moves import show_comparison
 from tuchanka.ui.cli.operations import words
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
-from tuchanka.ui.cli.progress import TerminalProgress
+from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
 NO_WAY_BACK = (
     "stop {name} and turn its data into PostgreSQL {new}'s; after the first write there is no way back to {old}"
@@ -46,6 +46,7 @@ def upgrade(
     ] = 2.0,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether it can be done.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Don't ask.")] = False,
+    _max_rate: MaxRate = None,
 ) -> None:
     """Upgrade an instance to a newer major version: [bold]tuchanka upgrade shop1 --to 17[/]."""
     with lock_deployment(call_of(context)) as deployment:
