@@ -1,8 +1,8 @@
 """How the time and our memory grow with the data: ``sudo .venv/bin/python benchmarks/size.py --gigabytes 10``.
 
-A pair of PostgreSQL 15 with an archive, in a lab of its own, which is removed afterwards. Clients write through the VIP
-during every command: 50 transactions and 2 MB of WAL a second. The tables are pgbench's with a fill factor of 10, so
-they are quick to make and compress well. The host needs disk space for about four times the data.
+A pair of PostgreSQL 15 with an archive, in a lab of its own, which is removed afterwards. Clients write through the
+VIP during every command: 50 transactions and 2 MB of WAL a second. The tables are pgbench's with a fill factor of 10,
+so they are quick to make and compress well. The host needs disk space for about four times the data.
 
 The memory is the peak resident size of the command, and of the supervisor of its units on the nodes.
 """
@@ -87,7 +87,10 @@ class Benchmark:
             subprocess.run([COMMAND, "--lab", self.lab, "up"], check=False)
             return
         on_node = f" + {max(peaks) >> 10} MiB" if peaks else ""
-        self.rows[row] = {"time": f"{time.monotonic() - began:.0f} s", "memory": f"{usage.ru_maxrss >> 10} MiB{on_node}"}
+        self.rows[row] = {
+            "time": f"{time.monotonic() - began:.0f} s",
+            "memory": f"{usage.ru_maxrss >> 10} MiB{on_node}",
+        }
         print(f"=== {row}: {self.rows[row]}", flush=True)
 
     def trim(self) -> None:

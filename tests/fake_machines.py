@@ -8,7 +8,6 @@ import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-
 from urllib.parse import quote, unquote
 
 from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName, in_words

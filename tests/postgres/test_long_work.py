@@ -33,7 +33,9 @@ def server() -> Iterator[Server]:
 
 
 def measure(*selection: str) -> dict[str, int]:
-    shown = subprocess.run(["perl", "-", "measure", *selection], input=PROGRAM, text=True, capture_output=True, check=True)
+    shown = subprocess.run(
+        ["perl", "-", "measure", *selection], input=PROGRAM, text=True, capture_output=True, check=True
+    )
     assert not shown.stderr
     return {name: int(steps) for name, steps in map(str.split, shown.stdout.splitlines())}
 

@@ -100,7 +100,8 @@ def test_after_a_rewind_neither_role_nor_password_is_left(fails: bool):
     # The mark says that the data may be half changed, and goes only with success.
     assert any(f"rm -f {PATHS.rewinding}" in command for command in commands) is not fails
     statements = [step.stdin for step in source.provider.steps if step.verb == "run"]
-    assert ["create role" in one for one in statements] == [True, False, False]
+    assert ["create role" in one for one in statements] == [False, True, False, False]
+    assert statements[0] == "checkpoint;\n"
     assert "drop role" in statements[-1]
 
 
@@ -108,5 +109,5 @@ def test_a_base_backup_that_fails_touches_no_data():
     node = machine(failing("pg_basebackup"))
     with pytest.raises(CommandFailed):
         asyncio.run(base_backup(node, PATHS, "192.168.89.12", 5432))
-    assert names(node.provider.commands())[-2:] == ["sh -c", "pg_basebackup -d"]
+    assert "/pg_basebackup -d" in node.provider.commands()[-1]
     assert "prepare" in node.provider.commands()[-2]

@@ -4,7 +4,7 @@
 to outlive its caller is in ``work_unit``.
 """
 
-import secrets
+import hashlib
 import time
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -110,7 +110,7 @@ async def run_long(
     Raises:
         DeadlineExceeded: the command has made no progress for ``still_s`` seconds, and has been killed.
     """
-    mark = f"tuchanka-{secrets.token_hex(6)}"
+    mark = f"tuchanka-{hashlib.sha256(repr((list(argv), stdin)).encode()).hexdigest()[:16]}"
     variables = [f"{MARK}={mark}", *([f"PGAPPNAME={mark}"] if port else [])]
     meter = Meter(machine, mark=mark, backends=(port, f"application_name = '{mark}'") if port else None)
     work = machine.run(["env", *variables, *argv], stdin=stdin, user=user, timeout=UNLIMITED_S, check=check)

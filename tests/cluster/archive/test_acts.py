@@ -80,7 +80,7 @@ def test_a_refill_up_to_a_target_ends_as_a_stopped_standby():
     clock.run(refill(made, PATHS, 5432, TARGET, nothing))
     words = (
         *('mv "$2.new"', "--type=lsn --target=0/4000060 --target-action=promote restore"),
-        *("hot_standby=off", "pg_is_in_recovery", "sed -i", "standby.signal", "&& rm -f "),
+        *("hot_standby=off", "select pg_is_in_recovery", "sed -i", "standby.signal", "&& rm -f "),
     )
     assert asked(made, words) == list(words)
     started = next(step.what for step in made.provider.steps if "hot_standby=off" in step.what)
@@ -129,9 +129,9 @@ def test_a_refill_up_to_the_end_replays_everything_that_the_archive_has():
 @pytest.mark.parametrize(
     ("answer", "what"),
     [
-        ("/var/lib/postgresql/17/krogan2.aside\n@@\n@@\nAvail\n99999999999\n", "stands aside there already"),
-        ("@@\nLISTEN 0 200\n@@\nAvail\n99999999999\n", "the port 5499 is taken"),
-        ("@@\n@@\nAvail\n1000\n", "the backup takes 1024 MiB, 0 MiB are free"),
+        ("/var/lib/postgresql/17/krogan2.aside\n@@\n@@\n99999999999\n", "stands aside there already"),
+        ("@@\nLISTEN 0 200\n@@\n99999999999\n", "the port 5499 is taken"),
+        ("@@\n@@\n1000\n", "the backup takes 1024 MiB, 0 MiB are free"),
     ],
 )
 def test_what_can_not_stand_aside(answer: str, what: str):
@@ -143,7 +143,7 @@ def test_what_can_not_stand_aside(answer: str, what: str):
 
 def test_a_server_aside_touches_nothing_of_the_instance():
     made = machine(
-        ("ls -d", says("@@\n@@\nAvail\n99999999999\n")),
+        ("ls -d", says("@@\n@@\n99999999999\n")),
         *STORE,
         ("psql", says("f\n")),
     )
@@ -198,7 +198,7 @@ def test_a_backup_begins_the_archive_where_there_is_none():
 @pytest.mark.parametrize("last", ["00000002.history", "000000010000000000000003.partial", "000000010000000000000003"])
 def test_log_is_archived_when_nothing_of_it_waits_any_more(last: str):
     """Whatever the archiver had last: the name of a history compares as newer than that of any file."""
-    left = ["f\n", "f\n", "t\n"]
+    left = ["1\n", "1\n", "0\n"]
     made = machine()
 
     def answer(step: Step) -> Completed:
@@ -226,7 +226,7 @@ def test_a_backup_that_fails_says_why():
     for recovers, why in (("f", "failed: unable to open"), ("t", "ended, because the primary left the node")):
         made = machine((" info", says(INFO)), (" backup", BROKEN), ("psql", says(f"{recovers}\n")))
         with pytest.raises(DeploymentError, match=rf"^a: the backup of krogan2 {why}; "):
-            clock.run(make_backup(made, "a", "krogan2", "full", 17))
+            clock.run(make_backup(made, "a", "krogan2", "diff", 17))
 
 
 def test_a_store_that_refuses_is_asked_for_no_backup():
@@ -239,7 +239,7 @@ def test_a_store_that_refuses_is_asked_for_no_backup():
 
 def test_log_that_does_not_get_to_the_archive_has_a_deadline(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("tuchanka.cluster.archive.backup.PUSH_S", 0.3)
-    made = machine(*STORE, ("psql", says("f\n")))
+    made = machine(*STORE, ("psql", says("1\n")))
     with pytest.raises(DeadlineExceeded, match="on its way from a to the archive"):
         clock.run(push_all(made, "a", "krogan2", 5432))
 

@@ -127,7 +127,7 @@ def test_without_room_for_both_the_old_data_goes_first():
     tight = changed(DIVERGED, half_rewound=True, room=Room(data=2 * GIB, free=GIB, primary=2 * GIB))
     assert actions(tight) == ["delete-data", "base-backup", "forget-score", "clean-up", "start-cluster"]
     assert "the old data is not kept" in words(tight)
-    with pytest.raises(DeploymentError, match="make room first"):
+    with pytest.raises(DeploymentError, match="free disk space"):
         actions(changed(tight, room=Room(data=GIB, free=GIB, primary=2 * GIB)))
 
 

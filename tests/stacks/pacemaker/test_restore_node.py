@@ -293,9 +293,9 @@ def test_a_base_backup_that_fails_ends_it_with_everything_as_it_was():
     changes = [
         command
         for command in acted.provider.commands()
-        if command.startswith(("rm", "mv")) or "postgres sh -s" in command
+        if command.startswith(("rm", "mv")) or f" {DATA} 17" in command
     ]
-    assert [command.partition("postgres sh -s ")[2].split() for command in changes] == [["prepare", DATA, "17"]]
+    assert [command.rpartition("sh -s ")[2].split()[0] for command in changes] == ["name-wal-copy", "prepare"]
 
 
 def test_a_restart_that_does_not_stream_is_followed_by_a_base_backup(monkeypatch: pytest.MonkeyPatch):

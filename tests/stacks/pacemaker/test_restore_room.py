@@ -1,5 +1,6 @@
 """The room for a copy, where the node that makes it can't learn how much the primary's data takes."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -8,13 +9,17 @@ from tests.stacks.pacemaker.test_restore_node import Copy, on_the_node
 from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
 from tests.stacks.pacemaker.views import changed
 from tuchanka.errors import DeploymentError
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.postgres.controldata import position_text
+from tuchanka.postgres.work_unit import limit_rate
+from tuchanka.stacks.pacemaker.restore.copy_facts import read_copy, with_expected_wal
 from tuchanka.stacks.pacemaker.restore.plan import RestoreStep, Room, make_plan
 
 FULL = Copy(half_rewound=True, size=100 << 20, free=1 << 20)
 
 
 def test_a_node_takes_its_own_copys_size_for_the_primarys():
-    assert "its data takes about 100.0 MiB, 101.0 MiB can be had; make room" in str(on_the_node(FULL, force=False))
+    assert "the copy needs about 100.0 MiB; only 101.0 MiB is available" in str(on_the_node(FULL, force=False))
     tight = on_the_node(replace(FULL, free=300 << 20), force=False)
     assert [step.action for step in tight if isinstance(step, RestoreStep)][:2] == ["delete-data", "base-backup"]
 
@@ -32,7 +37,7 @@ def test_the_disk_of_a_tablespace_needs_room_as_well(free: int, outcome: list[st
     seen = changed(LOST, room=Room(data=1 << 20, free=1 << 40, primary=1 << 20, others=(fast,)))
     if outcome is None:
         with pytest.raises(
-            DeploymentError, match=r"its data in /srv/fast takes 4\.0 GiB, 3\.0 GiB can be had; make room"
+            DeploymentError, match=r"the copy in /srv/fast needs 4\.0 GiB; only 3\.0 GiB is available"
         ):
             make_plan((seen,), NODE, force=False)
         return
@@ -44,3 +49,30 @@ def test_tablespaces_that_outlived_their_data_directory_are_kept_until_the_stand
     fast = Room(data=2 << 30, free=1 << 40, primary=2 << 30, location="/srv/fast")
     seen = changed(LOST, data=None, room=Room(free=1 << 40, primary=1 << 20, others=(fast,)))
     assert make_plan((seen,), NODE, force=False)[-1].action == "drop-old"
+
+
+def test_what_a_broken_copy_has_left_counts_as_free():
+    seen = read_copy("@@data\n100\n@@free\n20\n@@leftovers\n70\n", where=NODE)
+    assert (seen.room.data, seen.room.free) == (100, 90)
+
+
+@pytest.mark.parametrize(("limit", "gibibytes"), [(None, 20), (10 << 20, 100)])
+def test_the_wal_that_arrives_during_the_copy_needs_room(
+    limit: int | None, gibibytes: int, monkeypatch: pytest.MonkeyPatch
+):
+    """100 GiB are copied while the primary writes 10 MiB/s."""
+    monkeypatch.setattr("tuchanka.postgres.copy_space.time.monotonic", lambda: now)
+    monkeypatch.setattr("tuchanka.postgres.copy_space.SAMPLE_S", 0)
+    now = 0
+
+    async def ask_position() -> str:
+        nonlocal now
+        now += 1
+        return position_text(now * (10 << 20))
+
+    seen = changed(LOST, room=Room(free=110 << 30, primary=100 << 30))
+    assert make_plan((seen,), NODE, force=False)
+    with limit_rate(limit):
+        seen = asyncio.run(with_expected_wal(seen, InstancePaths(17, seen.instance), ask_position))
+    with pytest.raises(DeploymentError, match=rf"needs 100\.0 GiB, and about {gibibytes}\.0 GiB of WAL arrives"):
+        make_plan((seen,), NODE, force=False)

@@ -115,7 +115,8 @@ async def make_backup(
         await wait_for_work(machine, paths, note, lane=LANE)
     await psql_long(machine, port, pgbackrest.BEFORE, what="the checkpoint")
     total = int((await psql_long(machine, port, SIZE, what="the size")).stdout or 0) if kind == "full" else 0
-    backup = [Command([*pgbackrest.backup_command(instance, kind), REPORTING])]
+    program, *arguments = pgbackrest.backup_command(instance, kind)
+    backup = [Command([program, REPORTING, *arguments])]
     work = Work(
         name, paths, backup, lane=LANE, program="pgbackrest", counter="rchar", total_bytes=total, throttled=True
     )

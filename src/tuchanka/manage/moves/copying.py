@@ -13,6 +13,7 @@ from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Completed, Node
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.definitions import make_database
+from tuchanka.manage.moves.gauge import Gauge
 from tuchanka.manage.moves.global_objects import (
     FOLLOWS,
     READ,
@@ -30,7 +31,6 @@ from tuchanka.manage.moves.global_objects import (
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import PATIENCE_S, Side, blockers, let_in, patiently
 from tuchanka.manage.moves.statements import NAME, OURS, PUBLISHED, passing_slot
-from tuchanka.manage.moves.gauge import Gauge
 from tuchanka.postgres.long_work import psql_long
 from tuchanka.postgres.psql import psql
 from tuchanka.quoting import identifier
@@ -346,8 +346,8 @@ COPIED = "select coalesce(sum(bytes_processed), 0) from pg_stat_progress_copy;\n
 # A table that is copied has to apply what was written meanwhile. This number falls for as long as a slot advances;
 # the slot of a whole database counts only while it gains on the publisher.
 UNAPPLIED = """
-select (coalesce(sum(case when slot_name ~ '_sync_' then '0/0' else pg_current_wal_lsn() end - confirmed_flush_lsn), 0)
- / 1048576)::bigint from pg_replication_slots where slot_type = 'logical';
+select (coalesce(sum(case when slot_name ~ '_sync_' then '0/0' else pg_current_wal_lsn() end
+ - confirmed_flush_lsn), 0) / 1048576)::bigint from pg_replication_slots where slot_type = 'logical';
 """
 
 
