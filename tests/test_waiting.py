@@ -74,5 +74,5 @@ def test_work_that_grows_with_the_data_ends_only_when_it_makes_no_progress():
         return await while_progressing(asyncio.sleep(5000, "copied"), count_done, still_s=10, what="the copy")
 
     assert clock.run(copy(stalls_at_s=5000)) == "copied"
-    with pytest.raises(DeadlineExceeded, match="the copy did not happen within 10 s of the last progress"):
+    with pytest.raises(DeadlineExceeded, match="the copy made no progress for 10 s"):
         clock.run(copy(stalls_at_s=3000))

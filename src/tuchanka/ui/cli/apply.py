@@ -18,6 +18,7 @@ from tuchanka.ui.cli.operations import words
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import Agreed, confirm, show, show_json
 from tuchanka.ui.cli.plan import differences_data, plan_data, show_plan
+from tuchanka.ui.cli.progress import MaxRate
 
 
 def add_to(app: typer.Typer) -> None:
