@@ -15,7 +15,6 @@ from tuchanka.cluster.archive.contents import (
     cannot_ask,
     expected_files,
     info,
-    last_file,
     log_files,
     must_answer,
     push_histories,
@@ -34,6 +33,7 @@ from tuchanka.cluster.archive.data_directory import (
 )
 from tuchanka.cluster.archive.lineage import Lineage
 from tuchanka.cluster.archive.pgbackrest import Backup, Info, Unavailable
+from tuchanka.cluster.archive.tail import find_end
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, InputError
 from tuchanka.files import File
@@ -189,7 +189,7 @@ async def find_start(
         at = target.at.timestamp() if target.at else None
         way = await way_to(machine, instance, found, at=at, timeline=target.timeline)
         backup = check_target(target, found, now, instance, way)
-        written, _ = await last_file(machine, instance, found.archive_id, way.timeline)
+        written = await find_end(machine, instance, found, way.timeline, is_target=target.kind == "latest")
         # Of a new timeline the archive has no file yet.
         left = max(map(lsn, way.left.values()), default=0) // SEGMENT_BYTES
         start = Start(backup, way, written or Segment(way.timeline, left))

@@ -1,0 +1,52 @@
+"""Where an archive ends whose files arrive out of order, or are still being written."""
+
+import json
+
+import pytest
+
+from tests import clock
+from tests.cluster.archive.test_acts import INFO, machine, says
+from tuchanka.cluster.archive.pgbackrest import parse_list
+from tuchanka.cluster.archive.restore import LATEST, Target, find_start
+from tuchanka.cluster.archive.tail import find_open_hole
+from tuchanka.errors import DeploymentError
+from tuchanka.postgres.wal import Segment
+
+
+@pytest.mark.parametrize(
+    ("arrivals", "floor", "end"),
+    [
+        ({1: 0, 2: 1, 3: 2}, 0, None),
+        ({1: 0, 2: 1, 4: 2, 6: 2}, 0, 2),
+        ({1: 0, 2: 1, 6: 2}, 0, None),  # wider than the pushes under way
+        ({1: 0, 2: 1, 4: 500}, 0, None),  # the archive has gone on since
+        ({1: 0, 3: 1, 4: 2}, 3, None),  # a backup came after it
+    ],
+)
+def test_only_a_narrow_and_recent_hole_is_open(arrivals: dict[int, float], floor: int, end: int | None):
+    found = find_open_hole({Segment(1, number): time for number, time in arrivals.items()}, 2, floor)
+    assert found == (end and Segment(1, end))
+
+
+def test_a_temporary_file_is_not_archived():
+    names = ("000000010000000000000003-aa.zst", "000000010000000000000004-bb.zst.pgbackrest.tmp")
+    assert parse_list(json.dumps({name: {} for name in names})) == {Segment(1, 3)}
+
+
+def find_newest(target: Target, processes: str) -> int:
+    files = json.dumps({f"00000001{number:016X}-aa.zst": {"time": 5} for number in (3, 4, 5, 6, 8)})
+    folders = ("--filter=", says('{"0000000100000000":{}}'))
+    node = machine(
+        ("ASYNC", says(processes)), (" info", says(INFO)), ("history", says("{}")), folders, ("repo-ls", says(files))
+    )
+    return clock.run(find_start(node, "a", "krogan2", target, 2e9)).newest.number
+
+
+def test_the_archive_of_a_lost_primary_ends_before_a_push_that_was_under_way():
+    assert find_newest(LATEST, "2\n") == 6
+
+
+@pytest.mark.parametrize(("target", "processes"), [(LATEST, ""), (Target("lsn", position="0/8000060"), "2\n")])
+def test_no_other_restore_passes_over_a_hole(target: Target, processes: str):
+    with pytest.raises(DeploymentError, match="lacks 000000010000000000000007"):
+        find_newest(target, processes)
