@@ -53,13 +53,14 @@ async def start_to_stay(
     unit = ["systemd-run", "--quiet", "--collect", "--uid=postgres", "--gid=postgres", "--property=Type=forking"]
     unit += ["--property=TimeoutSec=infinity", "--property=KillSignal=SIGINT"]
     unit += [*(f"--property={one}" for one in properties), *([f"--unit={name}"] if name else []), "--"]
-    await _run(machine, paths, [*unit, *start_command(paths, settings)], None)
+    await _run(machine, paths, [*unit, *start_command(paths, settings, stays=True)], None)
 
 
-def start_command(paths: InstancePaths, settings: str = "") -> list[str]:
-    """Return the command by which postgres starts the server, and waits for it."""
+def start_command(paths: InstancePaths, settings: str = "", *, stays: bool = False) -> list[str]:
+    """Return the command by which postgres starts the server; only a server that ``stays`` writes log files."""
     command = [f"{paths.programs}/pg_ctl", "start", "-D", paths.config, *WAIT, "-l", paths.log]
-    return [*command, "-o", f"{settings} -c logging_collector=off".strip()]
+    options = settings if stays else f"{settings} -c logging_collector=off".strip()
+    return [*command, "-o", options] if options else command
 
 
 def explain_start(paths: InstancePaths, command: Sequence[str]) -> list[str]:
