@@ -11,7 +11,7 @@ from tuchanka.topology.types import Cluster
 
 # A standby this far behind is still catching up: more than one WAL segment (16 MB by default).
 CAUGHT_UP_BYTES = 16 << 20
-# A busy primary writes more than that in a moment. The delay alone would not do: it is not updated when a link is cut.
+# A busy primary writes more than that in a moment. The delay alone would not do: a cut link freezes it.
 BUSY_LAG_S, BUSY_LAG_BYTES = 2.0, 256 << 20
 # What a switchover waits for, or what doesn't concern it.
 NOT_PLANNED = frozenset({"query", "behind", "file", "certificate", "slot", "boot"})
