@@ -155,7 +155,7 @@ def run_commands(bench: Benchmark, file: Path, method: str) -> None:
         tuchanka(bench.lab, "move", "finish", INSTANCE, "--yes")
     bench.trim()
     file.write_text(changed(file.read_text(), (*THIRD_NODE, ("postgresql = 15", "postgresql = 17"))))
-    bench.measure("`apply`, a new node", "--topology", str(file), "apply", "--yes")
+    bench.measure("`apply`, a new node", "--topology", str(file), "apply", f"--yes={CLUSTER}")
 
 
 def main() -> None:
