@@ -1,13 +1,16 @@
 """Starts and stops a server outside the cluster: pg_ctl(1)."""
 
 from collections.abc import Sequence
+from pathlib import Path
 
 from tuchanka.errors import CommandFailed
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Runner
-from tuchanka.postgres.long_work import wait_for_servers
-from tuchanka.waiting import UNLIMITED_S
+from tuchanka.postgres.long_work import PROGRAM, SERVER_STILL_S, wait_for_servers
+from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.waiting import UNLIMITED_S, paced
 
+RESTART = Path(__file__).with_name("restart_server.sh").read_text(encoding="utf-8")
 WAIT = ("-w", "-s", "-t", f"{UNLIMITED_S:.0f}")
 """Recovery and the shutdown checkpoint grow with the data, so pg_ctl waits for as long as they make progress."""
 # Where Debian's own programs have it, too, and logrotate finds it. The server writes there until it has read where it
@@ -96,6 +99,13 @@ async def stop(machine: Runner, paths: InstancePaths, *, check: bool = True) -> 
         ]
     what = f"the stop of {paths.instance}"
     await wait_for_servers(machine, command, [paths.data], what=what, user="postgres", check=check)
+
+
+def restart_command(paths: InstancePaths, stop_s: float) -> list[str]:
+    """Return root's command for a restart; the stop becomes immediate after ``stop_s`` seconds without progress."""
+    pg_ctl = [*AS_POSTGRES.split(), f"{paths.programs}/pg_ctl", "--silent", "--wait", "--pgdata", paths.config]
+    limits = f"{paced(stop_s):.0f}", f"{paced(SERVER_STILL_S):.0f}"
+    return ["sh", "-c", RESTART, "restart", PROGRAM, paths.data, paths.log, *limits, *pg_ctl]
 
 
 async def port(machine: Runner, paths: InstancePaths) -> int | None:

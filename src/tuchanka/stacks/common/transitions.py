@@ -1,12 +1,44 @@
 """The progress of a cluster's servers that start, stop, are copied or catch up, for waits that grow with the data."""
 
-from collections.abc import Mapping
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from typing import Any, TypeVar
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState
-from tuchanka.postgres.long_work import Meter
-from tuchanka.topology.types import Cluster
-from tuchanka.waiting import together
+from tuchanka.postgres.long_work import SERVER_STILL_S, Meter
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import together, while_progressing
+
+T = TypeVar("T")
+
+
+def make_meter(deployment: Deployment, node: str, instances: Iterable[Instance]) -> Meter:
+    """Return the meter for the servers of these instances on a node, and for the programs that Patroni runs."""
+    data = [instance.paths.data for instance in instances]
+    copies = [f"(pg_basebackup|pg_rewind|postgres --single) .*{directory}" for directory in data]
+    return Meter(deployment.machine(node), servers=data, commands=copies)
+
+
+async def watch_servers(
+    deployment: Deployment,
+    instances: Sequence[Instance],
+    work: Coroutine[Any, Any, T],
+    *,
+    what: str,
+    still_s: float = SERVER_STILL_S,
+) -> T:
+    """Return the result of work that waits for servers of these instances to stop, start or be copied on any node.
+
+    Raises:
+        DeadlineExceeded: no server has made progress for ``still_s`` seconds; the work was cancelled.
+    """
+    nodes = dict.fromkeys(node for instance in instances for node in instance.nodes)
+    meters = [make_meter(deployment, node, instances) for node in nodes]
+
+    async def count_steps() -> int:
+        return sum(await together(*(meter.measure() for meter in meters)))
+
+    return await while_progressing(work, count_steps, still_s=still_s, what=what)
 
 
 class Transitions:
@@ -14,7 +46,7 @@ class Transitions:
 
     def __init__(self, deployment: Deployment, cluster: Cluster) -> None:
         self._deployment = deployment
-        self._data = [instance.paths.data for instance in cluster.instances]
+        self._instances = cluster.instances
         self._meters: dict[str, Meter] = {}
         self._backlog: Mapping[str, int] = {}
 
@@ -32,7 +64,5 @@ class Transitions:
 
     def _find_meter(self, node: str) -> Meter:
         if node not in self._meters:
-            # Patroni runs these itself, and recovers a crashed server in single-user mode.
-            copies = [f"(pg_basebackup|pg_rewind|postgres --single) .*{data}" for data in self._data]
-            self._meters[node] = Meter(self._deployment.machine(node), servers=self._data, commands=copies)
+            self._meters[node] = make_meter(self._deployment, node, self._instances)
         return self._meters[node]

@@ -3,20 +3,35 @@
 from tuchanka.cluster.contract.stack import Absence, Unfinished
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.errors import DeploymentError
+from tuchanka.errors import DeadlineExceeded, DeploymentError
+from tuchanka.stacks.common.transitions import watch_servers
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control, switchover
 from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import UNLIMITED_S
 
-# pcs waits this long for a restart; the command is given a little more.
 RESTART_S = 120
+"""Without progress of a server."""
+PCS_WAIT_S = 7 * 86400
 
 
 async def restart(deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
     """Have Pacemaker restart the instance, on one node or on all; wait until it has."""
     by = await control.find_contact(deployment, cluster)
-    words = ["pcs", "resource", "restart", f"{instance.name}-clone", *([node] if node else []), f"--wait={RESTART_S}"]
-    await by.machine.run(words, timeout=RESTART_S + 30)
+    words = [
+        "pcs",
+        "resource",
+        "restart",
+        f"{instance.name}-clone",
+        *([node] if node else []),
+        f"--wait={PCS_WAIT_S}",
+    ]
+    work, what = by.machine.run(words, timeout=UNLIMITED_S), f"the restart of {instance.name}"
+    try:
+        await watch_servers(deployment, [instance], work, what=what, still_s=RESTART_S)
+    except DeadlineExceeded:
+        await take_back(deployment, cluster, "restart", node or "")
+        raise
 
 
 async def take_back(deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:

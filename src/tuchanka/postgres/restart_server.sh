@@ -1,0 +1,31 @@
+#!/bin/sh
+# Restarts a server, and waits for as long as its stop and its start make progress. Runs as root.
+# Arguments: the text of long_work.pl, the data directory, the log, the seconds without progress after which the stop
+# becomes immediate, those after which the start has failed, and the command that runs pg_ctl as postgres.
+set -e
+meter=$1 data=$2 log=$3 stop_s=$4 start_s=$5
+shift 5
+
+steps=
+has_progressed() {
+    before=$steps
+    steps=$(perl -e "$meter" measure "server=$data")
+    [ "$steps" != "$before" ]
+}
+is_ready() { sed -n 8p "$data/postmaster.pid" 2> /dev/null | grep -qE '^(ready|standby)'; }
+
+"$@" status
+# A WAL client that confirms nothing holds up a fast stop.
+until "$@" stop --mode fast --timeout "$stop_s"; do
+    "$@" status || break
+    has_progressed || { "$@" stop --mode immediate; break; }
+done
+
+"$@" start --log "$log" --timeout 10 && exit
+waited=0
+until is_ready; do
+    "$@" status || { tail -n 5 "$log"; exit 1; }
+    sleep 1
+    waited=$((waited + 1))
+    [ "$((waited % start_s))" != 0 ] || has_progressed || { echo "error: the start makes no progress"; exit 1; }
+done
