@@ -210,7 +210,7 @@ def test_another_passphrase_is_refused_and_a_broken_file_is_replaced(bed: Bed) -
 def test_accounts_come_and_replace_no_file_of_the_owner(bed: Bed) -> None:
     bed.file.write_text(bed.file.read_text() + ACCOUNTS)
     with bed.meanwhile("pg2", "echo '[libdefaults]' > /etc/krb5.conf", "rm /etc/krb5.conf"):
-        assert "/etc/krb5.conf is somebody else's" in bed.tuchanka(*APPLY, check=False).stderr
+        assert "/etc/krb5.conf was not written by tuchanka" in bed.tuchanka(*APPLY, check=False).stderr
     add(bed, ACCOUNTS)
     bed.tuchanka("roles", "sync", "shop")
     password = (bed.file.parent / "alice.password").read_text()

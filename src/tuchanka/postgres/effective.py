@@ -124,7 +124,7 @@ GUARDED: Mapping[str, Guarded] = MappingProxyType(
             boolean,
             {
                 "off": _loss(
-                    "nothing is sure to be on a disk: a crash of a machine loses commits and damages its data",
+                    "writes are not flushed to disk: a crash of a machine loses commits and damages its data",
                     *("durable", "replicated", "undamaged"),
                 )
             },
@@ -144,7 +144,7 @@ GUARDED: Mapping[str, Guarded] = MappingProxyType(
             boolean,
             {
                 "on": _loss(
-                    "after a failed write to a disk the server goes on as if it had succeeded: commits are lost",
+                    "after a failed write to a disk the server continues as if it had succeeded: commits are lost",
                     *("durable", "undamaged"),
                 )
             },
@@ -152,15 +152,15 @@ GUARDED: Mapping[str, Guarded] = MappingProxyType(
         "zero_damaged_pages": Guarded(
             "off",
             boolean,
-            {"on": _loss("a damaged page is taken for an empty one: its rows are lost", "durable", "undamaged")},
+            {"on": _loss("a damaged page is treated as empty: its rows are lost", "durable", "undamaged")},
         ),
         "ignore_checksum_failure": Guarded(
-            "off", boolean, {"on": _loss("a damaged page is read as if it were whole", "undamaged")}
+            "off", boolean, {"on": _loss("a damaged page is read as if it were intact", "undamaged")}
         ),
         "ignore_invalid_pages": Guarded(
             "off",
             boolean,
-            {"on": _loss("recovery leaves out what it can't apply: its rows are lost", "durable", "undamaged")},
+            {"on": _loss("recovery skips WAL that it can't apply: those rows are lost", "durable", "undamaged")},
         ),
         # finish_xact_command (src/backend/tcop/postgres.c) switches it off before a transaction commits, so only a
         # commit in the middle of a statement meets it. Tried with 15 and 17; transaction_timeout ends no such wait.

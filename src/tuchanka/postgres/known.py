@@ -86,9 +86,9 @@ def objection(version: int, name: str, value: str) -> tuple[str, str] | None:
         case "fixed":
             found = "no configuration file can set this parameter", "remove it"
         case "bool" if boolean(value) not in one.words:
-            found = f"{value!r} is no value of {name}", f"write {' or '.join(one.words)}"
+            found = f"{value!r} is not a valid value for {name}", f"set {' or '.join(one.words)}"
         case "enum" if value.lower() not in map(str.lower, one.words):
-            found = f"{value!r} is no value of {name}", f"choose from: {', '.join(filter(None, one.words))}"
+            found = f"{value!r} is not a valid value for {name}", f"choose from: {', '.join(filter(None, one.words))}"
         case "integer" | "real":
             found = _number(one, value)
         case "string" if name in PRELOADED:
@@ -112,18 +112,18 @@ def _number(one: Parameter, value: str) -> tuple[str, str] | None:
     within = f"write {in_unit(one, one.least)} to {in_unit(one, one.most)}"
     match = _NUMBER.fullmatch(value)
     if match is None:
-        return f"{value!r} is no number", within
+        return f"{value!r} is not a number", within
     sign, digits, unit = match.groups()
     if unit and not one.unit:
         return f"{value!r} has a unit, and this parameter has none", within
     units = _smallest(one.unit)[0] if one.unit else {}
     if unit and unit not in units:
         near = _meant(unit, units)
-        what = f"{value!r} has no unit that PostgreSQL knows: {', '.join(units)}, in just these letters"
+        what = f"{value!r} has no valid unit; the units are {', '.join(units)}, and are case-sensitive"
         return what, f'write "{sign}{digits}{near}"' if near else within
     number = amount(value, one.unit, whole=one.kind == "integer")
     if math.isnan(number):
-        return f"{value!r} is no number: one that begins with 0 is octal", within
+        return f"{value!r} is not a number: a leading 0 means octal", within
     if not one.least <= number <= one.most:
         return f"{value!r} is too {'small' if number < one.least else 'big'}", within
     return None

@@ -36,14 +36,14 @@ FIT = {
     ("section", "shown", "words", "also_on_ours"),
     [
         ("system", "", "has no systemd", True),
-        ("addresses", "10.77.0.111", "hasn't the address 10.77.0.11", True),
+        ("addresses", "10.77.0.111", "no interface has the address 10.77.0.11", True),
         ("watchdog", "", "has no /dev/watchdog", True),
-        ("locales", "C", "hasn't the locale C.UTF-8", True),
+        ("locales", "C", "lacks the locale C.UTF-8", True),
         ("vip shop", "answers", "the VIP shop", True),
         ("listening", "127.0.0.1:5432", "the port 5432 is in use", False),
         ("claims", "5432\tpgbouncer.service", "pgbouncer.service would take the port 5432 at the next boot", True),
-        ("taken", "Corosync runs there", "isn't bare: Corosync runs there", False),
-        ("files", "/var/lib/postgresql/.pgpass", ".pgpass is somebody else's", False),
+        ("taken", "Corosync runs there", "is already in use: Corosync runs there", False),
+        ("files", "/var/lib/postgresql/.pgpass", ".pgpass was not written by tuchanka", False),
     ],
 )
 def test_what_is_in_the_way_is_named(section: str, shown: str, words: str, also_on_ours: bool):

@@ -69,7 +69,7 @@ def test_the_plan_says_what_clients_notice():
     plan = plan_of([*differences(A, 100, 150), *differences(B, 100, 150)])
     steps = decide(plan, DEFAULT, DEFAULT).steps
     assert step_line(steps[1], DEFAULT) == "tuchanka4b: restart the standby of krogan4"
-    assert outages(plan, steps, DEFAULT) == {"tuchanka4": "writes are away for a switchover (2.5 s in an idle lab)"}
+    assert outages(plan, steps, DEFAULT) == {"tuchanka4": "write downtime for a switchover (2.5 s in an idle lab)"}
 
 
 def test_a_standby_that_a_failover_has_left_below_its_primary_is_known():

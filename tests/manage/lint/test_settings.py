@@ -65,7 +65,7 @@ def test_what_weakens_nothing_is_no_finding(line: str):
 def test_what_the_server_would_not_start_with():
     (error,) = found('fsync = "maybe"')
     assert (error.severity, error.key) == ("error", f"{KEY}.settings.fsync")
-    assert error.what == "'maybe' is no value of fsync: the server would not start"
+    assert error.what == "'maybe' is not a valid value for fsync: the server would not start"
 
 
 @pytest.mark.parametrize(

@@ -78,7 +78,7 @@ def test_a_standby_that_lacks_more_than_patroni_accepts_is_not_ready() -> None:
     # etcd last heard of 0/301E878.
     assert why_not(with_keys("0/2F20000")) == []
     late = with_keys("0/2F10000")
-    assert why_not(late) == ["lacks 1.1 MiB of WAL, and Patroni promotes none that lacks more than 1.0 MiB"]
+    assert why_not(late) == ["lacks 1.1 MiB of WAL, more than Patroni's maximum_lag_on_failover of 1.0 MiB"]
     # A switchover waits for it.
     assert why_not(late, planned=True) == []
     assert why_not(with_keys("0/2F10000", config={"maximum_lag_on_failover": 2 << 20})) == []
@@ -90,13 +90,14 @@ def test_an_etcd_that_takes_no_writes_is_seen_before_the_primary_is_lost() -> No
 
     full = state(Store(2 << 30, frozenset({"NOSPACE"})))
     told = (
-        "etcd takes no writes (alarm NOSPACE), so nobody could be promoted: 'tuchanka restore tuchanka2' makes room"
+        "etcd takes no writes (alarm NOSPACE), so Patroni cannot promote a standby: "
+        "run 'tuchanka restore tuchanka2' to free space"
     )
     assert problems(full, CLUSTER) == (told,)
     assert why_not(full) == why_not(full, planned=True) == ["can't be promoted: etcd takes no writes"]
     assert {one.alarm.name for one in judged(figures(CLUSTER, full, [told], {})) if one.on} >= {"EtcdFull"}
     filling = state(Store(7 << 28))
-    assert problems(filling, CLUSTER)[0].startswith("etcd has 1.8 GiB of the 2.0 GiB after which it takes no writes")
+    assert problems(filling, CLUSTER)[0].startswith("etcd uses 1.8 GiB of its quota of 2.0 GiB")
     assert why_not(filling) == []
     assert problems(state(Store(3 << 29)), CLUSTER) == ()
 

@@ -56,7 +56,7 @@ def test_a_synchronous_instance_is_healthy_once_a_standby_could_be_promoted() ->
     for standbys, wrong in ((None, True), (B, False)):
         keys = {**(PRIMARY.keys or {}), SYNC: json.dumps({"leader": A, "sync_standby": standbys})}
         state = join_reports(topology, cluster, {A: replace(PRIMARY, keys=keys), B: replace(STANDBY, keys=keys)})
-        told = "krogan2 has no synchronous standby: Patroni would promote nobody"
+        told = "krogan2 has no synchronous standby: Patroni would not fail over"
         assert problems(state, cluster) == ((told,) if wrong else ())
 
 

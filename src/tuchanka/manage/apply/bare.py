@@ -68,7 +68,9 @@ def _vips_in_use(machine: str, shown: Mapping[str, str]) -> Iterator[Obstacle]:
 def _ports_in_use(machine: str, ports: Iterable[int], listening: str) -> Iterator[Obstacle]:
     taken = {place.rpartition(":")[2] for place in listening.split()}
     for port in (port for port in dict.fromkeys(ports) if str(port) in taken):
-        yield Obstacle(machine, f"the port {port} is in use", "stop that program ('ss -lntp' names it), or move it")
+        yield Obstacle(
+            machine, f"the port {port} is in use", "stop the program that 'ss -lntp' names, or change its port"
+        )
 
 
 def _claimed(machine: str, claims: Iterable[PortClaim]) -> Iterator[Obstacle]:
@@ -82,23 +84,27 @@ def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: b
         yield Obstacle(machine, f"has no systemd, or no {SYSTEM.installer.name}", f"install {SYSTEM.releases}")
         return
     if address not in shown["addresses"].split():
-        yield Obstacle(machine, f"hasn't the address {address}", "write the one that it has")
+        yield Obstacle(machine, f"no interface has the address {address}", "correct address in the topology")
     if needs.watchdog and not shown["watchdog"]:
-        yield Obstacle(machine, "has no /dev/watchdog", "load the driver of its hardware watchdog, also on boot")
+        yield Obstacle(machine, "has no /dev/watchdog", "load the hardware watchdog's driver, also at boot")
     if topology.is_node(machine) and topology.cluster_of(machine).fencing.watchdog and shown.get("hidepid"):
         what = "/proc is mounted with hidepid, so Pacemaker would not see sbd, and the watchdog would reset the node"
-        yield Obstacle(machine, what, "mount it without hidepid, or with gid= a group of hacluster's")
+        yield Obstacle(
+            machine, what, "mount /proc without hidepid, or with gid= set to a group of the user hacluster"
+        )
     locales = shown["locales"].replace(".utf8", ".UTF-8").split()
     if topology.is_node(machine) and topology.locale not in locales:
         yield Obstacle(
-            machine, f"hasn't the locale {topology.locale}", f"make it with '{SYSTEM.commands.make_locale}'"
+            machine, f"lacks the locale {topology.locale}", f"generate it with '{SYSTEM.commands.make_locale}'"
         )
     yield from _vips_in_use(machine, shown)
     yield from _claimed(machine, read_claims(shown["claims"]))
     if ours:
         return
     if taken := shown["taken"].splitlines():
-        yield Obstacle(machine, f"isn't bare: {taken[0]}", "'tuchanka adopt' reads a cluster that is there")
+        yield Obstacle(
+            machine, f"is already in use: {taken[0]}", "run 'tuchanka adopt' to monitor an existing cluster"
+        )
         return
     tcp_ports = (port.number for port in needs.ports if port.protocol == "tcp")
     yield from _ports_in_use(machine, tcp_ports, shown["listening"])
@@ -107,7 +113,7 @@ def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: b
 
 def _not_ours(machine: str, paths: str) -> Iterator[Obstacle]:
     for path in paths.splitlines():
-        yield Obstacle(machine, f"{path} is somebody else's, and would be replaced", "move it away")
+        yield Obstacle(machine, f"{path} was not written by tuchanka, and would be replaced", "move the file away")
 
 
 async def look_for(server: Node, paths: Collection[str]) -> list[Obstacle]:
@@ -151,7 +157,7 @@ async def look(
     except (MachineError, DeadlineExceeded) as error:
         return [Obstacle(machine, error.what, error.hint)]
     if shown.keys() != asked.keys():
-        return [Obstacle(machine, "can't be looked at", "is there room in its /tmp?")]
+        return [Obstacle(machine, "cannot be inspected", "check the free space in the server's /tmp")]
     if known:
         shown["files"] = shown["files"].replace(PGPASS, "").strip()
     return list(judge(deployment.topology, machine, shown, ours=ours))
@@ -208,5 +214,5 @@ async def try_ports(deployment: Deployment, machines: Collection[str], bare: Col
                 f"{port.protocol.upper()} port {port.number} of {to}" for to, port in map(ways.__getitem__, own)
             )
             raise DeploymentError(
-                f"can't reach {what}", where=name, hint="open the firewall: docs/how-to/deploy.md has all ports"
+                f"can't reach {what}", where=name, hint="open the firewall; docs/how-to/deploy.md lists the ports"
             )

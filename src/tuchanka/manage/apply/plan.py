@@ -169,7 +169,7 @@ async def _obstacles(
     """Return what is in the way on the bare machines."""
     if isinstance(deployment, Lab):
         what, retired = "has left the lab, and its disks are kept", changes.retired(deployment)
-        hint = "'tuchanka forget' deletes them; or take another name"
+        hint = "run 'tuchanka forget' to delete the disks, or choose another name"
         return tuple(Obstacle(name, what, hint) for name in names if name in retired)
 
     async def look(name: str) -> list[Obstacle]:
@@ -213,7 +213,7 @@ def unseen_servers(topology: Topology, seen: Mapping[str, Observed]) -> Iterable
         (cluster.name, instance) for cluster in topology.clusters for instance in cluster.instances
     ):
         if nodes := [node for node in instance.nodes if node in seen and instance.name not in seen[node].servers]:
-            yield name, f"what {instance.name} runs with: no server answers on {', '.join(nodes)}"
+            yield name, f"the running settings of {instance.name}: no server answers on {', '.join(nodes)}"
 
 
 def machine_differences(topology: Topology, wanted: Wanted, observed: Observed) -> list[Difference]:
@@ -262,7 +262,7 @@ async def _shared(
     try:
         live = await configuration.read_shared(deployment, cluster, member)
         if live is None:
-            return [], [(cluster.name, f"{what}: it can't be read on {member}")]
+            return [], [(cluster.name, f"{what}: cannot be read on {member}")]
         wanted, *before = [
             await configuration.render_shared(deployment, other, other.cluster(cluster.name), nodes[0])
             for other in (deployment.topology, *earlier)

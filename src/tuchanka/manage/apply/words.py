@@ -14,11 +14,11 @@ ORIGINS: Mapping[Origin, str] = {
     "topology": "the topology has changed",
     "version": "written by another version of tuchanka",
     "pending": "only in the running server",
-    "first aid": "raised by first aid",
+    "first aid": "raised by the resource agent to match the primary",
     "hand": "changed by hand",
     "given": "changed by hand, or in the file that the topology names",
     "unknown": "changed by hand, or by an earlier version",
-    "adopted": "isn't what the topology says",
+    "adopted": "differs from the topology",
 }
 CONSEQUENCES: Mapping[Consequence, str] = {
     "nothing": "needs no restart",
@@ -26,7 +26,7 @@ CONSEQUENCES: Mapping[Consequence, str] = {
     "vip": "starts or stops a VIP",
     "service": "needs a reload or restart of its service",
     "qdevice": "needs a restart of the quorum device",
-    "maintenance": "goes in during a maintenance, in which nobody fails over",
+    "maintenance": "needs maintenance mode, which suspends failover",
     "restart": "needs a restart of PostgreSQL",
     "stack": "needs a restart of the stack",
 }
@@ -35,20 +35,20 @@ PLAIN = {
     "restart primary": "restart the primary of {step.instance} in place",
     "switchover": "switch {step.instance} over, which restarts it here as a standby",
     "make": "install packages, files and secrets on {subjects}",
-    "found": "make its instances in empty folders, and start it",
-    "replace": "take its place in {subjects} again",
+    "found": "create the instances in empty directories, and start the cluster",
+    "replace": "rejoin {subjects}",
     "run sql": "create what services need in {step.instance}",
-    "create": "make {step.instance} in empty folders",
+    "create": "create {step.instance} in empty directories",
     "copy": "copy {step.instance} from its primary",
-    "regroup": "tell all nodes at once who votes from now on",
-    "leave": "hand everything over, and leave the cluster",
+    "regroup": "change the voting members on all nodes at once",
+    "leave": "switch all primaries over, and leave the cluster",
     "hand over": "switch {step.instance} over, if its primary is here",
     "set aside": "keep the data of {step.instance} aside, until 'tuchanka forget'",
-    "give secrets": "get the keys and certificates that are new in this version",
+    "give secrets": "install the keys and certificates that are new in this version",
     "migrate": "{subjects}",
-    "update": "get this version's programs and files, and go on serving",
-    "renew": "make new {subjects}, and put them in force on all machines",
-    "retire": "go; what data it has is kept aside, until 'tuchanka forget'",
+    "update": "install this version's programs and files without downtime",
+    "renew": "generate new {subjects}, and activate them on all machines",
+    "retire": "leave the deployment; its data is kept until 'tuchanka forget'",
 }
 """What the steps do that name no files."""
 NAMED = 3
@@ -138,7 +138,7 @@ def step_line(step: Step, topology: Topology) -> str:
         case "configure":
             what = f"{names and f'write {names}, '}{resets and f'reset {resets}, '}reload {step.instance}"
         case _:
-            what = f"write {names}, and start what needs them"
+            what = f"write {names}, and start the services that need them"
     return f"{step.where}: {what}"
 
 
@@ -163,7 +163,7 @@ def _outage(
         if difference.where == plan.primaries.get(difference.instance)
     )
     if any(step.action == "restart primary" for step in steps) if steps else lowers:
-        return "writes are away while the primary stops and starts"
+        return "write downtime while the primary restarts"
     restarts = [difference for difference in differences if difference.consequence in {"restart", "stack"}]
     moves = any(difference.where in serving for difference in restarts)
     parts = []
@@ -174,10 +174,10 @@ def _outage(
         kinds.add("switchover")
     if kinds if steps else moves:
         seconds, twice = configuration_of(cluster).switchover_s(topology, cluster), ", twice" * (len(kinds) > 1)
-        parts.append(f"writes are away for a switchover ({seconds:g} s in an idle lab){twice}")
+        parts.append(f"write downtime for a switchover ({seconds:g} s in an idle lab){twice}")
     if restarts and any(
         instance.synchronous and instance.synchronous.count >= len(instance.nodes) - 1
         for instance in cluster.instances
     ):
         parts.append("commits wait while a synchronous standby restarts")
-    return ", and ".join(parts) or ("writes go on" if steps or not plan.keys else "")
+    return ", and ".join(parts) or ("no write downtime" if steps or not plan.keys else "")

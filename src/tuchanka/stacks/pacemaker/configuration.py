@@ -208,9 +208,11 @@ class PacemakerConfiguration:
         said = await node.run(["sh", "-ec", SIMULATE, "crm_simulate"], stdin=patch.archive)
         for action, resource in cib.actions(said.stdout):
             if not is_foreseen(action, resource, cluster, keys):
-                what = f"with the new CIB Pacemaker would {action.lower()} {resource}, which the plan doesn't say"
+                what = (
+                    f"with the new CIB Pacemaker would {action.lower()} {resource}, which the plan does not include"
+                )
                 raise DeploymentError(
-                    what, where=cluster.name, hint="see 'tuchanka status', and constraints of your own"
+                    what, where=cluster.name, hint="run 'tuchanka status', and check your own constraints"
                 )
 
     async def write_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
@@ -295,8 +297,10 @@ async def _patch(deployment: Deployment, cluster: Cluster, node: Node, keys: Col
     of_gone = tuple(f"resource {name} " for name in patch.gone)
     for key, _ in sorted(cib.meaning(patch.old).items() ^ cib.meaning(patch.new).items()):
         if key not in keys and not key.startswith(of_gone):
-            what = f"'{key}' in the CIB was changed by hand, and would go with this change"
-            raise DeploymentError(what, where=cluster.name, hint="undo it by pcs, and set it again after apply")
+            what = f"'{key}' in the CIB was changed by hand, and this change would remove it"
+            raise DeploymentError(
+                what, where=cluster.name, hint="remove the setting with pcs, and set it again after apply"
+            )
     return patch
 
 

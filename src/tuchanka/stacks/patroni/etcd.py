@@ -46,7 +46,7 @@ async def make_room(deployment: Deployment, cluster: Cluster, by: Node, note: No
         DeploymentError: it is full of what somebody keeps there.
     """
     every = endpoints(deployment.topology, cluster)
-    note("makes room in etcd")
+    note("compacting and defragmenting etcd")
     await by.run(["sh", "-ec", AS_ETCD_CLIENT + COMPACT, "compact"], timeout=DEFRAG_S)
     seen = await _status(by, every)
     for endpoint, successor in in_turn(seen):
@@ -70,7 +70,9 @@ async def _grow(node: Node, used: int) -> None:
     if used > FILLING * wanted:
         what = f"etcd has {size(used)} of keys, far more than Patroni writes"
         raise DeploymentError(
-            what, where=node.name, hint="'etcdctl get / --prefix --keys-only' shows whose; delete those"
+            what,
+            where=node.name,
+            hint="list the keys with 'etcdctl get / --prefix --keys-only', and delete the keys of other programs",
         )
     if 2 * used > quota and wanted > quota:
         await node.run(["sh", "-ec", GROW, "grow", ETCD_CONFIG, str(wanted)], timeout=START_S)
@@ -81,7 +83,7 @@ async def _status(by: Node, every: str) -> list[dict[str, Any]]:
     asked = [*ETCDCTL, f"--endpoints={every}", "--write-out=json", "endpoint", "status"]
     found: list[dict[str, Any]] = json.loads((await by.run(asked, check=False)).stdout or "[]")
     if not found:
-        raise DeploymentError("etcd does not answer", where=by.name, hint="'tuchanka status' shows the whole")
+        raise DeploymentError("etcd does not answer", where=by.name, hint="run 'tuchanka status' for details")
     return found
 
 

@@ -235,7 +235,7 @@ async def _try_config(node: Node, names: InstanceNames, config: str) -> None:
     await node.run(["rm", "-f", names.config + NEW])
     if done.status:
         why = next((line for line in reversed(done.stderr.splitlines()) if "ERROR" in line), done.stderr.strip())
-        hint = "correct that, and apply again; Patroni's configuration on this node is unchanged"
+        hint = "correct the error, and run apply again; Patroni's configuration on this node is unchanged"
         raise DeploymentError(f"Patroni would not reach etcd with TLS: {why[-300:]}", where=node.name, hint=hint)
 
 

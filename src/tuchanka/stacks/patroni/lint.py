@@ -17,8 +17,10 @@ def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Rema
         yield from _etcd(topology, cluster)
     witnesses = [cluster.name for cluster in clusters if cluster.witness]
     if len(witnesses) > 1:
-        what = f"is to be in the etcd of {' and '.join(witnesses)}; Debian's etcd is one for each machine"
-        yield Remark("error", "witness", what, "write witness = false in all but one, and a third node")
+        what = f"would be a member of etcd for {' and '.join(witnesses)}, but a machine runs only one etcd"
+        yield Remark(
+            "error", "witness", what, "set witness = false in the other clusters, and add a third node to each"
+        )
 
 
 def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
@@ -48,13 +50,15 @@ def _etcd(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
         return
     if cluster.found:
         if 0 < len(cluster.found.etcd) < LEAST_MEMBERS:
-            what = f"{counted(len(cluster.found.etcd), 'member')} of etcd: the loss of one stops the primary, too"
+            what = (
+                f"{counted(len(cluster.found.etcd), 'member')} of etcd: the loss of any member also stops the primary"
+            )
             yield Remark("error", f"clusters.{cluster.name}.found.etcd", what, "have three")
         return
     found = members(topology, cluster)
     if len(found) < LEAST_MEMBERS:
-        what = f"{counted(len(found), 'member')} of etcd: its loss stops the primary, too"
-        yield Remark("error", key, what, "write witness = true, or add a node")
+        what = f"{counted(len(found), 'member')} of etcd: the loss of that member also stops the primary"
+        yield Remark("error", key, what, "set witness = true, or add a node")
         return
     site, most = Counter(one.site for one in found).most_common(1)[0]
     if 2 * most > len(found):
@@ -68,27 +72,37 @@ def _watchdog(cluster: Cluster) -> Iterator[Remark]:
     mode = settings_of(cluster).watchdog
     if not shared or mode == "off":
         return
-    what = f"{shared[0]} has one watchdog, which the Patroni of one primary can use: "
+    what = f"{shared[0]} has one watchdog, which only one Patroni primary can use: "
     key = f"clusters.{cluster.name}.patroni.watchdog"
     if mode == "required":
         yield Remark(
-            "error", key, f"{what}a second one isn't promoted there", "write 'automatic', or make two clusters"
+            "error",
+            key,
+            f"{what}a second instance is not promoted on that node",
+            "set 'automatic', or use two clusters",
         )
     else:
-        yield Remark("warning", key, f"{what}a second one there has none", "accept that, or make two clusters")
+        yield Remark(
+            "warning",
+            key,
+            f"{what}a second primary on that node has no watchdog",
+            "accept the risk, or use two clusters",
+        )
 
 
 def _instance(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
     key, settings = instance_key(cluster, instance), settings_of(cluster)
     for name, least in LEAST.items():
         if (asked := instance.settings.get(name, "")).isdecimal() and int(asked) < least:
-            what = f"Patroni takes no {name} below {least}, and uses its own default instead"
-            yield Remark("warning", f"{key}.settings.{name}", what, f"write at least {least}")
+            what = f"Patroni rejects {name} below {least}, and uses its own default instead"
+            yield Remark("warning", f"{key}.settings.{name}", what, f"set at least {least}")
     if instance.standby_vips:
-        what = "vip-manager follows the primary alone"
-        yield Remark("error", f"{key}.standby_vips", what, "remove it, and read from the nodes' own addresses")
+        what = "vip-manager supports only the primary's VIP"
+        yield Remark(
+            "error", f"{key}.standby_vips", what, "remove standby_vips, and connect readers to the nodes' addresses"
+        )
     if instance.failback == "automatic":
-        yield Remark("error", f"{key}.failback", "Patroni never moves a primary back by itself", 'write "wait"')
+        yield Remark("error", f"{key}.failback", "Patroni never moves a primary back by itself", 'set "wait"')
     if instance.synchronous is None:
         what = (
             "replication is asynchronous: a failover may lose up to maximum_lag_on_failover = "
@@ -102,13 +116,18 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
         yield Remark("error", f"{key}.synchronous.other_site_first", what, "write false")
     if instance.synchronous.count > len(instance.nodes) - 1:
         what = f"asks for {counted(instance.synchronous.count, 'standby')} of {len(instance.nodes) - 1}"
-        yield Remark("error", f"{key}.synchronous.count", what, "write less, or add a node")
+        yield Remark("error", f"{key}.synchronous.count", what, "lower the count, or add a node")
     elif settings.synchronous_mode_strict and instance.synchronous.count == len(instance.nodes) - 1:
         what = "synchronous_mode_strict: the loss of any standby, and so every failover, blocks commits"
-        yield Remark("warning", f"{key}.synchronous.count", what, "write less, add a node, or leave strict out")
+        yield Remark(
+            "warning",
+            f"{key}.synchronous.count",
+            what,
+            "lower the count, add a node, or remove synchronous_mode_strict",
+        )
     elif not settings.synchronous_mode_strict:
         what = (
             "without a standby the primary goes on alone: what is written then is on one node, and no other is "
             "promoted until that one is back"
         )
-        yield Remark("warning", f"{key}.synchronous", what, "accept that, or write synchronous_mode_strict = true")
+        yield Remark("warning", f"{key}.synchronous", what, "accept the risk, or set synchronous_mode_strict = true")

@@ -104,7 +104,7 @@ async def _known(deployment: Deployment, cluster: Cluster) -> tuple[Node, dict[s
                 return machine, read_members(done.stdout)
         return None
 
-    hint = f"'tuchanka up {cluster.name}' repairs it"
+    hint = f"run 'tuchanka up {cluster.name}' to repair etcd"
     return await wait_until(ask, deadline_s=operate.START_S, interval_s=1, what="a quorum of etcd", hint=hint)
 
 

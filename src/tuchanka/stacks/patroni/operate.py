@@ -155,14 +155,16 @@ async def start_etcd(deployment: Deployment, cluster: Cluster, note: Note = lamb
     voters = [deployment.machine(member.name) for member in members(deployment.topology, cluster)]
     having, quorum = await _with_data(deployment, cluster, voters), len(voters) // 2 + 1
     if 0 < len(having) < quorum:
-        note("etcd has lost most of its members: one goes on alone")
+        note("etcd has lost most of its members: forcing a new cluster from one member")
         having, quorum = [await go_on_alone(having)], 1
     # etcd says that it is up when it has a quorum, so all members start at once.
     starting = having or voters
     up = [member for member, runs in zip(starting, await together(*map(_starts, starting)), strict=True) if runs]
     if len(up) < quorum:
         what = f"etcd starts on {' and '.join(member.name for member in up) or 'no machine'}, which is no quorum"
-        raise DeploymentError(what, where=cluster.name, hint="'journalctl -u etcd' on the others says why")
+        raise DeploymentError(
+            what, where=cluster.name, hint="run 'journalctl -u etcd' on the other members to find the cause"
+        )
     for node in voters:
         if node not in up:
             await replace_member(deployment, cluster, up[0], node)
@@ -178,7 +180,9 @@ async def _take_writes(deployment: Deployment, cluster: Cluster, by: Node, note:
     async def has_room() -> bool:
         return not (await observe(deployment, cluster)).full
 
-    await wait_until(has_room, deadline_s=START_S, what="room in etcd", hint="'tuchanka status' says what it lacks")
+    await wait_until(
+        has_room, deadline_s=START_S, what="free space in etcd", hint="run 'tuchanka status' for details"
+    )
 
 
 async def _starts(node: Node) -> bool:
@@ -348,8 +352,10 @@ async def _rejoin_etcd(deployment: Deployment, cluster: Cluster, node: Node, not
     state = await observe(deployment, cluster)
     away = [member.name for member in voters if isinstance(member, Power) and await member.power_state() == "off"]
     if 2 * len(away) >= len(voters):
-        what = f"etcd has no quorum without {' and '.join(away)}, so nothing could be primary"
-        raise DeploymentError(what, where=cluster.name, hint=f"'tuchanka up {cluster.name}' switches them on")
+        what = f"etcd has no quorum without {' and '.join(away)}, so Patroni could not start a primary"
+        raise DeploymentError(
+            what, where=cluster.name, hint=f"run 'tuchanka up {cluster.name}' to start those machines"
+        )
     if not state.quorum.quorate and not away:
         await start_etcd(deployment, cluster, note)
         return
@@ -432,7 +438,7 @@ async def _copy_anew(
     """Have Patroni copy the standbys anew that nothing else brings back; say whether there was one."""
     found = hopeless(state, node)
     for name, where in found:
-        note(f"{name} on {where} is copied anew")
+        note(f"reinitializing {name} on {where}")
         await patronictl(deployment.machine(where), cluster.instance(name), "reinit", where, "--force")
     return bool(found)
 
@@ -451,7 +457,7 @@ async def patronictl(by: Node, instance: Instance, command: str, *words: str) ->
     said = (await by.run(argv, timeout=COMMAND_S)).stdout
     if refused := REFUSED.search(said):
         what = f"Patroni refused the {command}: {refused[1]}"
-        raise DeploymentError(what, where=instance.name, hint=f"'tuchanka logs {by.name}' may say why")
+        raise DeploymentError(what, where=instance.name, hint=f"run 'tuchanka logs {by.name}' to find the cause")
     return said
 
 
@@ -463,7 +469,7 @@ async def wait_healthy(
     Raises:
         DeadlineExceeded: it wasn't in time; the message says why not.
     """
-    last: tuple[str, ...] = ("not looked at yet",)
+    last: tuple[str, ...] = ("not checked yet",)
     reached: Hashable = None
 
     async def healthy() -> PatroniState | None:
@@ -484,7 +490,7 @@ async def wait_healthy(
         what=f"a healthy {cluster.name}" if node is None else f"the return of {node}",
         why_not=lambda: ", ".join(last),
         reached=lambda: reached,
-        hint="'tuchanka status' shows the whole",
+        hint="run 'tuchanka status' for details",
     )
 
 

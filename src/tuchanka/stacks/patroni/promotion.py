@@ -55,7 +55,7 @@ class Race:
         """Yield what keeps the standby there from being promoted, however healthy it is."""
         tags = self.members.get(node, {}).get("tags", {})
         if tag := barring(tags):
-            todo = f"take that out of {self.names.config} there, then 'systemctl reload {self.names.patroni}'"
+            todo = f"remove the tag from {self.names.config}, then run 'systemctl reload {self.names.patroni}'"
             yield Reason("score", f"is never promoted: its Patroni has the tag {tag}", todo)
         most = int(self.config.get("maximum_lag_on_failover", MOST_LAG))
         lacks = int(self.status.get("optime") or 0) - lsn(received) if received else 0
@@ -64,8 +64,8 @@ class Race:
         if lacks > most:
             yield Reason(
                 "behind",
-                f"lacks {size(lacks)} of WAL, and Patroni promotes none that lacks more than {size(most)}",
-                "wait until it has caught up; if its primary is lost for good, 'patronictl failover' gives those up",
+                f"lacks {size(lacks)} of WAL, more than Patroni's maximum_lag_on_failover of {size(most)}",
+                "wait for the standby; if the primary is lost, 'patronictl failover' gives up that WAL",
             )
 
     def passes_over(self, node: str) -> Reason | None:
@@ -73,7 +73,7 @@ class Race:
         if not self.awaits or node in self.awaits:
             return None
         others = " or ".join(self.awaits)
-        return Reason("score", f"isn't synchronous: Patroni promotes {others}", f"have {others} take over")
+        return Reason("score", f"isn't synchronous: Patroni promotes {others}", f"switch over to {others}")
 
     def dropped(self, slots: Iterable[Mapping[str, Any]]) -> Iterator[Reason]:
         """Yield the slots of a primary that Patroni would drop when the server restarts, or has another role."""
@@ -88,7 +88,7 @@ class Race:
                 yield Reason(
                     "slot",
                     f"has the slot {name}, which Patroni drops at the next restart: its client would lose WAL",
-                    f"'patronictl -c {self.names.config} edit-config --force -s \"{keep}\"' keeps it",
+                    f"to keep the slot, run 'patronictl -c {self.names.config} edit-config --force -s \"{keep}\"'",
                 )
 
     def _ignores(self, name: str, kind: str) -> bool:

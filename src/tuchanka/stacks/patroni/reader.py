@@ -113,7 +113,7 @@ def account_of(hosts: Sequence[Host]) -> Account:
         if not _view(hosts, scope).get("members"):
             what = f"{patroni['api']}/cluster names no members"
             raise DeploymentError(
-                what, where=scope, hint="does its DCS answer, and the API without a client certificate?"
+                what, where=scope, hint="check that the DCS answers, and that the API needs no client certificate"
             )
     places, ports = _places(hosts)
     account = Account(survey.members_of(places, hosts))
@@ -188,14 +188,14 @@ def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table
 def _of_vip(node: str, patroni: Table, manager: dict[str, str], address: str | None) -> Iterator[Risk]:
     """Yield why the address wouldn't follow the primary to this node."""
     if address and not manager:
-        yield Risk(f"no vip-manager runs on {node}: {address} wouldn't follow the primary there", "start it")
+        yield Risk(f"no vip-manager runs on {node}: {address} wouldn't follow the primary there", "start vip-manager")
     leader = re.sub("/+", "/", f"/{patroni['namespace']}/{patroni['scope']}/leader")
     # With a key like /leader it asks Patroni's API, not the DCS.
     watched = {"key": leader, "value": patroni["name"]} if manager.get("key", "").count("/") > 1 else {}
     for key, right in ({"ip": address} | watched).items():
         if manager.get(key, right) != right:
             what = f"vip-manager on {node} has the {key} {manager[key]}: {address} wouldn't follow the primary there"
-            yield Risk(what, f"give it {right}")
+            yield Risk(what, f"set the {key} to {right}")
 
 
 def failover_rules(instance: Instance) -> list[JournalRule]:

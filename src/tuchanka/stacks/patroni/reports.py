@@ -119,13 +119,13 @@ class PatroniState(ClusterState):
     def complaints(self) -> Iterator[str]:
         """Yield what is wrong with etcd, who has no successor, and a second primary, which only Patroni stops."""
         for name in self.absent:
-            yield f"etcd on {name} does not answer: 'tuchanka restore {self.name}' starts or replaces it"
+            yield f"etcd on {name} does not answer: run 'tuchanka restore {self.name}' to start or replace it"
         if self.full:
-            yield f"{self.full}: 'tuchanka restore {self.name}' makes room"
+            yield f"{self.full}: run 'tuchanka restore {self.name}' to free space"
         for name in self.paused if not self.maintenance else ():
-            yield f"{name} is paused, and a fault of it not reacted to: 'tuchanka maintenance off {self.name}'"
+            yield f"{name} is paused, so Patroni does not fail over: run 'tuchanka maintenance off {self.name}'"
         for name in self.unsynchronised:
-            yield f"{name} has no synchronous standby: Patroni would promote nobody"
+            yield f"{name} has no synchronous standby: Patroni would not fail over"
         for instance in self.instances:
             writable = [copy.node for copy in instance.copies if copy.in_recovery is False]
             if len(writable) > 1:
@@ -267,10 +267,10 @@ def read_stores(text: str) -> dict[str, Store]:
 def fullness(stores: Mapping[str, Store], quota: int) -> str:
     """Return why etcd takes no writes, or soon won't; empty where it has room."""
     if alarms := sorted({alarm for store in stores.values() for alarm in store.alarms}):
-        return f"etcd takes no writes (alarm {', '.join(alarms)}), so nobody could be promoted"
+        return f"etcd takes no writes (alarm {', '.join(alarms)}), so Patroni cannot promote a standby"
     largest = max((store.size for store in stores.values()), default=0)
     if largest > FILLING * quota:
-        return f"etcd has {size(largest)} of the {size(quota)} after which it takes no writes, nor a new primary"
+        return f"etcd uses {size(largest)} of its quota of {size(quota)}, beyond which Patroni cannot fail over"
     return ""
 
 
@@ -408,9 +408,9 @@ def _of_etcd(copy: PatroniCopy, race: Race, *, stuck: bool, whole: bool) -> Iter
     if copy.role != "standby":
         return
     if stuck:
-        yield Reason("constraint", "can't be promoted: etcd takes no writes", "'tuchanka restore' makes room")
+        yield Reason("constraint", "can't be promoted: etcd takes no writes", "run 'tuchanka restore' to free space")
     if race.paused and not whole:
-        yield Reason("constraint", "is paused: Patroni promotes nobody", "'tuchanka maintenance off' ends that")
+        yield Reason("constraint", "is paused: Patroni does not fail over", "run 'tuchanka maintenance off'")
     yield from race.against(copy.node, copy.received)
 
 
@@ -418,7 +418,7 @@ def _of_node(copy: PatroniCopy, race: Race, report: NodeReport) -> Iterator[Reas
     """Yield what a thorough look has against the node of a copy."""
     yield from report.places
     if copy.role == "standby" and race.names.instance.name in report.unwatched:
-        todo = f"see that {WATCHDOG} is there, then 'systemctl restart {race.names.patroni}' gives it to Patroni"
+        todo = f"check that {WATCHDOG} exists, then run 'systemctl restart {race.names.patroni}'"
         yield Reason("score", "can't be promoted: Patroni requires a watchdog, and can't open it", todo)
 
 

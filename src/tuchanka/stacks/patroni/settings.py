@@ -28,13 +28,17 @@ class Settings:
     """
 
     profile: str = "default"
-    ttl: Annotated[int, "how long the primary's lease in etcd lasts: a silent primary is replaced after it"] = 30
-    loop_wait: Annotated[int, "how often Patroni looks, and renews the lease"] = 10
-    retry_timeout: Annotated[int, "how long it tries again when etcd or PostgreSQL doesn't answer"] = 10
+    ttl: Annotated[
+        int, "the duration of the primary's lease in etcd; a silent primary is replaced when it expires"
+    ] = 30
+    loop_wait: Annotated[int, "how often Patroni checks PostgreSQL and renews the lease"] = 10
+    retry_timeout: Annotated[int, "how long Patroni retries when etcd or PostgreSQL doesn't answer"] = 10
     primary_start_timeout: Annotated[int, "how long a primary that crashed may take to recover in place"] = 300
-    maximum_lag_on_failover: Annotated[int, "a standby that lacks more bytes of log isn't promoted"] = 1048576
-    failsafe_mode: Annotated[bool, "without etcd the primary goes on as long as every other member agrees"] = False
-    synchronous_mode_strict: Annotated[bool, "without a synchronous standby nothing is written"] = False
+    maximum_lag_on_failover: Annotated[int, "a standby that lacks more bytes of WAL is not promoted"] = 1048576
+    failsafe_mode: Annotated[bool, "without etcd, the primary keeps running while it reaches every other member"] = (
+        False
+    )
+    synchronous_mode_strict: Annotated[bool, "without a synchronous standby, commits wait"] = False
     watchdog: Annotated[str, "whether a watchdog resets a primary's node whose Patroni hangs"] = "automatic"
     safety_margin: int = WATCHDOG_S
 
@@ -93,7 +97,7 @@ def rules(settings: Settings) -> tuple[RuleResult, ...]:
             text=f"loop_wait {loop_wait} s + 2 x retry_timeout {retry} s <= ttl {ttl} s",
             source=f"{DYNAMIC}, the warning below ttl",
             key="ttl",
-            instead=f"write at least {loop_wait + 2 * retry}: Patroni would shorten loop_wait by itself",
+            instead=f"set at least {loop_wait + 2 * retry}: Patroni would shorten loop_wait by itself",
         ),
         RuleResult(
             name="etcd elects within a try",
@@ -101,7 +105,7 @@ def rules(settings: Settings) -> tuple[RuleResult, ...]:
             text=f"2 x election timeout of etcd {ELECTION_MS} ms <= retry_timeout {retry} s",
             source='etcd, "Tuning": time parameters',
             key="retry_timeout",
-            instead=f"write at least {2 * ELECTION_MS // 1000}",
+            instead=f"set at least {2 * ELECTION_MS // 1000}",
         ),
         RuleResult(
             name="cut-off primary stops first",
@@ -110,7 +114,7 @@ def rules(settings: Settings) -> tuple[RuleResult, ...]:
             + (f" + {WATCHDOG_S} s, by which the watchdog comes before the end of the lease" if watched else ""),
             source='Patroni, "Watchdog support": the time to end all client connections',
             key="ttl",
-            instead=f"write at least {loop_wait + retry + least}",
+            instead=f"set at least {loop_wait + retry + least}",
         ),
     )
 
@@ -150,7 +154,7 @@ def _failover(settings: Settings) -> tuple[Phase, ...]:
         Phase("quorum decided", RACE_S, "calibrated: the standby asks the lost node in vain, and takes the lease"),
         Phase("promoted", PROMOTED_S, "calibrated"),
         Phase("VIP up", VIP_S, "calibrated: vip-manager sees the new holder"),
-        Phase("first write", WRITE_S, "calibrated: clients connect anew"),
+        Phase("first write", WRITE_S, "calibrated: clients reconnect"),
     )
 
 
@@ -158,6 +162,6 @@ def _crash(settings: Settings) -> tuple[Phase, ...]:
     """Patroni starts the server again where it was, within primary_start_timeout."""
     return (
         Phase("detected", settings.loop_wait / 2, f"half a loop_wait of {settings.loop_wait} s"),
-        Phase("recovered", RECOVERED_S, "calibrated: start, recovery from its log, promotion"),
-        Phase("first write", WRITE_S, "calibrated: clients connect anew"),
+        Phase("recovered", RECOVERED_S, "calibrated: start, crash recovery, promotion"),
+        Phase("first write", WRITE_S, "calibrated: clients reconnect"),
     )

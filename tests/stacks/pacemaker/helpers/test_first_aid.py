@@ -212,7 +212,7 @@ def test_a_server_that_lets_nobody_in_for_lack_of_its_shared_memory_is_started_a
         finally:
             postmaster.kill()
     assert server.started()
-    assert "lets nobody in: its files in /dev/shm were removed" in server.noted()
+    assert "refuses all connections: its files in /dev/shm were removed" in server.noted()
 
 
 def test_trouble_that_comes_again_soon_is_pacemaker_s_where_a_standby_could_go_on(server: Server):

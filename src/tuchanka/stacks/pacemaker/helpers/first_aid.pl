@@ -250,7 +250,7 @@ sub give_way {
     my $standby = heir() // return $OK;
     hold( $limit_s - passed() ) or return $OK;
     return $OK if ready(1) != 1 || !kill_all();
-    return refuse( $ERR_PERM, "the primary recovers for longer than $HANG_S s, and the standby at $standby has all of it" );
+    return refuse( $ERR_PERM, "the primary recovers for longer than $HANG_S s, and the standby at $standby has every commit" );
 }
 
 # The address of a standby that has every commit in this server's log. It is asked for its position as its primary would be
@@ -287,7 +287,7 @@ sub start_again {
     }
     return $OK if control_state() !~ /^(?:in|starting) /;
     if ( recently() && has_successor() ) {
-        note( ( $crash ? "$crash and " : '' ) . "was helped less than $AGAIN_S s ago: this time Pacemaker has to" );
+        note( ( $crash ? "$crash and " : '' ) . "was helped less than $AGAIN_S s ago: Pacemaker recovers it this time" );
         return $LEFT;
     }
     return $OK if defined $permit && !-e $permit;
@@ -320,7 +320,7 @@ sub ready {
 
 # Says whether a server has refused a login for lack of its own shared memory (server.pl): from now on it lets nobody in.
 sub maimed {
-    return $ENV{TUCHANKA_LOST} ? 'lets nobody in: its files in /dev/shm were removed, by a job or by logind (RemoveIPC)' : '';
+    return $ENV{TUCHANKA_LOST} ? 'refuses all connections: its files in /dev/shm were removed, by a job or by logind (RemoveIPC)' : '';
 }
 
 # Says whether a standby's walreceiver hangs. One that works ends after wal_receiver_timeout, and then there is none.
