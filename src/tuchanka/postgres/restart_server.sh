@@ -6,11 +6,13 @@ set -e
 meter=$1 data=$2 log=$3 stop_s=$4 start_s=$5
 shift 5
 
-steps=
-has_progressed() {
-    before=$steps
-    steps=$(perl -e "$meter" measure "server=$data")
-    [ "$steps" != "$before" ]
+steps='' flushes=0
+has_progressed() {    # a wait for the disk counts ten times in a row
+    measured=$(perl -e "$meter" measure "server=$data")
+    before=$steps steps=$(echo "$measured" | sed '/^flush/d')
+    if [ "$steps" != "$before" ]; then flushes=0; return; fi
+    flushes=$((flushes + 1))
+    [ "$measured" != "$steps" ] && [ "$flushes" -le 10 ]
 }
 is_ready() { sed -n 8p "$data/postmaster.pid" 2> /dev/null | grep -qE '^(ready|standby)'; }
 
