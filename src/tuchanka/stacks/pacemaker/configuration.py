@@ -15,17 +15,18 @@ from tuchanka.files import File, write_atomically
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import as_tar
 from tuchanka.machines.unattended import run_to_its_end
+from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
-from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.postgres.long_work import STILL_S
 from tuchanka.sections import limited
 from tuchanka.stacks.common import replication_tls
+from tuchanka.stacks.common.transitions import watch_servers
 from tuchanka.stacks.pacemaker import cib
 from tuchanka.stacks.pacemaker.helpers import files as helpers
 from tuchanka.stacks.pacemaker.observe.crm import CIB, device_resource
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate import members as membership
-from tuchanka.stacks.pacemaker.operate.control import STOP_S
 from tuchanka.stacks.pacemaker.operate.members import RELOAD
 from tuchanka.stacks.pacemaker.operate.setup import SCRIPT_S, WORK
 from tuchanka.stacks.pacemaker.render import pcs_scripts
@@ -37,9 +38,9 @@ from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.system_paths import PATHS
 from tuchanka.topology.failover import STOCK
 from tuchanka.topology.types import Cluster, Instance, Topology
-from tuchanka.waiting import paced
+from tuchanka.waiting import UNLIMITED_S
 
-QUERY_S, SETTLE_S, START_S = 8, 60, 1800
+QUERY_S, SETTLE_S = 8, 60
 # Keeps the node $1 in maintenance until the script ends, by an attribute that goes with the node: the loss of the
 # node is a failover as ever.
 IN_MAINTENANCE = f"""\
@@ -94,9 +95,9 @@ crm_diff --no-version --original old.xml --new new.xml > patch.xml || cibadmin -
 crm_resource --wait --timeout={SETTLE_S}s
 """
 PATCH = IN_A_FOLDER + PATCH_HERE
-DISABLE = f"""\
+DISABLE = """\
 for clone; do crm_resource --resource "$clone" --meta --set-parameter target-role --parameter-value Stopped; done
-crm_resource --wait --timeout={STOP_S:g}s
+crm_resource --wait --timeout=168h
 """
 # Pacemaker would restart a resource whose agent changes. In a maintenance it restarts nothing, and by a refresh it
 # forgets how the resource was started. Arguments: the archive with both CIBs, then the resources.
@@ -115,16 +116,9 @@ for resource; do crm_resource --refresh --resource "$resource"; done
 $settle
 """
 BOTH_CIBS = "/run/tuchanka-cibs.tar"
-# Pacemaker's own restart of a primary is a failover, so the node is in maintenance meanwhile. A WAL client that
-# confirms nothing holds up a fast stop.
-# Arguments: the node, pg_ctl, the configuration, the log, seconds for the stop.
-RESTART = f"""\
-{IN_MAINTENANCE}\
-pg_ctl="{AS_POSTGRES} $2 --silent --wait --pgdata $3"
-$pg_ctl status
-$pg_ctl stop --mode fast --timeout "$5" || $pg_ctl stop --mode immediate
-$pg_ctl start --log "$4" --timeout {START_S} || {{ tail -n 5 "$4"; exit 1; }}
-"""
+# Pacemaker's own restart of a primary is a failover, so the node is in maintenance meanwhile.
+# Arguments: the node, then the command that restarts the server.
+RESTART = f'{IN_MAINTENANCE}shift\n"$@"\n'
 
 
 class PacemakerConfiguration:
@@ -229,7 +223,8 @@ class PacemakerConfiguration:
             await self.try_shared(deployment, cluster, keys)
             patch = await _patch(deployment, cluster, node, keys)
         if clones := sorted(name for name in patch.gone if name.endswith("-clone")):
-            await node.run(["sh", "-ec", DISABLE, "crm_resource", *clones], timeout=STOP_S + SETTLE_S)
+            stop = node.run(["sh", "-ec", DISABLE, "crm_resource", *clones], timeout=UNLIMITED_S)
+            await watch_servers(deployment, cluster.instances, stop, what="the stop of the removed instances")
             patch = await _patch(deployment, cluster, node, keys)
         if patch.exchanged:
             await node.run(["sh", "-ec", f"umask 077; cat > {BOTH_CIBS}", "cibadmin"], stdin=patch.archive)
@@ -239,11 +234,9 @@ class PacemakerConfiguration:
 
     async def restart_in_place(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
         """Use pg_ctl, while the node is in maintenance."""
-        paths, stop_s = instance.paths, paced(timing_of(deployment.topology, cluster).stop_timeout_s)
-        arguments = [node, f"{paths.programs}/pg_ctl", paths.config, paths.log, f"{stop_s:.0f}"]
-        await run_to_its_end(
-            deployment.machine(node), "pg_ctl restart", RESTART, arguments, START_S + 3 * SETTLE_S + stop_s
-        )
+        command = pg_ctl.restart_command(instance.paths, timing_of(deployment.topology, cluster).stop_timeout_s)
+        work = run_to_its_end(deployment.machine(node), "pg_ctl restart", RESTART, [node, *command], UNLIMITED_S)
+        await watch_servers(deployment, [instance], work, what=f"the restart of {instance.name}", still_s=STILL_S)
 
 
 async def _contact(deployment: Deployment, cluster: Cluster) -> Node:

@@ -5,7 +5,6 @@ by itself. A cluster that is stopped stays so.
 """
 
 import re
-import time
 from collections.abc import Hashable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -20,6 +19,7 @@ from tuchanka.machines.base import Completed, Node, Power, make_ready
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.trial_start import NOT_THE_DATA
 from tuchanka.stacks.common import instance as instances
+from tuchanka.stacks.common.transitions import Transitions
 from tuchanka.stacks.patroni import etcd_tls
 from tuchanka.stacks.patroni.etcd import go_on_alone, make_room
 from tuchanka.stacks.patroni.names import (
@@ -381,7 +381,7 @@ async def _repair(deployment: Deployment, cluster: Cluster, note: Note, node: st
             return await wait_healthy(deployment, cluster, note=note, node=node)
         except DeadlineExceeded:
             now = await observe(deployment, cluster, thorough=True)
-            if not now.copying and not nearer(before, now):
+            if not nearer(before, now):
                 if copied or not await _copy_anew(deployment, cluster, now, note, node):
                     raise
                 copied = True
@@ -443,7 +443,7 @@ async def _copy_anew(
     return bool(found)
 
 
-async def patronictl(by: Node, instance: Instance, command: str, *words: str) -> str:
+async def patronictl(by: Node, instance: Instance, command: str, *words: str, timeout: float = COMMAND_S) -> str:
     """Run a command of patronictl about the instance on one of its nodes, and return what it wrote.
 
     It ends with 0 also where Patroni refuses, or fails, and says so.
@@ -454,7 +454,7 @@ async def patronictl(by: Node, instance: Instance, command: str, *words: str) ->
     """
     names = InstanceNames(instance)
     argv = ["sh", "-c", PATRONICTL, "patronictl", names.config, command, names.scope, *words]
-    said = (await by.run(argv, timeout=COMMAND_S)).stdout
+    said = (await by.run(argv, timeout=timeout)).stdout
     if refused := REFUSED.search(said):
         what = f"Patroni refused the {command}: {refused[1]}"
         raise DeploymentError(what, where=instance.name, hint=f"run 'tuchanka logs {by.name}' to find the cause")
@@ -471,15 +471,14 @@ async def wait_healthy(
     """
     last: tuple[str, ...] = ("not checked yet",)
     reached: Hashable = None
+    transitions = Transitions(deployment, cluster)
 
     async def healthy() -> PatroniState | None:
         nonlocal last, reached
         state = await observe(deployment, cluster)
         last = problems(state, cluster) if node is None else missing(state, node)
-        # A copy takes as long as there is data, and catching up as long as there is WAL.
-        behind = (copy for instance in state.instances for copy in instance.copies if copy.state != "streaming")
-        had = tuple((copy.received, copy.lag_bytes) for copy in behind)
-        reached = (state.reached, had, int(time.monotonic() / HEALTHY_S) if state.copying else None)
+        reached = state.reached
+        await transitions.measure(state)
         note(last[0] if last else "")
         return None if last else state
 
@@ -490,6 +489,7 @@ async def wait_healthy(
         what=f"a healthy {cluster.name}" if node is None else f"the return of {node}",
         why_not=lambda: ", ".join(last),
         reached=lambda: reached,
+        remaining=transitions.remaining,
         hint="run 'tuchanka status' for details",
     )
 

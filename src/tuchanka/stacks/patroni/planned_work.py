@@ -8,16 +8,21 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
 from tuchanka.errors import DeploymentError, SwitchoverRefused, UnknownName
+from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
 from tuchanka.sizes import size
+from tuchanka.stacks.common.transitions import Transitions, watch_servers
 from tuchanka.stacks.patroni.operate import observe, patronictl, start_on, stop, wait_healthy
 from tuchanka.stacks.patroni.reports import PatroniState
 from tuchanka.stacks.patroni.restarting import restart_patroni
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import wait_until
+from tuchanka.waiting import UNLIMITED_S, wait_until
 
 MOVED_S = 60.0
+"""Without progress of a server."""
+UNKNOWN = "status unknown"
+"""Patroni's answer to a switchover that takes longer than two of its loops, and goes on."""
 
 
 def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
@@ -61,6 +66,7 @@ async def catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, not
     Raises:
         DeadlineExceeded: it doesn't catch up.
     """
+    await _checkpoint(deployment, cluster, switch)
     lacks, received = 0, ""
 
     async def has_it() -> bool:
@@ -76,8 +82,20 @@ async def catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, not
         deadline_s=MOVED_S,
         what=f"what {switch.source} had on {switch.target}",
         why_not=lambda: f"it lacks {size(lacks)}",
-        reached=lambda: received,
+        remaining=lambda: {switch.target: lacks} if received else {},
     )
+
+
+async def _checkpoint(deployment: Deployment, cluster: Cluster, switch: Switch) -> None:
+    """Write the primary's dirty buffers; the progress of Patroni's own checkpoint can't be told from a client's."""
+    instance = cluster.instance(switch.instance)
+    await checkpoint(deployment.machine(switch.source), instance.paths, instance.port)
+
+
+async def _ask_patroni(deployment: Deployment, node: str, instance: Instance, command: str, *words: str) -> None:
+    """Run a command of patronictl that stops, starts or copies servers, for as long as these make progress."""
+    work = patronictl(deployment.machine(node), instance, command, *words, timeout=UNLIMITED_S)
+    await watch_servers(deployment, [instance], work, what=f"Patroni's {command} of {instance.name}")
 
 
 async def switch_over(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
@@ -89,14 +107,27 @@ async def switch_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
     """
     instance = cluster.instance(switch.instance)
     words = ("--leader", switch.source, "--candidate", switch.target, "--force")
-    await patronictl(deployment.machine(switch.target), instance, "switchover", *words)
+    try:
+        await _ask_patroni(deployment, switch.target, instance, "switchover", *words)
+    except DeploymentError as error:
+        if UNKNOWN not in error.what:
+            raise
+    transitions = Transitions(deployment, cluster)
     note("waiting for the new primary")
 
     async def has_moved() -> bool:
-        copy = (await observe(deployment, cluster)).instance(instance.name).copy(switch.target)
+        state = await observe(deployment, cluster)
+        await transitions.measure(state)
+        copy = state.instance(instance.name).copy(switch.target)
         return copy is not None and copy.role == "primary" and copy.in_recovery is False
 
-    await wait_until(has_moved, deadline_s=MOVED_S, interval_s=0.3, what=f"the primary on {switch.target}")
+    await wait_until(
+        has_moved,
+        deadline_s=MOVED_S,
+        interval_s=0.3,
+        what=f"the primary on {switch.target}",
+        remaining=transitions.remaining,
+    )
 
 
 async def running(deployment: Deployment, cluster: Cluster) -> PatroniState:
@@ -128,6 +159,7 @@ async def put_in_standby(
     """Move the primaries away from a node, and stop Patroni there; its etcd goes on voting."""
     for switch in switches:
         note(f"{switch.instance} → {switch.target}")
+        await _checkpoint(deployment, cluster, switch)
         await switch_over(deployment, cluster, switch, note)
     await stop(deployment, cluster, [deployment.machine(node)], etcd=False)
     return await observe(deployment, cluster)
@@ -180,7 +212,7 @@ async def restart(deployment: Deployment, cluster: Cluster, instance: Instance, 
     state = await running(deployment, cluster)
     there = [name for name in instance.nodes if node in {None, name} and state.node(name).online]
     before = {name: await _start_time(deployment, instance, name) for name in there}
-    await patronictl(deployment.machine(there[0]), instance, "restart", *([node] if node else []), "--force")
+    await _ask_patroni(deployment, there[0], instance, "restart", *([node] if node else []), "--force")
     for name in there:
         if await _start_time(deployment, instance, name) in {"", before[name]}:
             what = f"the server on {name} was not restarted"
@@ -197,7 +229,7 @@ async def _start_time(deployment: Deployment, instance: Instance, node: str) -> 
 
 async def reinitialise(deployment: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
     """Have Patroni delete a standby's data and copy it anew; return when the new copy streams."""
-    await patronictl(deployment.machine(node), instance, "reinit", node, "--force", "--wait")
+    await _ask_patroni(deployment, node, instance, "reinit", node, "--force", "--wait")
     await wait_healthy(deployment, cluster, node=node)
 
 

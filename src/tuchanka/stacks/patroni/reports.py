@@ -15,6 +15,7 @@ from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState,
 from tuchanka.machines.base import PowerState
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.readiness import Reason
+from tuchanka.postgres.work_state import WorkState, read_running
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.sizes import size
 from tuchanka.stacks.common import readiness
@@ -166,6 +167,7 @@ class NodeReport:
     unwatched: frozenset[str] = frozenset()
     views: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     why_silent: str = ""
+    work: tuple[WorkState, ...] = ()
 
 
 def report_script(topology: Topology, cluster: Cluster, node: str, *, thorough: bool = False) -> str:
@@ -212,6 +214,7 @@ def read_report(text: str, power: PowerState = "on") -> NodeReport:
         quota=int(shown.get("quota") or QUOTA),
         addresses=tuple(re.findall(r"\binet ([0-9.]+)", shown.get("addresses", ""))),
         answers=read_answers(shown),
+        work=read_running(shown.get("work", "")),
         inspected=readiness.read_inspected(shown),
         places=tuple(readiness.read_places(shown.get("places", ""))),
         unwatched=frozenset(one.removeprefix("watchdog ") for one in shown if shown[one] == "none"),
@@ -344,6 +347,7 @@ def _node(
         watchdog="unknown",
         silent=report.silent and report.power == "on",
         why_silent=report.why_silent,
+        work=report.work,
     )
 
 

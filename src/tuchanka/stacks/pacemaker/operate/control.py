@@ -24,7 +24,6 @@ from tuchanka.waiting import together, wait_until
 
 HEALTHY_S = 120.0
 START_S = 90.0
-STOP_S = 300.0
 
 
 async def start_node(cluster: Cluster, node: Node) -> None:
