@@ -62,11 +62,11 @@ def test_a_pipe_that_says_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     os.mkfifo(pipe)
     for name in ("LOOK_S", "OPEN_S", "PIPE_S"):
         monkeypatch.setattr(f"tuchanka.files.{name}", 0.01)
-    with pytest.raises(InputError, match="isn't a file"):
+    with pytest.raises(InputError, match="is not a regular file"):
         read_text(pipe, hint="")
     reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
     writer = os.open(pipe, os.O_WRONLY)
-    with pytest.raises(InputError, match="nothing came through the pipe"):
+    with pytest.raises(InputError, match="no data arrived through the pipe"):
         read_text(pipe, hint="")
     os.close(reader)
     os.close(writer)
@@ -120,5 +120,7 @@ def test_a_killed_writer_leaves_the_old_text(tmp_path: Path, monkeypatch: pytest
 
 
 def test_where_nothing_can_be_written_that_is_said(tmp_path: Path):
-    with pytest.raises(HostError, match=r"gone/file: can't write: No such file or directory; is there room"):
+    with pytest.raises(
+        HostError, match="gone/file: can't write: No such file or directory; check the directory's permissions"
+    ):
         write_atomically(tmp_path / "gone" / "file", "text")

@@ -90,7 +90,7 @@ class UnknownName(InputError):
     def __init__(self, kind: str, name: str, known: list[str], *, listed_by: str = "") -> None:
         if listed_by:
             near = " or ".join(get_close_matches(name, known))
-            hint = (f"did you mean {near}? " if near else "") + f"'{listed_by}' has them all"
+            hint = (f"did you mean {near}? " if near else "") + f"run '{listed_by}' for the full list"
         else:
             hint = f"choose from: {', '.join(known) or 'none'}"
         super().__init__(f"there is no {kind} called {name!r}", hint=hint)

@@ -90,13 +90,13 @@ def read_bytes(path: Path, *, hint: str) -> bytes:
     try:
         content = _content(path)
     except IsADirectoryError as error:
-        raise InputError("is a folder, not a file", where=name, hint=hint) from error
+        raise InputError("is a directory, not a file", where=name, hint=hint) from error
     except OSError as error:
         raise InputError(f"can't be read ({error.strerror})", where=name, hint=hint) from error
     except ValueError as error:  # a NUL in the path
-        raise InputError("isn't the name of a file", where=name, hint=hint) from error
+        raise InputError("is not a valid file name", where=name, hint=hint) from error
     if content is None:
-        raise InputError("isn't a file", where=name, hint=hint)
+        raise InputError("is not a regular file", where=name, hint=hint)
     if len(content) > LARGEST_BYTES:
         raise InputError("is bigger than 1 MiB", where=name, hint=hint)
     return content
@@ -130,7 +130,7 @@ def _through_pipe(pipe: int) -> bytes | None:
         except BlockingIOError:  # somebody has it open
             waited += LOOK_S
             if waited > PIPE_S:
-                raise TimeoutError(0, f"nothing came through the pipe for {PIPE_S} s") from None
+                raise TimeoutError(0, f"no data arrived through the pipe for {PIPE_S} s") from None
             continue
         if content and not some:
             return content
@@ -163,5 +163,7 @@ def write_atomically(path: Path, content: str | bytes, *, mode: int = 0o644) -> 
             Path(name).unlink(missing_ok=True)
     except OSError as error:
         raise HostError(
-            f"can't write: {error.strerror}", where=str(path), hint="is there room, and may you write there?"
+            f"can't write: {error.strerror}",
+            where=str(path),
+            hint="check the directory's permissions and free disk space",
         ) from error

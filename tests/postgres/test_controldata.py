@@ -65,7 +65,7 @@ def test_a_standby_vouches_for_the_end_of_its_recovery():
     ],
 )
 def test_what_makes_no_sense_is_refused(wrong: str):
-    with pytest.raises(DeploymentError, match="tuchanka2a: pg_controldata makes no sense"):
+    with pytest.raises(DeploymentError, match="tuchanka2a: the output of pg_controldata can't be parsed"):
         parse_controldata(wrong, where="tuchanka2a")
 
 

@@ -83,7 +83,7 @@ def test_a_database_that_was_sorted_with_another_library_is_known(server: Server
     server.sql(make, database="postgres")
     assert "sorting" not in reasons(server)
     server.sql("update pg_database set datcollversion = '1' where datname = 'a&b'", database="postgres")
-    assert "the database a&b was sorted with" in reasons(server)["sorting"]
+    assert "the database a&b was indexed with" in reasons(server)["sorting"]
     server.sql('drop database "a&b"', database="postgres")
 
 

@@ -71,7 +71,7 @@ def test_what_a_copy_cures_is_told_apart():
     [
         ("77\n23900\n", ""),
         ("", ""),
-        ("938741\n23900\n", "it wants 916.7 GiB of shared memory, the node has 23.3 GiB"),
+        ("938741\n23900\n", "the server needs 916.7 GiB of shared memory, but the node has 23.3 GiB"),
         (
             '2026-12-21 19:25:15 UTC [9] FATAL:  WAL streaming requires "wal_level"\n23900\n',
             'WAL streaming requires "wal_level"',

@@ -60,10 +60,10 @@ MISTAKES = {
     ],
     "trio": [
         (HOSTS % "/arbiter/d", HOSTS_BACK, "the witness arbiter can't be resolved on db3"),
-        (TARGET % "db3", TARGET % "db3.example.com", "ipmi_db3 is for db3, and there is no such node"),
+        (TARGET % "db3", TARGET % "db3.example.com", "ipmi_db3 targets db3, which is not a node of the cluster"),
         (PROPERTY % ("no-quorum-policy", "ignore"), "crm_attribute --name no-quorum-policy --delete", "=ignore"),
         (PROPERTY % ("stonith-enabled", "false"), "crm_attribute --name stonith-enabled --delete", "no fencing"),
-        ("systemctl enable corosync-qdevice", "systemctl disable corosync-qdevice", "starts on boot on db3"),
+        ("systemctl enable corosync-qdevice", "systemctl disable corosync-qdevice", "starts at boot on db3"),
         (BAR % (5433, NEW), UNBAR, "db1 and db2 can't reach port 5433 of db3"),
     ],
     "pat": [

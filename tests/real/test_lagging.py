@@ -64,7 +64,7 @@ def test_a_promotion_that_is_forced_names_what_it_has_lost(disturbed: RealLab) -
     set_score(lab, standby, ANYWAY)
     ask = (*AS_POSTGRES, "psql", "-XAtc", "select pg_is_in_recovery()")  # a refused promotion restarts the server
     wait_for(lambda: lab.execute(standby, *ask, status=None) == "f", "the promotion", every=0.3)
-    assert "has what the failover has lost, 2 commits in" in wait_for(
+    assert "has commits that were lost in the failover: 2 commits in" in wait_for(
         lambda: "lost" in status(lab) and status(lab), "it"
     )
     assert "CommitsLost" in lab.run("alarms", "--json", status=1).stdout

@@ -114,7 +114,7 @@ def test_a_suspended_command_stops_and_overwrites_nothing(ann: Administrator, bo
             renewed = state_on(pg1)
         finally:
             sleeper.send_signal(signal.SIGCONT)
-        assert "the lock is lost" in sleeper.communicate(timeout=HANGS_S)[1]
+        assert "lock was lost" in sleeper.communicate(timeout=HANGS_S)[1]
     ann.do("run pg1 true")
     assert state_on(pg1) == state_on(ann.servers["pg2"]) == renewed
 
@@ -126,7 +126,7 @@ def test_the_side_with_the_witness_has_the_lock(ann: Administrator, bob: Adminis
         assert "qw: 'tuchanka apply' of root" in bob.reach("pg2", "qw").do(status=3)
         tell(command, "change second")
         command.communicate()
-    assert "the witness knows state 2, but the nodes that answer have state 1" in bob.do(status=3)
+    assert "the witness has recorded state version 2, but the reachable nodes have only version 1" in bob.do(status=3)
     ann.reach("pg2", "qw").do("run pg2 true")  # her copy is the newest state
     bob.do("change third")
     assert log_on(ann.servers["pg2"]) == ["first", "second", "third"]
@@ -151,7 +151,7 @@ def test_a_node_may_restart_and_be_wiped_but_a_state_that_has_changed_is_kept(
         assert "another command has changed the lock or the state on pg1" in said
         assert state_on(pg1) == {"version": b"9 other hash\n"}
         assert "acted" not in pg2.console("ls /run")
-        assert "weren't deployed together" in bob.do(status=3)
+        assert "these servers belong to different deployments" in bob.do(status=3)
 
 
 def test_a_pair_without_a_witness_needs_the_override(tmp_path: Path, servers: dict[str, Sshd]) -> None:
@@ -208,7 +208,7 @@ def test_a_colleague_on_debian_12_gets_the_newest_topology(ann: Administrator, b
     bob.environment |= environment_for_debian_python()
     got = bob.tuchanka("topology", "--from", "pg1", "--ssh-config", bob.config, python=DEBIAN_PYTHON)
     assert got.stdout == ann.file.read_text().replace('"ssh_config"', f'"{bob.config}"'), got.stderr
-    assert "name a node" in bob.tuchanka("topology", "--from", "qw", "--ssh-config", bob.config).stderr
+    assert "specify a node" in bob.tuchanka("topology", "--from", "qw", "--ssh-config", bob.config).stderr
 
 
 SECRET_FILES = """

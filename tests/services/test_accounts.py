@@ -76,7 +76,7 @@ def test_its_files_are_read_before_anything_is_made(tmp_path: Path):
     given = {"reader.password": b"secret\n", "example.pem": CERTIFICATE.encode()}
     for name, content in given.items():
         (tmp_path / name).write_bytes(content)
-    for keytab, why in ((None, "can't be read"), (b"nothing", "is no keytab")):
+    for keytab, why in ((None, "can't be read"), (b"nothing", "is not a keytab")):
         if keytab:
             (tmp_path / "postgres.keytab").write_bytes(keytab)
         with pytest.raises(InputError, match=why):

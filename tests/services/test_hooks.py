@@ -170,7 +170,7 @@ def test_its_problems_are_those_of_the_machines(tmp_path: Path):
     assert found == {
         "tuchanka2a": ("tuchanka2a: the disk is full", "tuchanka2a: old"),
         "tuchanka2b": (),
-        "depot": (f"depot can't be asked about its services: {provider_is_off(provider)}",),
+        "depot": (f"the services of depot can't be checked: {provider_is_off(provider)}",),
     }
     assert clock.run(service_health.machines(lab, found)) == (
         MachineHealth("depot", "dc3", "192.168.89.250", ("store",), "off", found["depot"]),
@@ -194,8 +194,7 @@ def test_it_is_waited_for_until_it_serves_and_not_without_end(tmp_path: Path, mo
     with pytest.raises(DeadlineExceeded) as caught:
         clock.run(service_health.serve(lab, "depot", said.append))
     assert str(caught.value) == (
-        "a healthy depot did not happen within 0.1 s: depot: the store: the disk is full; "
-        "'tuchanka logs depot' shows its journal"
+        "a healthy depot did not happen within 0.1 s: depot: the store: the disk is full; see 'tuchanka logs depot'"
     )
 
 

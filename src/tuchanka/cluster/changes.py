@@ -147,6 +147,6 @@ def _of_fencings(was: tuple[Fencing, ...], now: tuple[Fencing, ...]) -> Found:
             if one.well and one.itself:
                 yield f"{one.target} fenced itself: no other node could", "bad"
             elif one.well:
-                yield f"{one.target} was fenced by {one.by}{how}, {one.seconds:.2f} s after it was asked for", "good"
+                yield f"{one.target} was fenced by {one.by}{how}, {one.seconds:.2f} s after the request", "good"
             else:
-                yield f"{one.by} could not fence {one.target}, {one.seconds:.2f} s after it was asked for", "bad"
+                yield f"{one.by} could not fence {one.target}, {one.seconds:.2f} s after the request", "bad"

@@ -115,7 +115,7 @@ def _name(argv: Sequence[str]) -> str:
 
 def _start_error(argv: Sequence[str], began: float, error: OSError, where: str, hint: str) -> HostError:
     why = f"can't be run: {error.strerror or error}"
-    what = f"there is no {_name(argv)}" if isinstance(error, FileNotFoundError) else f"{_name(argv)} {why}"
+    what = f"{_name(argv)} was not found" if isinstance(error, FileNotFoundError) else f"{_name(argv)} {why}"
     log(HERE, argv, began, what)
     return HostError(what, where=where, hint=hint)
 
@@ -124,7 +124,7 @@ def _deadline_error(
     argv: Sequence[str], began: float, seconds: float, output: tuple[bytes, bytes], where: str, hint: str
 ) -> DeadlineExceeded:
     log(HERE, argv, began, f"killed after {seconds:g} s", *output)
-    return DeadlineExceeded(f"{_name(argv)} had not ended after {seconds:g} s", where=where, hint=hint)
+    return DeadlineExceeded(f"{_name(argv)} did not finish within {seconds:g} s", where=where, hint=hint)
 
 
 def _outcome(
@@ -140,6 +140,6 @@ def _outcome(
     log(HERE, argv, began, status, *output)
     done = Completed(status, *(stream.decode(errors="replace") for stream in output))
     if check and status:
-        said = (done.stderr or done.stdout).strip() or f"status {status}, and no word"
+        said = (done.stderr or done.stdout).strip() or f"exit status {status}, no output"
         raise HostError(f"{_name(argv)} failed: {said}", where=where, hint=hint)
     return done

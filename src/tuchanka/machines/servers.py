@@ -38,10 +38,13 @@ HINTS = (
     (NOT_RUN, "'{ssh} true' must work: check the account's shell, its startup files, and sshd's ForceCommand"),
     (NO_SESSION, "try '{ssh} true', and set MaxSessions to at least 1 in its sshd_config"),
     ("Host key verification failed", "log in once with '{ssh}', and compare the key's fingerprint"),
-    ("Permission denied", "'{ssh}' has to work without a question: add your key to ssh-agent"),
-    ("Could not resolve hostname", "give it a Host in ~/.ssh/config"),
-    ("no answer within", "is it up, and its bastion? If '{ssh}' is only slow, give it a longer ConnectTimeout"),
-    ("", "is it up, and its bastion? Try '{ssh}'"),
+    ("Permission denied", "'{ssh}' must work without a prompt: add your key to ssh-agent"),
+    ("Could not resolve hostname", "add a Host entry for it to ~/.ssh/config"),
+    (
+        "no answer within",
+        "check that the server and its bastion are up; if '{ssh}' is merely slow, raise ConnectTimeout",
+    ),
+    ("", "check that the server and its bastion are up, and try '{ssh}'"),
 )
 """What ssh says, and what to do."""
 ECHOES = re.compile(
@@ -55,11 +58,11 @@ def login_error(name: str, ssh: str, said: str) -> MachineError:
     if NO_SUDO.search(said):
         return NoRoot("sudo is not installed", where=name, hint="install sudo, or log in as root")
     if refusal := SUDO.search(said):
-        hint = "the account needs 'NOPASSWD: ALL' in sudoers there"
+        hint = "grant the account 'NOPASSWD: ALL' in sudoers on that server"
         return NoRoot(f"sudo is refused ({refusal[0].strip()})", where=name, hint=hint)
     lines = [line.strip().rstrip(".") for line in said.splitlines() if line.strip() and not ECHOES.search(line)]
     hint = next(hint for words, hint in HINTS if words in said)
-    why = lines[-1] if lines else "the connection was closed on the way"
+    why = lines[-1] if lines else "the connection was closed during login"
     return MachineError(f"can't be reached by SSH ({why})", where=name, hint=hint.format(ssh=ssh))
 
 
@@ -119,7 +122,9 @@ class Server(SshNode):
 
         async def ask(*words: str) -> int:
             argv = ["ssh", "-F", os.devnull, "-S", str(master.socket), "-o", "ProxyCommand=false", *words, self.name]
-            return (await within(self._login_s, self._talk(argv, b""), what=f"a way through {self.name}"))[0]
+            return (await within(self._login_s, self._talk(argv, b""), what=f"port forwarding through {self.name}"))[
+                0
+            ]
 
         with socket.socket() as probe:
             probe.bind((str(LOOPBACK), 0))
@@ -127,8 +132,8 @@ class Server(SshNode):
         here = {address: str(LOOPBACK + number) for number, address in enumerate(addresses)}
         ways = [f"-L{near}:{own_port}:{far}:{port}" for far, near in here.items()]
         if await ask("-W", f"{addresses[0]}:{port}") or await ask("-O", "forward", *ways):
-            hint = "does it serve, and has sshd AllowTcpForwarding?"
-            raise NoWay(f"passes no connection on to {addresses[0]}:{port}", where=self.name, hint=hint)
+            hint = "check that the port is open, and that sshd has AllowTcpForwarding enabled"
+            raise NoWay(f"can't forward a connection to {addresses[0]}:{port}", where=self.name, hint=hint)
         try:
             yield here, own_port
         finally:
@@ -165,14 +170,16 @@ def server(name: str, host: str, config: str | None, *, root: bool = True) -> Se
         InputError: there is no such file.
     """
     if not shutil.which("ssh"):
-        raise HostError("there is no ssh", hint="install OpenSSH's client (openssh-client)")
+        raise HostError("ssh was not found", hint="install OpenSSH's client (openssh-client)")
     if config and not os.access(config, os.R_OK):
-        raise InputError("can't be read", where=config, hint="name an ssh_config file, or none for ~/.ssh/config")
+        raise InputError(
+            "can't be read", where=config, hint="specify a readable ssh_config file, or none to use ~/.ssh/config"
+        )
     become = BECOME if root else ()
     to = Destination(
         name, Path(config or os.devnull), _sockets() / "ssh", (), become, host, own=not config, foreign=True
     )
-    told = run_now([*to.ssh, "-TG", host], seconds=60, where=name, hint="correct the configuration of ssh").stdout
+    told = run_now([*to.ssh, "-TG", host], seconds=60, where=name, hint="correct the SSH configuration").stdout
     login_s = max([LOGIN_S, *map(int, re.findall(r"^connecttimeout (\d+)", told, re.MULTILINE))])
     limits = (f"ServerAliveCountMax={login_s - 2}",)
     route = [config or "", *re.findall(r"^(?:hostname|port|proxyjump) (.*)", told, re.MULTILINE)]

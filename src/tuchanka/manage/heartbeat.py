@@ -90,7 +90,7 @@ async def _stop(process: asyncio.subprocess.Process, reading: asyncio.Task[None]
 def _stream(stream: S | None) -> S:
     """Return a stream that was asked for as a pipe, and so is there."""
     if stream is None:
-        raise HostError("a process that records has no pipe")
+        raise HostError("the recorder process has no pipe")
     return stream
 
 

@@ -69,7 +69,7 @@ def parse_controldata(text: str, *, where: str = "") -> ControlData:
         )
     except (KeyError, ValueError) as error:
         raise DeploymentError(
-            "pg_controldata makes no sense", where=where, hint="is the data directory damaged?"
+            "the output of pg_controldata can't be parsed", where=where, hint="check the data directory for damage"
         ) from error
 
 

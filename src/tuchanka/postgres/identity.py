@@ -11,7 +11,7 @@ if TYPE_CHECKING:  # 'measure' imports this module, and nothing of the providers
 
 RECORDS = "/var/lib/tuchanka/identity"
 """Has a file for each instance, in which the resource agent has recorded the system identifier."""
-STOP_IT = "stop that server, and give it another port or keep it from starting"
+STOP_IT = "stop that server, then change its port or disable it"
 
 
 def other_server_command(paths: InstancePaths, port: int) -> str:

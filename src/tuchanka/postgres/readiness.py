@@ -68,9 +68,9 @@ LAST_TRANSACTION = (1 << 31) - 3_000_000
 READ_ONLY = "default_transaction_read_only"
 # Why a slot can't be used any more, as PostgreSQL 17 and newer say it.
 LOST = {
-    "rows_removed": "is invalid: rows that its client needs are gone",
+    "rows_removed": "is invalid: required rows were removed",
     "wal_level_insufficient": "is invalid: wal_level was lowered",
-    "idle_timeout": "is invalid: nobody read it for longer than idle_replication_slot_timeout",
+    "idle_timeout": "is invalid: it was inactive for longer than idle_replication_slot_timeout",
 }
 SLOTS = """(select coalesce(json_agg(json_build_object('name', slot_name, 'type', slot_type, 'active', active,
      'status', to_jsonb(slot) ->> 'wal_status', 'safe', (to_jsonb(slot) ->> 'safe_wal_size')::bigint,
@@ -251,31 +251,33 @@ def of_standby(standby: Facts, primary: Facts | None) -> Iterator[Reason]:
     if lower:
         yield Reason(
             "settings",
-            f"can't replay what comes, nor be promoted: {'; '.join(lower)}",
-            "give it at least the primary's value ('alter system set …' works on a standby), and restart it",
+            f"can't replay WAL or be promoted: {'; '.join(lower)}",
+            "set at least the primary's value ('alter system set …' works on a standby), and restart the standby",
         )
     elif standby.paused:
-        seen = f"; the last commit it replayed is of {standby.replayed_at} UTC" if standby.replayed_at else ""
-        yield Reason("paused", f"has its replay paused{seen}", "'select pg_wal_replay_resume()' there")
+        seen = f"; the last replayed commit is from {standby.replayed_at} UTC" if standby.replayed_at else ""
+        yield Reason("paused", f"has WAL replay paused{seen}", "run 'select pg_wal_replay_resume()' on the standby")
     if standby.sorts:
         yield Reason(
             "sorting",
-            f"would find other rows by its indexes: {_databases(standby.sorts)} was sorted with another version of "
-            "ICU or glibc than its own",
-            "give its system the primary's release; after a takeover, 'reindex database' there",
+            (
+                f"may return wrong results from indexes: {_databases(standby.sorts)} was indexed with another "
+                "version of ICU or glibc"
+            ),
+            "install the primary's OS release on the standby; after a failover, run 'reindex database'",
         )
     if standby.delay_s:
         yield Reason(
             "delayed",
-            f"replays everything {standby.delay_s} s late on purpose (recovery_min_apply_delay)",
-            "take that setting away, or don't count on this standby",
+            f"delays WAL replay by {standby.delay_s} s (recovery_min_apply_delay)",
+            "remove that setting, or don't rely on this standby for failover",
         )
     holding = max(standby.holders, key=lambda one: one["since_s"] or 0, default=None)
     if holding and (holding["since_s"] or 0) >= HOLDS_S:
         yield Reason(
             "query",
-            f"has a query of {holding['user']} that holds up its replay, {holding['since_s']} s old",
-            f"wait for it, or 'select pg_terminate_backend({holding['pid']})' there",
+            f"has a query of {holding['user']} that blocks WAL replay, running for {holding['since_s']} s",
+            f"wait for the query, or run 'select pg_terminate_backend({holding['pid']})' on the standby",
         )
 
 
@@ -286,19 +288,19 @@ def of_any(server: Facts) -> Iterator[Reason]:
         yield Reason(
             "configuration",
             f"would not start again: {wrong['file']}, line {wrong['line']}: {wrong['error']}",
-            "correct that line, then 'select pg_reload_conf()' there",
+            "correct that line, then run 'select pg_reload_conf()' on that server",
         )
     if target := files.get("target"):
         yield Reason(
             "configuration",
-            f"would replay only a part of the WAL when it starts as a standby: {target}",
-            "take that out of its configuration ('alter system reset …')",
+            f"would stop WAL replay early when it starts as a standby: {target}",
+            "remove the recovery target ('alter system reset …')",
         )
     for library in files.get("missing", ()):
         yield Reason(
             "library",
-            f"would not start again: the library {library} of shared_preload_libraries is not installed there",
-            "install its package there, or take it out of shared_preload_libraries",
+            f"would not start again: the library {library} of shared_preload_libraries is not installed",
+            "install its package on that node, or remove it from shared_preload_libraries",
         )
 
 
@@ -307,24 +309,28 @@ def of_primary(server: Facts) -> Iterator[Reason]:
     if server.sorts:
         yield Reason(
             "sorting",
-            f"may miss rows, and take values twice: {_databases(server.sorts)} was sorted with another version of "
-            "ICU or glibc than its own",
-            "'reindex database' there, and then 'alter database … refresh collation version'",
+            (
+                f"may miss rows and accept duplicates: {_databases(server.sorts)} was indexed with another version "
+                "of ICU or glibc"
+            ),
+            "run 'reindex database', then 'alter database … refresh collation version'",
         )
     if lacks := (server.files or {}).get("no_wal"):
         yield Reason(
             "wal",
-            f"would not start again after a crash: a file of its WAL was deleted (…{lacks})",
-            "'select pg_switch_wal()' and 'checkpoint' there, and leave pg_wal to the server",
+            f"would not start again after a crash: a WAL segment was deleted (…{lacks})",
+            "run 'select pg_switch_wal()' and 'checkpoint' on the primary, and never delete files in pg_wal",
         )
     if server.read_only:
         yield refuses_writes(server)
     if server.sync_standbys < (wanted := awaited(server.sync_names)):
         yield Reason(
             "commits",
-            f"lets every commit wait: synchronous_standby_names = '{server.sync_names}' wants {wanted} of these "
-            f"standbys, {server.sync_standbys} are there",
-            "bring one back, or change that setting, then 'select pg_reload_conf()' there",
+            (
+                f"blocks all commits: synchronous_standby_names = '{server.sync_names}' requires {wanted} of these "
+                f"standbys, and has {server.sync_standbys}"
+            ),
+            "bring a standby back, or change that setting and run 'select pg_reload_conf()' on the primary",
         )
     if oldest := server.oldest:
         left, holder = (LAST_TRANSACTION - oldest["age"]) // 1_000_000, oldest["holder"]
@@ -333,7 +339,7 @@ def of_primary(server: Facts) -> Iterator[Reason]:
             "wraparound",
             f"will refuse writes after {left:,} million more transactions: no VACUUM has frozen the database "
             f"{oldest['database']} in time" + (f", because {holder['what']} needs its old rows" if held else ""),
-            f"{'end that, then ' if held else ''}'vacuum (freeze)' there, and see why autovacuum doesn't do it",
+            f"{'end that, then ' if held else ''}run 'vacuum (freeze)' in that database, and check autovacuum",
         )
     for slot in server.slots:
         if slot["status"] == "lost":
@@ -341,21 +347,23 @@ def of_primary(server: Facts) -> Iterator[Reason]:
         elif slot["status"] == "unreserved":
             yield Reason(
                 "slot",
-                f"has the slot {slot['name']}, which is about to lose its WAL",
-                f"bring its client back, or 'select pg_drop_replication_slot('{slot['name']}')'",
+                f"has the slot {slot['name']}, which is about to lose required WAL",
+                f"reconnect the slot's client, or run 'select pg_drop_replication_slot('{slot['name']}')'",
             )
         elif slot["name"].startswith(COPY_SLOT) and (slot["kept"] or 0) > (slot["safe"] or MUCH_WAL):
             yield Reason(
                 "slot",
-                f"keeps {size(slot['kept'])} of WAL in the slot {slot['name']}; after "
-                f"{size(slot['safe'] or 0)} more, that copy needs a base backup",
-                "restore its node, or raise max_slot_wal_keep_size if the disk has the room",
+                (
+                    f"retains {size(slot['kept'])} of WAL in the slot {slot['name']}; after "
+                    f"{size(slot['safe'] or 0)} more, that standby needs a new base backup"
+                ),
+                "restore the standby's node, or raise max_slot_wal_keep_size if disk space allows",
             )
         elif not slot["active"] and (slot["kept"] or 0) > (slot["safe"] or MUCH_WAL):
             yield Reason(
                 "slot",
-                f"keeps {size(slot['kept'])} of WAL for the slot {slot['name']}, which nobody reads",
-                f"bring its client back, or 'select pg_drop_replication_slot('{slot['name']}')'",
+                f"retains {size(slot['kept'])} of WAL for the inactive slot {slot['name']}",
+                f"reconnect the slot's client, or run 'select pg_drop_replication_slot('{slot['name']}')'",
             )
 
 
@@ -363,22 +371,28 @@ def refuses_writes(server: Facts) -> Reason:
     """Return what is wrong with a server whose sessions begin read-only, and who has set that."""
     whose, reset = {
         "database": ("in this database", "alter database … reset"),
-        "global": ("of every role", "alter role all reset"),
-    }.get(server.read_only_by, ("of every new session", "alter system reset"))
+        "global": ("for every role", "alter role all reset"),
+    }.get(server.read_only_by, ("in every new session", "alter system reset"))
     reload = " and 'select pg_reload_conf()'" if "system" in reset else ""
     return Reason(
-        "read-only", f"refuses writes {whose} ({READ_ONLY})", f"'{reset} {READ_ONLY}'{reload}, or see who wants it"
+        "read-only",
+        f"refuses writes {whose} ({READ_ONLY})",
+        f"unless this is intended, run '{reset} {READ_ONLY}'{reload}",
     )
 
 
 def _lost(slot: Mapping[str, Any]) -> Reason:
     """Return what can be done about a slot that has lost WAL: its client can't go on with it."""
     why = LOST.get(slot.get("why") or "", "has lost WAL that its client needs")
-    anew = "copy that standby anew" if slot["type"] == "physical" else "let its client make a new one, and copy anew"
+    anew = (
+        "rebuild that standby"
+        if slot["type"] == "physical"
+        else "have its client create a new slot and resynchronize"
+    )
     return Reason(
         "slot",
         f"has the slot {slot['name']}, which {why}",
-        f"'select pg_drop_replication_slot('{slot['name']}')', then {anew}: nothing brings this slot back",
+        f"the slot can't be recovered; run 'select pg_drop_replication_slot('{slot['name']}')', then {anew}",
     )
 
 
@@ -388,8 +402,11 @@ def of_closed(primary: Facts | None) -> Reason:
     whose = f", probably that of {writes['user']}, pid {writes['pid']}, since {writes['since']} UTC" if writes else ""
     return Reason(
         "closed",
-        f"lets nobody in yet: when it started, a transaction with many savepoints was open on the primary{whose}",
-        "wait for its end; a takeover doesn't",
+        (
+            "does not accept connections yet: when it started, a transaction with many savepoints was open on the "
+            f"primary{whose}"
+        ),
+        "wait for that transaction to end; a failover does not have to wait",
     )
 
 

@@ -79,10 +79,10 @@ async def refusal(machine: Runner, address: str, port: int, paths: InstancePaths
     try:
         done = await machine.run(argv, user="postgres", timeout=ASK_S, check=False)
     except DeadlineExceeded:
-        return "it doesn't answer"
+        return "the server does not respond"
     if done.status == 0:
         return ""
-    return why_not_in(done.stderr) or "it gives no reason"
+    return why_not_in(done.stderr) or "no reason was given"
 
 
 def why_not_in(stderr: str) -> str:

@@ -46,7 +46,7 @@ class ThisMachine:
                 out, err = await process.communicate(stdin)
         except TimeoutError as error:
             raise DeadlineExceeded(
-                f"{in_words(argv)!r} had not ended after {timeout:g} s", where=self.name
+                f"{in_words(argv)!r} did not finish within {timeout:g} s", where=self.name
             ) from error
         finally:
             if process.returncode is None:

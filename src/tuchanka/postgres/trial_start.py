@@ -65,7 +65,9 @@ def read_glance(text: str) -> str:
         return wanted.partition("postgres: ")[2]
     more = int(wanted) > int(there)
     return (
-        f"it wants {size(int(wanted) << 20)} of shared memory, the node has {size(int(there) << 20)}" if more else ""
+        f"the server needs {size(int(wanted) << 20)} of shared memory, but the node has {size(int(there) << 20)}"
+        if more
+        else ""
     )
 
 

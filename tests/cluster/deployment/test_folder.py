@@ -96,13 +96,15 @@ def test_what_belongs_to_someone_else_is_refused_and_not_touched(lab: StateFolde
             lab.path.mkdir()
             (lab.path / "mine").touch()
     before = set(lab.path.rglob("*"))
-    with pytest.raises(InputError, match="holds no lab; give --lab a lab's, a new or an empty folder"):
+    with pytest.raises(
+        InputError, match="is not a lab directory; pass --lab the directory of a lab, or a new or empty directory"
+    ):
         lab.found("text", "nspawn")
     assert set(lab.path.rglob("*")) == before
 
 
 def test_a_folder_without_a_lab_says_how_to_make_one(lab: StateFolder):
-    with pytest.raises(DeploymentError, match="there is no lab; make it with 'tuchanka up'"):
+    with pytest.raises(DeploymentError, match="there is no lab; create it with 'tuchanka up'"):
         lab.read_marker()
 
 
@@ -117,7 +119,7 @@ def test_a_marker_that_can_not_be_read_is_one_line(lab: StateFolder, text: str):
 def test_a_lab_of_another_version_is_refused(lab: StateFolder):
     lab.found("text", "nspawn")
     lab.marker.write_text('{"version": 99}')
-    with pytest.raises(DeploymentError, match="the lab is of version 99, not 2"):
+    with pytest.raises(DeploymentError, match="the lab's state has format version 99, not 2"):
         lab.read_marker()
 
 

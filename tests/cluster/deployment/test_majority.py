@@ -36,7 +36,7 @@ def test_a_version_is_read_as_it_was_written():
 
 def test_the_nodes_of_two_deployments_are_not_mixed():
     assert deployment_of({"pg1": OWN, "pg2": Version()}) == "d"
-    with pytest.raises(DeploymentError, match="weren't deployed together"):
+    with pytest.raises(DeploymentError, match="these servers belong to different deployments"):
         deployment_of({"pg1": OWN, "pg2": Version(1, "another", "b")})
 
 
@@ -65,5 +65,5 @@ def test_a_state_cannot_write_outside_of_the_copy(name: str, kind: bytes):
 
 
 def test_a_damaged_state_is_named():
-    with pytest.raises(DeploymentError, match="pg1: its state is damaged"):
+    with pytest.raises(DeploymentError, match="pg1: the deployment's state is damaged"):
         unpack(pack({"file": (b"x" * 2000, 0o600)}, OWN)[:1000], "pg1")

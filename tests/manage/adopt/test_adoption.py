@@ -59,7 +59,7 @@ def test_corosyncs_file_says_what_the_daemon_says(cluster: str) -> None:
     [
         ("pair", "@@resolve srv1\n10.77.0.11", "@@resolve srv1\n127.0.1.1", "srv1 of corosync.conf is 127.0.1.1"),
         ("pair", "auto_tie_breaker (u8) = 1", "auto_tie_breaker (u8) = 0", "neither of the two nodes has quorum"),
-        ("pair", "members.2.status (str) = joined", "members.2.status (str) = left", "hear each other"),
+        ("pair", "members.2.status (str) = joined", "members.2.status (str) = left", "can't communicate"),
         ("pair", "SBD_WATCHDOG_TIMEOUT=5", "SBD_WATCHDOG_TIMEOUT=15", "fencing outlasts the watchdog"),
         ("pair", "@@sbd", "@@none", "srv1 has no sbd"),
         ("pair", 'name="stonith-watchdog-timeout"', 'name="other"', "no fencing"),
@@ -72,7 +72,7 @@ def test_corosyncs_file_says_what_the_daemon_says(cluster: str) -> None:
         ("trio", "@@resolve arbiter", "@@none", "the witness arbiter can"),
         ("trio", 'value="db3.example.com"', 'value="db3"', "nothing switches db3 off"),
         ("trio", "@@name\ndb2", "@@knock db1.example.com 5433\nfailed\n@@name\ndb2", "port 5433 of db1"),
-        ("trio", "@@name\ndb2", "@@on boot\ncorosync-qdevice\n@@name\ndb2", "starts on boot on db2"),
+        ("trio", "@@name\ndb2", "@@on boot\ncorosync-qdevice\n@@name\ndb2", "starts at boot on db2"),
         ("pat", '"ttl": 30', '"ttl": 25', "lease over two tries"),
         ("pat", "VALUE=pat3", "VALUE=pat-3", "has the value pat-3"),
         ("pat", "/postgresql-common/17-main/leader", "/service/main/leader", "has the key /service/main/leader"),
@@ -88,7 +88,7 @@ def test_what_needs_a_right_names_it() -> None:
         adopt(hosts_of("pair", user="admin", cib=""))
     adoption = adopt(hosts_of("pair", "@@postgres", "@@none", user="admin"))
     assert not adoption.whole
-    assert "sudo, or a login as postgres" in adoption.unseen[0]
+    assert "use sudo, or log in as postgres" in adoption.unseen[0]
 
 
 @pytest.mark.parametrize("cluster", ["pair", "trio", "pat"])

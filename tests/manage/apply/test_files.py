@@ -30,7 +30,7 @@ def test_the_record_tells_a_hand_from_another_version(there: str, recorded: str,
 def test_rights_count():
     assert compare("new", "new", "/etc/x") == []
     (found,) = compare("new", "new", "/etc/x", rights="666 root:root")
-    assert (found.origin, found.lines) == ("hand", ("has the rights 666 root:root, wanted 644 root:root",))
+    assert (found.origin, found.lines) == ("hand", ("has the permissions 666 root:root, wanted 644 root:root",))
 
 
 def test_our_programs_are_one_line_unless_somebody_has_changed_them():

@@ -74,10 +74,10 @@ def test_a_node_that_has_begun_to_come_leaves_again():
 @pytest.mark.parametrize(
     ("was", "now", "words"),
     [
-        (topology("12"), topology("123", witness=True), "no quorum by themselves"),
-        (topology("12"), topology("1234"), "one node with each apply"),
-        (topology("123"), topology("124"), "add with one apply, and remove with the next"),
-        (topology("12"), replace(topology("123"), profile="fast"), "an apply of their own"),
+        (topology("12"), topology("123", witness=True), "would lose quorum during the change"),
+        (topology("12"), topology("1234"), "one node per apply"),
+        (topology("123"), topology("124"), "add with one apply, then remove with a second"),
+        (topology("12"), replace(topology("123"), profile="fast"), "with a separate apply"),
         (topology("12"), topology("123", more=", synchronous = { count = 2 }"), "would wait for a standby"),
     ],
 )
@@ -100,7 +100,7 @@ def test_a_node_keeps_its_number():
     nodes = 'nodes.n2 = { address = "10.0.0.2", site = "a" }\nnodes.n3 = { address = "10.0.0.3", site = "a"%s }\n'
     rest = 'witness = true\n[clusters.c.instances.x]\nport = 5520\nhome = "n2"\n'
     rest += 'primary_vip = { name = "x", address = "10.0.0.120" }'
-    with pytest.raises(DeploymentError, match="write number = 2 for it"):
+    with pytest.raises(DeploymentError, match="set number = 2 for that node"):
         steps_between(topology("123"), parse(HEAD + nodes % "" + rest, "my.toml"))
     with pytest.raises(TopologyError, match="n2 has the number 1, too"):
         parse(HEAD + nodes % ", number = 1" + rest, "my.toml")
@@ -110,7 +110,7 @@ def test_an_empty_machine_takes_its_place_before_anything_else_changes():
     pair = topology("12")
     work = decide(Plan(bare=("n2",)), pair, pair)
     assert (actions(work.steps), work.clusters, work.serving) == (["make", "replace"], ("c",), ())
-    with pytest.raises(DeploymentError, match="brings it back first"):
+    with pytest.raises(DeploymentError, match="to rebuild the machine"):
         decide(Plan(bare=("n2",)), pair, topology("12", "xy"))
 
 
@@ -170,8 +170,8 @@ def test_new_passwords_come_by_themselves_and_to_every_machine():
     work = decide(Plan(), pair, pair, renew=["passwords"])
     assert (actions(work.steps), work.serving) == (["renew"], ("c",))
     refused = [
-        (Plan(keys=("profile: fast",)), "passwords", "no other change"),
-        (Plan(silent={"n2": "is off"}), "passwords", "n2: has to get them"),
+        (Plan(keys=("profile: fast",)), "passwords", "can't be combined with other changes"),
+        (Plan(silent={"n2": "is off"}), "passwords", "n2: is unavailable, so its credentials can't be rotated"),
     ]
     for plan, what, words in refused:
         with pytest.raises(DeploymentError, match=words):

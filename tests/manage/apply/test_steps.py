@@ -79,14 +79,14 @@ def test_a_standby_that_a_failover_has_left_below_its_primary_is_known():
 
 def test_up_and_down_at_once_is_refused():
     plan = plan_of([*differences(A, 100, 50), *differences(B, 20, 30, "max_wal_senders")])
-    with pytest.raises(DeploymentError, match="raise with one apply, and lower with the next"):
+    with pytest.raises(DeploymentError, match="raise with one apply, then lower with a second"):
         decide(plan, DEFAULT, DEFAULT)
 
 
 def test_what_first_aid_raised_goes_unless_the_primary_keeps_more():
     raised = differences(B, 150, 100, by="first aid")
     assert decide(plan_of(raised), DEFAULT, DEFAULT).steps[0].resets == (("postgresql.auto.conf", "max_connections"),)
-    with pytest.raises(DeploymentError, match="no standby may have less"):
+    with pytest.raises(DeploymentError, match="must not be lower than the primary's"):
         decide(plan_of([*raised, *differences(A, 150, 100, by="hand")]), DEFAULT, DEFAULT)
 
 
@@ -101,7 +101,7 @@ def test_a_change_by_hand_stays_and_is_never_put_in_force_on_the_way():
 @pytest.mark.parametrize(
     ("old", "new", "words"),
     [
-        ('domain = "tuchanka"', 'domain = "example"', "domain: apply can't change this key; make a cluster"),
+        ('domain = "tuchanka"', 'domain = "example"', "domain: apply can't change this key; create a new cluster"),
         ("postgresql = 17", "postgresql = 18", "tuchanka upgrade"),
         ("192.168.89.103", "192.168.89.113", "primary_vip.address: apply can't"),
         ("192.168.89.104", "192.168.89.114", "remove the VIP with one apply"),
@@ -114,9 +114,9 @@ def test_other_changes_are_refused_with_what_to_do(old: str, new: str, words: st
 
 
 def test_nothing_is_done_without_knowing_all():
-    with pytest.raises(DeploymentError, match="doesn't answer"):
+    with pytest.raises(DeploymentError, match="is unreachable"):
         decide(Plan(asked={A: ("/etc/hosts",)}, silent={A: "is off"}), DEFAULT, DEFAULT)
-    with pytest.raises(DeploymentError, match="has to know the CIB"):
+    with pytest.raises(DeploymentError, match="can't determine the CIB"):
         decide(replace(plan_of(differences(B, 100, 150)), unseen=(("tuchanka4", "the CIB"),)), DEFAULT, DEFAULT)
 
 

@@ -107,7 +107,7 @@ def test_a_watchdog_that_was_slowed_by_hand_is_not_outrun(take_over: bool):
     asked = Difference("tuchanka2", "shared", "property stonith-watchdog-timeout", "topology", "nothing", asked=True)
     assert decide(Plan(differences=(hand,)), was, was, take_over=take_over).left == (hand,)
     with pytest.raises(
-        DeploymentError, match=r"tuchanka2a: /etc/default/sbd isn't as any topology says.*undo that by hand"
+        DeploymentError, match=r"tuchanka2a: /etc/default/sbd matches no applied topology.*undo the manual change"
     ):
         decide(Plan(differences=(hand, asked)), was, now, take_over=take_over)
 

@@ -226,5 +226,5 @@ def test_the_state_has_the_old_factor_until_a_change_is_done(tmp_path: Path, mon
 
 def test_a_damaged_record_is_not_taken_for_an_empty_one(tmp_path: Path):
     (tmp_path / "watchdogs.json").write_text("[]")
-    with pytest.raises(DeploymentError, match="record of the watchdogs"):
+    with pytest.raises(DeploymentError, match="record of watchdog measurements"):
         read_record(tmp_path)

@@ -38,8 +38,8 @@ def test_keys_with_and_without_names(tmp_path: Path, text: str):
     [
         ("[a]\naws_access_key_id=A\naws_secret_access_key=s\n[b]\naws_access_key_id=B\n", "more than one"),
         ("AWS_ACCESS_KEY_ID=geheim\n", "only one"),
-        ("AWS_ACCESS_KEY_ID=geheim\nAWS_SECRET_ACCESS_KEY=\n", "isn't an access key and a secret key"),
-        ("geheim\n", "isn't an access key and a secret key"),
+        ("AWS_ACCESS_KEY_ID=geheim\nAWS_SECRET_ACCESS_KEY=\n", "does not contain an access key and a secret key"),
+        ("geheim\n", "does not contain an access key and a secret key"),
     ],
 )
 def test_keys_that_are_not_clear_are_refused_and_not_shown(tmp_path: Path, text: str, why: str):
@@ -70,10 +70,10 @@ def test_a_certificate_however_it_was_saved(tmp_path: Path, content: bytes):
     ("content", "why"),
     [
         (KEY + CERTIFICATE, "has a private key, which would be copied to every node"),
-        (HALF, "has a certificate that isn't whole"),
-        (CERTIFICATE + HALF, "has a certificate that isn't whole"),
-        (HALF + "\n-----END CERTIFICATE-----\n", "has a certificate that isn't whole"),
-        ("\x30\x82 something else", "isn't a certificate"),
+        (HALF, "contains a truncated certificate"),
+        (CERTIFICATE + HALF, "contains a truncated certificate"),
+        (HALF + "\n-----END CERTIFICATE-----\n", "contains a truncated certificate"),
+        ("\x30\x82 something else", "is not a complete certificate"),
         ("nothing", "has no certificate"),
     ],
 )
@@ -89,5 +89,5 @@ def test_the_name_of_a_file_may_have_spaces_and_letters_of_any_language():
     archive = parse(text.replace("FILE", "geheime Schlüssel (1).txt"), "/etc/t.toml").archive
     assert archive
     assert archive.key_file == "/etc/geheime Schlüssel (1).txt"
-    with pytest.raises(InputError, match=r"key_file: .* the name of a file; write its path"):
+    with pytest.raises(InputError, match=r"key_file: .* valid file name; write its path"):
         parse(text.replace("FILE", "~/keys"), "/etc/t.toml")

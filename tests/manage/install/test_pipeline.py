@@ -369,7 +369,7 @@ def test_a_cluster_that_was_upgraded_since_can_not_stay(folder: StateFolder):
     kept.write_text(default_text().replace('"192.168.89.1"', '"192.168.89.99"'))
     try:
         with pytest.raises(
-            DeploymentError, match="tuchanka1 was made after the snapshot 'mine', and it was upgraded since"
+            DeploymentError, match="tuchanka1 was created after the snapshot 'mine', and it has been upgraded since"
         ):
             roll_back(lab, "mine")
     finally:
@@ -390,7 +390,7 @@ def test_a_snapshot_with_a_name_that_is_taken_is_refused_before_anything_stops(f
 
 def test_a_snapshot_of_nothing_is_refused(folder: StateFolder):
     lab, _ = new_lab(folder)
-    with pytest.raises(DeploymentError, match="no machine is made yet"):
+    with pytest.raises(DeploymentError, match="the lab has no machines yet"):
         asyncio.run(pipeline.take_snapshot(lab, "mine", Silent()))
 
 

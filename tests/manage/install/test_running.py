@@ -79,6 +79,6 @@ def test_machines_that_cannot_are_left_alone(tmp_path: Path):
     made, provider = new_lab(StateFolder(tmp_path))
     asyncio.run(pipeline.setup(made, TOPOLOGY.clusters, Silent()))
     before = list(provider.steps)
-    with pytest.raises(InputError, match="can't keep machines while they run; leave --running out"):
+    with pytest.raises(InputError, match="can't take snapshots of running machines; omit --running"):
         asyncio.run(pipeline.snapshot_running(made, "alive", Silent()))
     assert list(provider.steps) == before

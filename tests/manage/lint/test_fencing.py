@@ -34,9 +34,7 @@ def cluster_of(topology: Topology) -> Cluster:
 
 def test_a_device_alone_is_warned_of():
     found = [
-        key
-        for key, what in said(example(Fencing(("device",))), "warning")
-        if "waiting until an administrator" in what
+        key for key, what in said(example(Fencing(("device",))), "warning") if "waits until an administrator" in what
     ]
     assert found == ["clusters.tuchanka2.fencing.levels"]
 

@@ -43,9 +43,9 @@ def test_schedules_that_pg_cron_runs(schedule: str) -> None:
         ("0 0 * * Montag", "'Montag' is no weekday"),
         ("0/20 * * * *", "'0/20' is no minute"),
         ("*/0 * * * *", "'*/0' is no minute"),
-        ("0 22-6 * * *", "'22-6' never comes: it ends before it begins; write 22-23,0-6"),
+        ("0 22-6 * * *", "the range '22-6' ends before it begins; write 22-23,0-6"),
         ("0 0 30 2 *", "there is no such day"),
-        ("0 seconds", "it would run without end"),
+        ("0 seconds", "the job would run continuously"),
     ],
 )
 def test_schedules_that_never_come(schedule: str, words: str) -> None:
@@ -57,4 +57,4 @@ def test_what_an_older_version_does_not_know() -> None:
     assert "knows no seconds" in said("30 seconds", 15)[0]
     assert "knows no last day" in said("0 0 $ * *", 15)[0]
     assert said("* * * * *", 15) == []
-    assert "reads schedules in UTC" in said("* * * * *", 15, "Europe/Moscow")[0]
+    assert "interprets schedules in UTC" in said("* * * * *", 15, "Europe/Moscow")[0]

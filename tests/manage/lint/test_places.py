@@ -28,7 +28,7 @@ def test_time_zones_that_are_there(name: str):
         ("Moscow", "did you mean Europe/Moscow?"),
         ("Europe/Kiev", "did you mean Europe/Kyiv?"),
         ("US/Eastern", "did you mean America/New_York?"),
-        ("MSK", 'write a place, like "Europe/Berlin", or "Etc/UTC"'),
+        ("MSK", 'use a name such as "Europe/Berlin" or "Etc/UTC"'),
     ],
 )
 def test_time_zones_that_are_not(name: str, instead: str):
@@ -54,7 +54,7 @@ def test_locales_that_are_there(name: str):
         ("en_US", 'write "en_US.UTF-8"'),
         ("ru_RU.KOI8-R", 'write "ru_RU.UTF-8"'),
         ("de_DE@euro", 'write "de_DE.UTF-8"'),
-        ("xx_XX.UTF-8", 'write one like "en_US.UTF-8" or "C.UTF-8"'),
+        ("xx_XX.UTF-8", 'use a locale such as "en_US.UTF-8" or "C.UTF-8"'),
         ("en_DE.UTF-8", 'write "en_'),
     ],
 )

@@ -42,7 +42,7 @@ def test_a_weakness_is_an_error_with_its_consequence_unless_accepted(line: str):
     assert f'accept = ["{name}"]' in error.instead
     (warning,) = found(line, accept=f'["{name}"]')
     assert (warning.severity, warning.key) == ("warning", error.key)
-    assert warning.what == f"{error.what}; accepted: no trial promises otherwise"
+    assert warning.what == f"{error.what}; accepted, so trials don't check this guarantee"
 
 
 def test_a_limit_of_statements_is_no_error_for_it_ends_before_the_commit():

@@ -44,7 +44,7 @@ def changed(old: str, new: str) -> dict[str, str]:
             'address = "192.168.89.12"',
             'address = "192.168.90.12"',
             "clusters.tuchanka2.nodes.tuchanka2b.address",
-            "error: 192.168.90.12 of tuchanka2b is outside the network 192.168.89.0/24, so no machine could hold it",
+            "error: the address 192.168.90.12 of tuchanka2b is outside the network 192.168.89.0/24",
         ),
         ('host = "192.168.89.254"', 'host = "192.168.89.0"', "network.host", "error: 192.168.89.0 is the address of"),
         (
@@ -83,13 +83,13 @@ def changed(old: str, new: str) -> dict[str, str]:
             "port = 5434",
             "port = 5433",
             "clusters.tuchanka1.instances.krogan1b.port",
-            "error: port 5433 is already taken by krogan1a on tuchanka1a, tuchanka1b; write another port, like 5432",
+            "error: port 5433 is already taken by krogan1a on tuchanka1a, tuchanka1b; use another port, such as 5432",
         ),
         (
             "standby_vips = [{",
             'standby_vips = [{ name = "more", address = "192.168.89.150" }, {',
             "clusters.tuchanka2.instances.krogan2.standby_vips[1]",
-            "error: krogan2s1 has no standby that could hold it: 1 standby in all",
+            "error: no standby is left to hold krogan2s1: the instance has 1 standby",
         ),
         (
             "count = 1",
@@ -97,13 +97,13 @@ def changed(old: str, new: str) -> dict[str, str]:
             KROGAN4 + ".synchronous.count",
             "warning: after the loss of site dc1 or dc2 too few",
         ),
-        ("count = 1", "count = 3", KROGAN4 + ".synchronous.count", "error: asks for every standby (3)"),
+        ("count = 1", "count = 3", KROGAN4 + ".synchronous.count", "error: requires every standby (3)"),
         ("count = 1", "count = 4", KROGAN4 + ".synchronous.count", "error: asks for 4 standbys, but there can be 3"),
         (
             'method = "FIRST"',
             'method = "ANY"',
             KROGAN4 + ".synchronous.other_site_first",
-            "warning: ANY doesn't heed the order of the list",
+            "warning: ANY ignores the order of the list",
         ),
         (
             "# token_ms = 400 ",
@@ -139,7 +139,7 @@ def test_without_a_witness_each_even_number_of_nodes_is_told():
 def test_a_witness_nobody_asks_and_a_cluster_in_one_site():
     text = default_text().replace('site = "dc2"', 'site = "dc1"')
     assert found(text.replace("witness = true", "witness = false"))["witness"].startswith(
-        "warning: no cluster uses it"
+        "warning: no cluster uses the witness"
     )
     findings = found(text)
     assert findings["clusters.tuchanka4.nodes"].startswith("warning: the loss of site dc1 takes at least half of 5")
@@ -159,7 +159,7 @@ def test_an_instance_on_one_node():
     whole = 'home = "tuchanka1b"\nnodes = ["tuchanka1a", "tuchanka1b"]'
     findings = changed(whole, 'home = "tuchanka1b"\nnodes = ["tuchanka1b"]')
     assert findings["clusters.tuchanka1.instances.krogan1b.nodes"].startswith(
-        "warning: the instance has one node only"
+        "warning: the instance has only one node"
     )
 
 
@@ -167,8 +167,8 @@ def test_two_synchronous_nodes_do_not_survive_a_failover():
     text = default_text() + "\n[clusters.tuchanka2.instances.krogan2.synchronous]\ncount = 1\n"
     key = "clusters.tuchanka2.instances.krogan2.synchronous.count"
     assert found(text)[key] == (
-        "error: asks for every standby (1): the loss of any one node, and so every failover, blocks commits until it "
-        "is repaired; add a node, or remove the table (asynchronous replication)"
+        "error: requires every standby (1): losing any node, and therefore every failover, blocks commits until "
+        "the node is repaired; add a node, or remove the table (asynchronous replication)"
     )
 
 

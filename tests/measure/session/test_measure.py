@@ -47,12 +47,12 @@ def test_who_is_ready_and_what_a_failover_loses(
         standby.sql("SELECT pg_wal_replay_pause()", database="postgres")
         capsys.readouterr()
         assert main(["ready", conninfo(primary, standby)]) == 1
-        assert "NOT READY: has its replay paused" in capsys.readouterr().out
+        assert "NOT READY: has WAL replay paused" in capsys.readouterr().out
         standby.sql("SELECT pg_wal_replay_resume()", database="postgres")
         reload, setting = "SELECT pg_reload_conf()", "default_transaction_read_only"
         primary.sql(f"ALTER SYSTEM SET {setting} = on", reload, database="postgres")
         wait(lambda: main(["ready", conninfo(primary, standby)]) == 1)
-        assert "WRONG: refuses writes of every new session" in capsys.readouterr().out
+        assert "WRONG: refuses writes in every new session" in capsys.readouterr().out
         primary.sql(f"SET {setting} = off", f"ALTER SYSTEM RESET {setting}", reload, database="postgres")
         with Measurement(tmp_path, conninfo(primary, standby)) as measurement:
             measurement.until("first write was acknowledged")

@@ -125,7 +125,7 @@ def test_a_lost_slot_gets_an_advice_that_works(ask: Ask):
         lost = "SELECT 1 FROM pg_replication_slots WHERE wal_status = 'lost'"
         wait(lambda: server.sql("SELECT pg_switch_wal()", "CHECKPOINT", lost))
         said = ask(server)[1]
-    assert "nothing brings this slot back" in said
+    assert "the slot can't be recovered" in said
 
 
 def test_a_standby_that_would_not_start_again_as_one_is_not_ready(two: tuple[Server, Standby], ask: Ask):

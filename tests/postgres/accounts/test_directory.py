@@ -247,15 +247,15 @@ def test_a_directory_that_refuses_changes_nothing(status: int, said: str, why: s
 
 def test_people_who_are_hidden_from_the_reader_keep_their_login():
     hidden = OPEN_LDAP.partition("\n\ndn: uid=alice")[0]
-    with pytest.raises(DeploymentError, match="doesn't show who the members of its groups are"):
+    with pytest.raises(DeploymentError, match="does not reveal the members of its groups"):
         asyncio.run(sync(Directory(hidden, ["alice"]), SYNCED, dry_run=False))
 
 
 def test_a_group_that_is_gone_takes_nothing_away_until_somebody_says_so():
     machine = Directory(OPEN_LDAP.replace("cn: dba", "cn: admins"), ["alice"])
     (missing,), why = asyncio.run(sync(machine, SYNCED, dry_run=False))
-    assert (missing.who, missing.does) == ("dba", "is no group of the directory")
-    assert why == ("nobody loses anything while the directory lacks a group (dba)",)
+    assert (missing.who, missing.does) == ("dba", "is not a group in the directory")
+    assert why == ("nothing is revoked while a group is missing from the directory (dba)",)
     assert len(machine.statements) == 1
     asyncio.run(sync(machine, SYNCED, dry_run=False, agreed=True))
     assert 'alter role "alice" nologin' in machine.statements[-1]

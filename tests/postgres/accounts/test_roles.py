@@ -78,14 +78,14 @@ def test_connections_end_once_the_way_in_is_closed():
 def test_a_role_that_is_missing_is_told_and_keeps_nobody_out():
     found = changes({"bob": {"readers"}}, GROUPS, [OTHERS[0]])
     assert [(one.who, one.does) for one in found] == [
-        *((name, "is no role here, and nobody gets it") for name in sorted(GIVEN)),
+        *((name, "is not an existing role, so it can't be granted") for name in sorted(GIVEN)),
         ("bob", "may log in"),
     ]
 
 
 def test_a_persons_name_that_a_role_has_already_is_told():
     (only,) = changes({"postgres": {"readers"}}, GROUPS, [*OTHERS, of("postgres")])
-    assert only == Change("postgres", "is a role of its own here, and stays as it is")
+    assert only == Change("postgres", "is an existing role that tuchanka does not manage, and is left unchanged")
 
 
 @pytest.mark.parametrize(
@@ -103,5 +103,5 @@ def test_many_people_lose_their_login_at_once_only_if_somebody_says_so(leave: in
 @pytest.mark.parametrize("name", ["pg_alice", "public", "none", "a" * 64, "ж" * 32])
 def test_a_name_that_no_role_can_have_keeps_nobody_else_out(name: str):
     found = changes({name: {"readers"}, "bob": {"readers"}}, GROUPS, OTHERS)
-    assert [one.does for one in found if one.who == name] == ["can't be the name of a role, and gets none"]
+    assert [one.does for one in found if one.who == name] == ["is not a valid role name, and is skipped"]
     assert "bob" in {one.who for one in found if one.statements}

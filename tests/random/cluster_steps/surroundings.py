@@ -46,7 +46,7 @@ def read_only_root(world: Cluster, on_primary: Which) -> str:
     role, other = ("primary", "standby") if on_primary % 2 else ("standby", "primary")
     node = world.in_role(role)
     world.lab.execute(node, "sh", "-ec", READ_ONLY)
-    world.wait_for_problem("system disk that takes no writes")
+    world.wait_for_problem("system disk that is no longer writable")
     world.lose(other)
     world.command("power-off", node)
     return f"the system disk of {node} is read-only, and the {other} is lost"
@@ -58,7 +58,7 @@ def fill_shared_memory(world: Cluster, on_primary: Which) -> str:
     role, other = ("primary", "standby") if on_primary % 2 else ("standby", "primary")
     node = world.in_role(role)
     world.lab.execute(node, "sh", "-ec", FILL)
-    world.wait_for_problem("left on /dev/shm")
+    world.wait_for_problem("free on /dev/shm")
     world.lose(other)
     world.lab.execute(node, "sh", "-c", "rm /dev/shm/tuchanka-people")
     return f"{node} has a full /dev/shm, and the {other} is lost"
@@ -79,7 +79,7 @@ def use_up_inodes(world: Cluster) -> str:
     """Small files take every inode beside the standby's data, until somebody is told and deletes them."""
     node = world.standby
     world.lab.execute(node, "sh", "-c", SMALL_FILES, seconds=600)
-    world.wait_for_problem("no inodes are left")
+    world.wait_for_problem("running out of inodes")
     world.lab.execute(node, "rm", "-r", "/var/lib/postgresql/exports", seconds=600)
     return f"{node} has no inodes for a while"
 

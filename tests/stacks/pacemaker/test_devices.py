@@ -106,13 +106,13 @@ def test_a_device_that_falls_silent_and_answers_again_is_a_change():
         (
             (replace(DONE, ended=None, well=False),),
             (DONE,),
-            [(f"{A} was fenced by {B} (fence-{A}), 0.98 s after it was asked for", "good")],
+            [(f"{A} was fenced by {B} (fence-{A}), 0.98 s after the request", "good")],
         ),
-        ((), (replace(DONE, how=""),), [(f"{A} was fenced by {B}, 0.98 s after it was asked for", "good")]),
+        ((), (replace(DONE, how=""),), [(f"{A} was fenced by {B}, 0.98 s after the request", "good")]),
         (
             (),
             (replace(DONE, well=False),),
-            [(f"{B} could not fence {A}, 0.98 s after it was asked for", "bad")],
+            [(f"{B} could not fence {A}, 0.98 s after the request", "bad")],
         ),
         ((DONE,), (DONE,), []),
         # One that only a node that comes back tells of is no news.

@@ -58,7 +58,7 @@ def test_without_quorum_nobody_is_fenced():
 
 def test_a_node_whose_vote_the_others_need_is_not_fenced():
     few = replace(STATE, quorum=replace(STATE.quorum, votes=2))
-    with pytest.raises(SwitchoverRefused, match="would have no quorum without it"):
+    with pytest.raises(SwitchoverRefused, match="would lose quorum without it"):
         fence.plan(few, CLUSTER, B)
 
 

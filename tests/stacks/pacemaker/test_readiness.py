@@ -57,9 +57,9 @@ def holder(seconds: int) -> dict[str, Any]:
 HBA = {"file": "/etc/postgresql/17/krogan2/pg_hba.conf", "line": 27, "error": "invalid CIDR mask"}
 # node, what is found there, its kind, words of it; whether a switchover is refused
 FOUND = [
-    (B, inspected(B, [], [], paused=True), "paused", "last commit it replayed is of 2026-12-20 20:31:07 UTC", True),
+    (B, inspected(B, [], [], paused=True), "paused", "last replayed commit is from 2026-12-20 20:31:07 UTC", True),
     (B, inspected(B, [], [], settings={"max_connections": 50}), "settings", "50, the primary has 100", True),
-    (B, inspected(B, [], [], delay_s=3600), "delayed", "3600 s late on purpose", True),
+    (B, inspected(B, [], [], delay_s=3600), "delayed", "delays WAL replay by 3600 s", True),
     (B, inspected(B, [], [], holders=[holder(40)]), "query", "a query of ann", False),
     (B, inspected(B, [HBA], []), "configuration", "pg_hba.conf, line 27: invalid CIDR mask", True),
     (A, inspected(A, [HBA], []), "configuration", "would not start again", True),
@@ -70,28 +70,34 @@ FOUND = [
     (
         B,
         Inspected(logins={A: "number of requested standby connections exceeds max_wal_senders (currently 20)"}),
-        *("refused", "end clients there", True),
+        *("refused", "disconnect WAL clients", True),
     ),
-    (B, Inspected(logins={A: "timeout expired"}), "network", f"from {A}, though a server runs there", True),
+    (B, Inspected(logins={A: "timeout expired"}), "network", f"from {A}, although a server is running there", True),
     (B, Inspected(gone="/data", logins={A: "no password supplied"}), "data", "has no data: /data is empty", True),
-    (A, inspected(A, [], [], no_wal="0000000000000007"), "wal", "WAL was deleted (…0000000000000007)", False),
+    (A, inspected(A, [], [], no_wal="0000000000000007"), "wal", "WAL segment was deleted (…0000000000000007)", False),
     (A, Inspected(unit="postgresql.service"), "boot", "'systemctl disable postgresql.service' there", False),
     (B, Inspected(free=10, disk=1000), "room", "10 B left on its disk", True),
     (B, Inspected(free=10, disk=1000, mount="/wal"), "room", "10 B left on /wal", True),
     (A, Inspected(foreign="/data/postgresql.conf.bak"), "file", "/data/postgresql.conf.bak", False),
     (A, inspected(A, [], [], pending=["port"]), "configuration", "port was changed", True),
     (A, inspected(A, [], [], listens="localhost"), "configuration", "listen_addresses = 'localhost'", True),
-    (A, inspected(A, [], [], target="recovery_target_xid = '9'"), "configuration", "a part of the WAL", True),
+    (
+        A,
+        inspected(A, [], [], target="recovery_target_xid = '9'"),
+        "configuration",
+        "would stop WAL replay early",
+        True,
+    ),
     (A, Inspected(refusal="WAL streaming"), "configuration", "would not start again: WAL streaming", True),
-    (A, Inspected(mode="755"), "configuration", "has the mode 755", True),
+    (A, Inspected(mode="755"), "configuration", "has mode 755", True),
     (A, inspected(A, [], [], read_only=True), "read-only", "refuses writes", False),
     (A, inspected(A, [], [], sync_names="nobody"), "commits", "wants 1 of these standbys, 0 are there", False),
     (A, inspected(A, [], [], sync_names="any 2 (a, b)", sync_standbys=1), "commits", "wants 2 of these", False),
-    (B, inspected(B, [], [], sorts=["shop"]), "sorting", "other rows by its indexes", True),
+    (B, inspected(B, [], [], sorts=["shop"]), "sorting", "wrong results from indexes", True),
     (A, inspected(A, [], [], sorts=["a", "b", "c"]), "sorting", "the database a (and 2 more) was", False),
-    (B, Inspected(no_files="/data"), "room", "no inodes are left on /data", True),
+    (B, Inspected(no_files="/data"), "room", "running out of inodes on /data", True),
     (B, Inspected(removes=True), "memory", "RemoveIPC=no", True),
-    (B, Inspected(strange=("192.0.2.3",)), "address", "can't have the address 192.0.2.3", True),
+    (B, Inspected(strange=("192.0.2.3",)), "address", "can't hold the address 192.0.2.3", True),
     (B, Inspected(places=tuple(read_places("/var/lib/x\n"))), "disk", "takes no writes any more (/var/lib/x)", True),
     (A, Inspected(places=tuple(read_places("9 /dev/shm\n"))), "room", "has 9 B left on /dev/shm", False),
     (B, Inspected(certificate="Dec 24 2026"), "certificate", "ends on Dec 24 2026", False),
@@ -156,27 +162,31 @@ def test_a_resource_that_nobody_looks_after_is_a_problem_unless_all_are():
 def test_a_constraint_that_was_left_is_named_once_and_keeps_a_copy_from_taking_over():
     state = seen(B, None, constraints=(BAN,))
     (problem,) = problems(state, CLUSTER)
-    assert problem.startswith(f"the constraint {BAN.name}, which a command has left, keeps krogan2-clone off {B}: ")
-    with pytest.raises(DeploymentError, match=r"tuchanka2b may not take over: .*; then the cluster promotes it"):
+    assert problem.startswith(f"the leftover constraint {BAN.name} keeps krogan2-clone off {B}: ")
+    with pytest.raises(DeploymentError, match=r"tuchanka2b can't take over: .*; then the cluster promotes it"):
         refuse_forbidden(state)
-    with pytest.raises(SwitchoverRefused, match=r"may not take over: the constraint cli-ban-"):
+    with pytest.raises(SwitchoverRefused, match="can't take over: the constraint cli-ban-"):
         choose_standby(state, CLUSTER.instance("krogan2"))
 
 
 def test_a_server_that_refuses_its_administrator_is_alive_and_says_why():
-    state = seen(A, None, sql={"krogan2": {"refused": "refuses its administrator: sorry, too many clients already"}})
-    assert f"krogan2 on {A} refuses its administrator: sorry, too many clients already" in problems(state, CLUSTER)
+    state = seen(
+        A, None, sql={"krogan2": {"refused": "refuses the superuser's connection: sorry, too many clients already"}}
+    )
+    assert f"krogan2 on {A} refuses the superuser's connection: sorry, too many clients already" in problems(
+        state, CLUSTER
+    )
 
 
 def test_of_a_primary_that_lets_nobody_in_the_standby_says_whether_it_streams():
     looks = healthy()
-    looks[A] = replace(looks[A], sql={"krogan2": {"refused": "runs, and can't be asked"}})
+    looks[A] = replace(looks[A], sql={"krogan2": {"refused": "is running but can't be queried"}})
     for receives, wrong in (("streaming", 1), (None, 2)):
         looks[B] = replace(looks[B], sql={"krogan2": {**standby(), "receives": receives}})
         assert len(problems(join_reports(CLUSTER, looks), CLUSTER)) == wrong
     looks = healthy()
-    looks[B] = replace(looks[B], sql={"krogan2": {"refused": "runs, and can't be asked"}})
-    assert problems(join_reports(CLUSTER, looks), CLUSTER) == (f"krogan2 on {B} runs, and can't be asked",)
+    looks[B] = replace(looks[B], sql={"krogan2": {"refused": "is running but can't be queried"}})
+    assert problems(join_reports(CLUSTER, looks), CLUSTER) == (f"krogan2 on {B} is running but can't be queried",)
 
 
 def test_a_standby_that_streams_is_not_missing_though_nobody_lets_the_administrator_in():
@@ -304,8 +314,8 @@ def test_a_corosync_conf_that_was_changed_on_one_node_is_named():
         for name, look in healthy().items()
     }
     (problem,) = problems(join_reports(CLUSTER, looks), CLUSTER)
-    assert problem.startswith(f"krogan2 on {B} may not come back when its node restarts")
-    assert f"not that of {A} (token: 4000)" in problem
+    assert problem.startswith(f"krogan2 on {B} may not rejoin after a reboot")
+    assert f"differs from that of {A} (token: 4000)" in problem
 
 
 def test_the_fullest_disk_counts_and_a_server_that_starts_refuses_nobody():

@@ -122,8 +122,8 @@ def test_where_etcd_and_patroni_write_there_has_to_be_room() -> None:
     places = tuple(read_places("/etc/postgresql\n99 /var/lib/etcd\n999999999 /run\n"))
     state = seen(standby=replace(STANDBY, places=places))
     assert [one.split(" (")[0] for one in why_not(state)] == [
-        "has a system disk that takes no writes any more",
-        "has 99 B left on /var/lib/etcd, where the cluster needs room",
+        "has a system disk that is no longer writable",
+        "has only 99 B free on /var/lib/etcd, where the cluster needs disk space",
     ]
 
 

@@ -129,7 +129,7 @@ def test_a_standby_that_would_not_take_over_says_why() -> None:
     state = seen(standby=replace(STANDBY, inspected={"krogan2": paused}))
     (instance,) = state.instances
     assert [[reason.kind for reason in copy.found] for copy in instance.copies] == [[], ["paused", "room"]]
-    assert any(line.startswith(f"krogan2 on {B} has its replay paused") for line in problems(state, CLUSTER))
+    assert any(line.startswith(f"krogan2 on {B} has WAL replay paused") for line in problems(state, CLUSTER))
     found = judged(figures(CLUSTER, state, problems(state, CLUSTER), {}))
     assert [(one.alarm.name, one.about) for one in found if one.on] == [("NotReady", f"krogan2 on {B}")]
 

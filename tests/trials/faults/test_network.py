@@ -126,7 +126,7 @@ async def test_healing_leaves_what_hits_others_alone(lab: Lab, provider: FakePro
 def test_a_site_is_those_of_its_machines_that_are_made(tmp_path: Path):
     provider = FakeProvider()
     lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
-    with pytest.raises(DeploymentError, match="is not made yet"):
+    with pytest.raises(DeploymentError, match="has not been created yet"):
         target_on(lab, "power-off", "dc1")
     make(provider, "tuchanka2a")
     assert target_on(lab, "power-off", "dc1").machine_names == ("tuchanka2a",)

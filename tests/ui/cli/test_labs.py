@@ -89,8 +89,8 @@ def test_a_folder_that_holds_something_else(
     mine = tmp_path / "mine"
     mine.mkdir()
     (mine / "thesis.tex").write_text("everything")
-    tuchanka(*command, "--lab", mine).refused(2, str(mine), "holds no lab")
-    tuchanka(*command, "--lab", mine / "thesis.tex").refused(2, "thesis.tex", "holds no lab")
+    tuchanka(*command, "--lab", mine).refused(2, str(mine), "is not a lab directory")
+    tuchanka(*command, "--lab", mine / "thesis.tex").refused(2, "thesis.tex", "is not a lab directory")
     assert everything(tmp_path) == {"mine": None, "mine/thesis.tex": b"everything"}
 
 

@@ -81,7 +81,7 @@ def _load(name: StackName, protocol: type) -> Any:
     module = find_spec(room) and find_spec(f"{room}.{part}") and import_module(f"{room}.{part}")
     found = getattr(module, part.upper(), None)
     if lacking := [member for member in vars(protocol) if not member.startswith("_") and not hasattr(found, member)]:
-        hint = "stacks/README.md says what a stack has to offer"
+        hint = "see stacks/README.md for what a stack must provide"
         raise TopologyError(f"{part.upper()} lacks {', '.join(lacking)}", where=f"stacks/{name}/{part}.py", hint=hint)
     return found
 

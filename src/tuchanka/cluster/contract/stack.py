@@ -365,8 +365,10 @@ def require(part: Part | None, cluster: Cluster) -> Part:
         DeploymentError: that of the cluster hasn't.
     """
     if part is None:
-        what = f"can't be done with a cluster that {cluster.stack.capitalize()} keeps"
-        raise DeploymentError(what, where=cluster.name, hint=f"docs/reference/{cluster.stack}.md says what can")
+        what = f"this operation is not supported on a {cluster.stack.capitalize()} cluster"
+        raise DeploymentError(
+            what, where=cluster.name, hint=f"see docs/reference/{cluster.stack}.md for the supported operations"
+        )
     return part
 
 
@@ -400,11 +402,11 @@ async def primary_node(deployment: "Deployment", cluster: Cluster, instance: Ins
     copy = seen.copy(seen.primary or "")
     if copy is None:
         raise DeploymentError(
-            f"{instance.name} has no primary", where=cluster.name, hint="'tuchanka status' shows why"
+            f"{instance.name} has no primary", where=cluster.name, hint="run 'tuchanka status' for the cause"
         )
     if copy.other_server:
         raise DeploymentError(
-            f"{instance.name} {copy.refused}", where=copy.node, hint="'tuchanka status' shows the rest"
+            f"{instance.name} {copy.refused}", where=copy.node, hint="run 'tuchanka status' for details"
         )
     return copy.node
 

@@ -32,8 +32,8 @@ async def download_topology(host: str, config: str | None) -> str:
     first = server(host, host, config)
     files = state_copy.unpack(await first.get(STATE), host) if (await show_version(first)).stdout.strip() else {}
     if KEPT not in files:
-        hint = "name a node, not the witness; for a cluster that tuchanka has not deployed, use 'tuchanka adopt'"
-        raise DeploymentError("has no state of a deployment", where=host, hint=hint)
+        hint = "specify a node, not the witness; for a cluster that tuchanka did not deploy, use 'tuchanka adopt'"
+        raise DeploymentError("stores no deployment state", where=host, hint=hint)
     addresses = (await first.run(["hostname", "--all-ip-addresses"], check=False)).stdout.split()
 
     def adapt(text: str) -> str:

@@ -46,7 +46,9 @@ def read_stages(file: Path) -> Stages | None:
         return None
     except (ValueError, TypeError, AttributeError) as error:
         raise DeploymentError(
-            "the record of stages can't be read", where=str(file), hint="remove it to have it made from the snapshots"
+            "the record of stages can't be read",
+            where=str(file),
+            hint="remove the file; tuchanka rebuilds it from the snapshots",
         ) from error
 
 
@@ -183,7 +185,9 @@ class StateFolder:
         """
         if not self.exists and self.path.exists() and (not self.path.is_dir() or self._holds_something_else()):
             raise InputError(
-                "holds no lab", where=str(self.path), hint="give --lab a lab's, a new or an empty folder"
+                "is not a lab directory",
+                where=str(self.path),
+                hint="pass --lab the directory of a lab, or a new or empty directory",
             )
 
     def _holds_something_else(self) -> bool:
@@ -217,15 +221,17 @@ class StateFolder:
             version = kept["version"]
         except FileNotFoundError as error:
             raise DeploymentError(
-                "there is no lab", where=str(self.path), hint="make it with 'tuchanka up'"
+                "there is no lab", where=str(self.path), hint="create it with 'tuchanka up'"
             ) from error
         except (ValueError, KeyError, TypeError) as error:
             raise DeploymentError(
-                "the lab's state can't be read", where=str(self.marker), hint="'tuchanka destroy'"
+                "the lab's state can't be read", where=str(self.marker), hint="remove the lab with 'tuchanka destroy'"
             ) from error
         if version != VERSION:
             raise DeploymentError(
-                f"the lab is of version {version}, not {VERSION}", where=str(self.path), hint="'tuchanka destroy'"
+                f"the lab's state has format version {version}, not {VERSION}",
+                where=str(self.path),
+                hint="remove the lab with 'tuchanka destroy'",
             )
         return kept
 
@@ -276,7 +282,7 @@ def _open_locked(lock: Path, lab: Path) -> IO[str]:
             holder = file.read().strip() or "another command"
             file.close()
             raise DeploymentBusy(
-                f"{holder} is working on this lab", where=str(lab), hint="wait for it to end"
+                f"{holder} is working on this lab", where=str(lab), hint="wait for that command to finish"
             ) from error
         if lock.exists() and lock.stat().st_ino == os.fstat(file.fileno()).st_ino:
             return file

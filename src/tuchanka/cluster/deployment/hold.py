@@ -161,7 +161,11 @@ class Hold:
         nodes, witnessed = self._split_versions()
         for name, version in nodes.items():
             if version.serial and version.deployment != self._deployment:
-                raise DeploymentError("belongs to another deployment", where=name, hint="correct its Host for ssh")
+                raise DeploymentError(
+                    "belongs to another deployment",
+                    where=name,
+                    hint="correct its Host entry in the SSH configuration",
+                )
         await update_copy(self.folder, self._servers(self._nodes), nodes, witnessed, reserved=True)
 
     def _admit(self, voters: set[str], failed: Sequence[TuchankaError]) -> set[str]:
@@ -175,9 +179,12 @@ class Hold:
         is_stale = newest != own and newest.serial >= own.serial
         if not may_start(voters, locked):
             why = "; ".join(f"{error.where}: {error.what}" for error in failed if error.where in voters)
-            what = f"only {len(locked)} of {len(voters)} machines can be locked, which is no majority ({why})"
+            what = f"only {len(locked)} of {len(voters)} machines can be locked, which is not a majority ({why})"
         elif is_stale:
-            what = f"the witness knows state {newest.serial}, but the nodes that answer have state {own.serial}"
+            what = (
+                f"the witness has recorded state version {newest.serial}, but the reachable nodes have only "
+                f"version {own.serial}"
+            )
         else:
             return locked if self._override else voters
         if not self._override:
@@ -192,8 +199,10 @@ class Hold:
         return {name for name, (machine, login) in self._logins.items() if machine.has_login(login)}
 
     def _lose(self, why: str) -> NoReturn:
-        hint = "another command may have run since; see 'tuchanka status', then repeat this command"
-        self._lost = LockLost(f"stopped, because the lock is lost: {why}", where=self.topology.name, hint=hint)
+        hint = "another command may have run in the meantime; check 'tuchanka status', then repeat this command"
+        self._lost = LockLost(
+            f"stopped because the deployment's lock was lost: {why}", where=self.topology.name, hint=hint
+        )
         raise self._lost
 
     def check(self) -> None:
@@ -266,9 +275,9 @@ class Hold:
             await wait_until(is_ours, deadline_s=LET_GO_S, interval_s=0.5, what="the lock")
         except DeadlineExceeded as error:
             if not holder:
-                raise MachineError("doesn't say who holds its lock", where=machine.name, hint="try again") from error
+                raise MachineError("did not answer the lock request", where=machine.name, hint="try again") from error
             what = f"{printable(holder)} is working on this cluster"
-            raise DeploymentBusy(what, where=machine.name, hint="wait for it to end") from error
+            raise DeploymentBusy(what, where=machine.name, hint="wait for that command to finish") from error
         shown = await show_version(machine, self._scope(machine.name))
         version = version_in(shown.stdout)
         self.check()  # the new lock must not hide that too few locks were left meanwhile
@@ -316,7 +325,13 @@ class Hold:
             behind = {name for name in ours if self._versions.get(name) != version}
             if not (stored and may_continue(self._voters, self._voters - behind)):
                 self._refused.clear()
-                raise next(iter(failed), MachineError("too few machines store the state", where=self.topology.name))
+                raise next(
+                    iter(failed),
+                    MachineError(
+                        "the deployment's state could not be saved on a majority of the machines",
+                        where=self.topology.name,
+                    ),
+                )
 
     def _lacking(self, names: set[str], version: Version) -> list[str]:
         return [

@@ -42,8 +42,8 @@ def deployment_of(versions: Mapping[str, Version]) -> str:
     """
     having = {node: version.deployment for node, version in versions.items() if version.serial}
     if len({*having.values()}) > 1:
-        hint = "name the servers of one deployment"
-        raise DeploymentError("weren't deployed together", where=", ".join(having), hint=hint)
+        hint = "specify servers of a single deployment"
+        raise DeploymentError("these servers belong to different deployments", where=", ".join(having), hint=hint)
     return next(iter(having.values()), "")
 
 

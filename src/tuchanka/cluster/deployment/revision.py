@@ -46,7 +46,10 @@ def parse_stamp(text: str) -> Stamp:
 def refuse_newer(stamp: Stamp, where: str) -> None:
     """Raise ``DeploymentError`` if the stamp is of a newer tuchanka, whose files this version would undo."""
     if stamp.revision > REVISION:
-        what = f"was changed by tuchanka {stamp.description}, which is newer than this {own_stamp().description}"
+        what = (
+            f"was changed by tuchanka {stamp.description}, which is newer than this version "
+            f"({own_stamp().description})"
+        )
         raise DeploymentError(what, where=where, hint="upgrade tuchanka on this computer")
 
 

@@ -90,7 +90,9 @@ class Servers:
             DeploymentError: the cluster is an adopted one.
         """
         if self.topology.adopted:
-            raise DeploymentError("the passwords and keys of servers aren't known here", where=self.topology.source)
+            raise DeploymentError(
+                "tuchanka has no passwords or keys for an adopted cluster", where=self.topology.source
+            )
         return secrets_of(self)
 
     def stages(self, name: str) -> tuple[str, ...]:

@@ -78,7 +78,7 @@ async def serve(lab: Lab, name: str, note: Note) -> None:
         deadline_s=SERVING_S,
         what=f"a healthy {name}",
         why_not=lambda: last[0],
-        hint=f"'tuchanka logs {name}' shows its journal",
+        hint=f"see 'tuchanka logs {name}'",
     )
 
 
@@ -87,7 +87,7 @@ async def _of(deployment: Deployment, name: str) -> tuple[str, ...]:
         try:
             done = await ask(deployment.machine(name), script, timeout=CHECK_S, check=True)
         except (MachineError, DeadlineExceeded) as error:
-            return [f"{name} can't be asked about its services: {error.what}"]
+            return [f"the services of {name} can't be checked: {error.what}"]
         return [f"{name}: {line}" for line in done.stdout.splitlines() if line.strip()]
 
     found = await together(*map(one, registry.checks(deployment.topology, name)))

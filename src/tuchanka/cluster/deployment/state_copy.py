@@ -112,19 +112,19 @@ def unpack(packed: bytes, node: str) -> dict[str, tuple[bytes, int]]:
     Raises:
         DeploymentError: the archive is damaged, or has other members.
     """
-    files, hint = {}, "remove /var/lib/tuchanka/state.tar there; the other nodes have a copy"
+    files, hint = {}, "remove /var/lib/tuchanka/state.tar on that node; the other nodes have a copy"
     try:
         with tarfile.open(fileobj=io.BytesIO(packed), mode="r:") as archive:
             for member in archive:
                 path, content = PurePosixPath(member.name), archive.extractfile(member) if member.isreg() else None
                 if content is None or not path.parts or path.is_absolute() or ".." in path.parts:
-                    what = f"its state has the unexpected entry {printable(member.name)}"
+                    what = f"the deployment's state contains the unexpected entry {printable(member.name)}"
                     raise DeploymentError(what, where=node, hint=hint)
                 files[str(path)] = content.read(), member.mode & 0o755 | 0o600
     except tarfile.TarError as error:
-        raise DeploymentError(f"its state is damaged ({error})", where=node, hint=hint) from error
+        raise DeploymentError(f"the deployment's state is damaged ({error})", where=node, hint=hint) from error
     if VERSION not in files:
-        raise DeploymentError("its state is incomplete", where=node, hint=hint)
+        raise DeploymentError("the deployment's state is incomplete", where=node, hint=hint)
     return files
 
 
@@ -156,7 +156,7 @@ def reserve(folder: StateFolder, who: str) -> IO[str]:
     with _exclusive(folder):
         if (file := _try_reserving(folder)) is None:
             holder = printable((folder.path / IN_USE).read_text(encoding="utf-8"))
-            hint = "wait for it to end; if it is suspended, resume or kill it"
+            hint = "wait for that command to finish; if it is suspended, resume or kill it"
             raise DeploymentBusy(f"{holder} is working on this cluster", where=str(folder.path), hint=hint)
         file.truncate(0)
         file.write(who)

@@ -117,8 +117,10 @@ def read_record(folder: Path) -> Record:
     except FileNotFoundError:
         return Record()
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        hint = "remove this copy of the state, which the next command fetches from the nodes again"
-        raise DeploymentError("the record of the watchdogs can't be read", where=str(file), hint=hint) from error
+        hint = "remove this copy of the state; the next command fetches it from the nodes again"
+        raise DeploymentError(
+            "the record of watchdog measurements can't be read", where=str(file), hint=hint
+        ) from error
 
 
 def record_measurement(folder: Path, node: str, measurement: Measurement) -> None:

@@ -20,7 +20,9 @@ from tuchanka.topology.types import Cluster, Instance, Topology
 
 INLINE = re.compile(r"sites\.[^.]+|clusters\.[^.]+\.nodes\.[^.]+|.*\.(primary_vip|synchronous|parameters)")
 """The tables that take one line."""
-SITES = "Servers don't know their sites, so each has its own here: put those together that fail together."
+SITES = (
+    "Sites can't be detected, so each server has its own site here; give servers that fail together the same site."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,9 +56,9 @@ def adoption_of(known_as: str, account: Account, config: str | None, *, reached:
     unread = [f"{UNSEEN}: the node {member.known_as} itself" for member in account.members if not member.host]
     notes = tuple(dict.fromkeys((*unread, *account.notes, *_take_out_refused(document))))
     lines = [
-        *_comment(f"The cluster {known_as}, as 'tuchanka adopt' has found it. {SITES}"),
-        *_list("Wrong on the servers:", (f"{risk.what}; {risk.todo}" for risk in account.risks)),
-        *_list("What no key says:", notes),
+        *_comment(f"The cluster {known_as}, as found by 'tuchanka adopt'. {SITES}"),
+        *_list("Problems on the servers:", (f"{risk.what}; {risk.todo}" for risk in account.risks)),
+        *_list("Not represented in this topology:", notes),
         "",
         *as_toml(document),
     ]
@@ -103,7 +105,10 @@ def _take_out_refused(document: Table) -> Iterator[str]:
             *path, key = error["loc"]
             table: Any = reduce(getitem, path, document)  # type: ignore[arg-type]
             if isinstance(table, dict) and isinstance(table.get(key), str | int):
-                yield f"{'.'.join(map(str, error['loc']))} is {_value(table.pop(key))}, which a topology can't have"
+                yield (
+                    f"{'.'.join(map(str, error['loc']))} is {_value(table.pop(key))}, which is not valid in a "
+                    "topology"
+                )
 
 
 def _comment(text: str, first: str = "# ", later: str = "# ") -> list[str]:

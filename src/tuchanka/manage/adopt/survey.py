@@ -18,7 +18,9 @@ async def _ask(node: Node, host: Host, sections: Mapping[str, str]) -> Host:
     """Return the host with these sections, too."""
     done = await node.run(["sh"], stdin=side_by_side(sections).encode(), timeout=2 * ASK_S)
     if not (shown := read_sections(done.stdout)):
-        raise DeploymentError(f"shows nothing: {done.stderr}", where=node.name, hint="is there room in /tmp?")
+        raise DeploymentError(
+            f"returned no output: {done.stderr}", where=node.name, hint="check the free disk space in /tmp"
+        )
     return replace(host, shown={**dict.fromkeys(sections, ""), **host.shown, **shown})
 
 
@@ -45,11 +47,11 @@ async def survey(names: Sequence[str], config: str | None) -> Adoption:
     troubles = sorted((*troubles, *failed), key=str)
     clusters = {(name, reader) for host in answers for reader in stacks if (name := reader.cluster_name(host))}
     if not clusters:
-        hint = f"a node has {', or '.join(reader.NEEDS for reader in stacks)}"
-        raise next(iter(troubles), DeploymentError("no cluster is found", where=", ".join(nodes), hint=hint))
+        hint = f"a cluster node must have {', or '.join(reader.NEEDS for reader in stacks)}"
+        raise next(iter(troubles), DeploymentError("no cluster was found", where=", ".join(nodes), hint=hint))
     if len(clusters) > 1:
         what = f"these are nodes of several clusters: {', '.join(sorted(name for name, _ in clusters))}"
-        raise InputError(what, hint="adopt each one by itself")
+        raise InputError(what, hint="adopt each cluster separately")
     ((name, reader),) = clusters
     hosts = [host for host in answers if reader.cluster_name(host)]
     while more := {key: text for key, text in reader.more_sections(hosts).items() if key not in hosts[0].shown}:
@@ -84,7 +86,7 @@ async def findings(topology: Topology) -> list[Finding]:
         try:
             risks = (await _survey_again(topology, cluster)).risks
         except TuchankaError as error:
-            risks = (Risk(str(error), "--offline checks the file alone"),)
+            risks = (Risk(str(error), "use --offline to check only the file"),)
         key = f"clusters.{cluster.name}"
         return [Finding(risk.severity, topology.source, key, risk.what, risk.todo) for risk in risks]
 

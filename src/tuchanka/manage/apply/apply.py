@@ -38,7 +38,7 @@ from tuchanka.topology.types import Cluster, Instance, Topology, Vip
 from tuchanka.waiting import apart, together, wait_until
 
 READY_S = 60.0
-AGAIN = "'tuchanka status' shows the whole, and the next apply goes on from there"
+AGAIN = "check 'tuchanka status', then run apply again to resume"
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,8 +101,10 @@ async def apply_topology(
         TuchankaError: a step failed; the deployment's topology is the old one still.
     """
     if differences(changes.topology_in(deployment, text), topology):
-        hint = f"write them from /, or keep the file in {deployment.folder.topology_folder}"
-        raise DeploymentError("its relative paths would lead elsewhere for the lab", where=topology.source, hint=hint)
+        hint = f"use absolute paths, or keep the file in {deployment.folder.topology_folder}"
+        raise DeploymentError(
+            "its relative paths would resolve to other files in the deployment", where=topology.source, hint=hint
+        )
     if isinstance(deployment, Lab):
         keep_image(deployment.folder)
     course, gaps = course_of(deployment, topology), dict[str, Gap]()

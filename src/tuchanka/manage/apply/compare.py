@@ -99,7 +99,7 @@ def _unread(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
     server = observed.servers.get(usage.instance)
     if usage.consequence != "reload" or not found or not server or found.changed <= server.loaded:
         return None
-    lines = ("was written after the server last read it",)
+    lines = ("was modified after the server last read it",)
     return Difference(wanted.machine, "file", path, "pending", "reload", lines, usage.instance)
 
 
@@ -140,10 +140,10 @@ def _lines(file: File | None, found: Found | None) -> Iterator[str]:
         yield "is missing" if file else UNWANTED
         return
     if found.rights != _rights(file):
-        yield f"has the rights {found.rights}, wanted {_rights(file)}"
+        yield f"has the permissions {found.rights}, wanted {_rights(file)}"
     if found.digest != digest(file.content):
         if found.text is None or found.text.splitlines() == file.content.splitlines():
-            yield "differs" if found.text is None else "differs in the ends of its lines"
+            yield "differs" if found.text is None else "differs only in line endings"
         else:
             there, rendered = found.text.splitlines(), file.content.splitlines()
             yield from unified_diff(there, rendered, found.path, "wanted", n=1, lineterm="")

@@ -101,7 +101,9 @@ async def delete(deployment: Lab | Servers, found: Found, progress: Progress) ->
     for kept in found.copies:
         with progress.step("forget", kept.machine):
             if not (await nodes[kept.machine].run(["sh", "-c", pg_ctl.runs(kept.folder)], check=False)).status:
-                raise DeploymentError(f"a server runs on {kept.folder}", where=kept.machine, hint="stop it first")
+                raise DeploymentError(
+                    f"a PostgreSQL server is running in {kept.folder}", where=kept.machine, hint="stop it first"
+                )
             await data_files.set_aside(nodes[kept.machine], kept.paths, kept.change, "drop-old")
     for name, topology in changes.retired(deployment).items():
         if isinstance(deployment, Lab):

@@ -98,9 +98,11 @@ async def ask_devices(deployment: Deployment, cluster: Cluster, progress: Progre
         with progress.step("device", device.node):
             for answer in await require(stack_of(cluster).fencer, cluster).ask_device(deployment, cluster, device):
                 if answer.says != "on":
-                    what = f"its fencing device tells {answer.by}: {answer.says or answer.problem}"
+                    what = f"its fencing device, queried from {answer.by}, reports: {answer.says or answer.problem}"
                     raise DeploymentError(
-                        what, where=device.node, hint="correct its parameters or its password, and apply again"
+                        what,
+                        where=device.node,
+                        hint="correct the device's parameters or password, and run apply again",
                     )
 
 

@@ -64,7 +64,7 @@ async def observe(machine: Node, wanted: Wanted, instances: Sequence[Instance]) 
     done = await ask(machine, side_by_side(sections), timeout=LOOK_S, check=True)
     shown = read_sections(done.stdout)
     if shown.keys() != sections.keys():
-        raise MachineError("can't be looked at", where=machine.name, hint="is there room in its /tmp?")
+        raise MachineError("can't be inspected", where=machine.name, hint="check the free disk space in its /tmp")
     files = _read_files(wanted, shown)
     going = {path: File("") for path, usage in wanted.usages.items() if usage.own_lines}
     for path, file in {**going, **wanted.files}.items():

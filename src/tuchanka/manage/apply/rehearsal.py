@@ -33,7 +33,7 @@ async def rehearse(course: Course, plan: Plan, work: Work, progress: Progress) -
         must_have_own_files(course.deployment.topology)
     for name in work.serving:
         if wrong := await course.problems(name):
-            hint = f"apply changes only a healthy cluster: see 'tuchanka status {name}'"
+            hint = f"apply changes only a healthy cluster; see 'tuchanka status {name}'"
             raise DeploymentError(wrong[0], where=name, hint=hint)
     for step in work.steps:
         await _refuse_data(course, plan, step)

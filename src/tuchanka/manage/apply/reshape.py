@@ -108,24 +108,36 @@ def _refusals(
     if not reshape:
         return
     if reshape.grows and reshape.shrinks:
-        yield "something comes, and something else goes", "add with one apply, and remove with the next"
+        yield "the change both adds and removes members", "add with one apply, then remove with a second"
     if any((was.profile, was.overrides, was.helpers) != (now.profile, now.overrides, now.helpers) for was in earlier):
-        yield "timeouts or helpers change together with its members", "change them with an apply of their own"
+        yield (
+            "timeouts or helpers would change together with the cluster's members",
+            "change the timeouts or helpers with a separate apply",
+        )
     yield from filter(None, (configuration_of(cluster).members.refusal(was, cluster) for was in before))
     for instance in reshape.new_instances:
         if any(instance.name == kept.name for kept in before[0].instances):
-            yield f"the removal of {instance.name} has begun", "run that apply to its end; the data is kept aside"
+            yield (
+                f"the removal of {instance.name} has already begun",
+                "finish that apply first; the data directory is kept",
+            )
     for instance in what_lasts(now, earlier).cluster(cluster.name).instances:
         wanted = (one.instance(instance.name).synchronous for one in (cluster, *before))
         if not instance.nodes:
-            yield f"no copy of {instance.name} stays", "add the new node with one apply, and remove with the next"
+            yield (
+                f"no existing copy of {instance.name} would remain",
+                "add the new node with one apply, then remove the old node with a second",
+            )
         if max((one.count for one in wanted if one), default=0) >= len(instance.nodes):
-            what = f"commits of {instance.name} would wait for a standby that comes or goes"
-            yield what, "change 'synchronous' with an apply of its own"
+            what = f"commits of {instance.name} would wait for a standby that is being added or removed"
+            yield what, "change 'synchronous' with a separate apply"
     gone = [*reshape.going, *(instance.name for instance in reshape.old_instances)]
     gone = gone or [f"{instance.name} on {node}" for instance, node in reshape.old_copies]
     if gone and not prune:
-        yield f"{' and '.join(gone)} would go", "--prune removes what is no longer wanted, and keeps its data aside"
+        yield (
+            f"{' and '.join(gone)} would be removed",
+            "pass --prune to confirm the removal; the data directories are kept",
+        )
 
 
 def what_lasts(topology: Topology, others: Sequence[Topology], but: Collection[str] = ()) -> Topology:

@@ -90,8 +90,8 @@ async def _leave(course: Course, step: Step, _change: int, progress: Progress) -
             lambda: stack.is_lost(deployment, cluster, step.where),
             deadline_s=GIVEN_UP_S,
             interval_s=1,
-            what=f"the cluster to give up {step.where}, which can't be asked to leave",
-            hint="switch it off, and apply again when 'tuchanka status' shows it fenced",
+            what=f"the removal of the unreachable node {step.where} from the cluster",
+            hint="power the node off, and run apply again when 'tuchanka status' shows it as fenced",
         )
 
 
@@ -126,7 +126,7 @@ async def _retire(course: Course, step: Step, change: int, progress: Progress) -
     with progress.step("retire", step.where) as note:
         answers = await _answers(deployment, step.where)
         if not answers:
-            note("it doesn't answer, and stays as it is")
+            note("unreachable, so left unchanged")
         elif deployment.topology.is_node(step.where):
             await machines.retire(deployment, step.where, change)
         await machines.let_go(deployment, step.where, text, answers=answers)

@@ -7,7 +7,7 @@ from tuchanka.services import registry
 from tuchanka.topology.differ import KeyChange, find_key_changes
 from tuchanka.topology.types import OWN_VERSION, Instance, Topology, Vip
 
-ANEW = "make a cluster with it beside this one, and copy the data with 'tuchanka move' or pg_dump"
+ANEW = "create a new cluster with this setting, and copy the data with 'tuchanka move' or pg_dump"
 KNOW_THE_NODES = frozenset({"kdc", "zabbix"})
 """Services of a lab that were told the nodes and the VIPs when they were made."""
 
@@ -33,7 +33,9 @@ def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
             alternative = _against_vips(was, now)
         case "fence agent":
             has_devices = any(cluster.fencing.device for cluster in now.clusters)
-            alternative = f"it is the agent of the fencing devices, so keep it, or {ANEW}" if has_devices else ""
+            alternative = (
+                f"this helper is the agent of the fencing devices; keep it, or {ANEW}" if has_devices else ""
+            )
         case "directory":
             instance = change.key.split(".")[3]  # clusters.CLUSTER.instances.INSTANCE.KEY
             is_same = _instances(was)[instance].paths.storage == _instances(now)[instance].paths.storage
@@ -51,10 +53,10 @@ def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
 
 def _against_vips(was: Topology, now: Topology) -> str:
     if _used(now) & {*KNOW_THE_NODES, "accounts"}:
-        return f"certificates and services name the VIPs, so {ANEW}"
+        return f"certificates and services refer to the VIPs, so {ANEW}"
     gone, new = standby_vips(was) - standby_vips(now), standby_vips(now) - standby_vips(was)
     if any(old.name == vip.name or old.address == vip.address for _, old in gone for _, vip in new):
-        return "remove the VIP with one apply, and add it with the next"
+        return "remove the VIP with one apply, then add it with a second"
     return ""
 
 
@@ -64,32 +66,32 @@ def _used(topology: Topology) -> set[str]:
 
 def _against_members(key: str, was: Topology, now: Topology) -> Iterator[str]:
     if (_used(was) | _used(now)) & KNOW_THE_NODES:
-        yield "the lab's KDC or Zabbix was told the nodes and the VIPs when it was made"
+        yield "the KDC or Zabbix was configured with the nodes and VIPs when it was created"
     if "accounts" in _used(was) and not _instances(now).keys() <= _instances(was).keys():
-        yield "PostgreSQL's certificates name the VIPs"
+        yield "PostgreSQL's certificates contain the VIPs"
     if was.bmcs != now.bmcs:
-        yield "a lab's BMCs are made with it"
+        yield "a lab's BMCs are fixed when the lab is created"
     clusters = {cluster.name: cluster for cluster in now.clusters}
     for cluster in (cluster for cluster in was.clusters if f"{key}.".startswith(f"clusters.{cluster.name}.")):
         if cluster.name not in clusters:
-            yield "apply takes no whole cluster away"
+            yield "apply can't remove a whole cluster"
         elif cluster.fencing.watchdog != clusters[cluster.name].fencing.watchdog:
-            yield "sbd comes and goes only while the whole cluster is stopped"
+            yield "sbd can be enabled or disabled only while the whole cluster is stopped"
 
 
 def _against_services(key: str, was: Topology, now: Topology) -> Iterator[str]:
     if not _used(was) <= _used(now):
-        yield "apply adds services, and takes none away"
+        yield "apply can add services, but not remove them"
     if not {*was.services} <= {*now.services}:
-        yield "apply takes no machine for services away"
+        yield "apply can't remove a machine for services"
     if key.startswith("accounts.") and "accounts" in _used(was) and not was.on_servers:
-        yield "a lab's accounts were made from the topology once"
+        yield "a lab's accounts are fixed when the lab is created"
     kept = _instances(now)
     for name, instance in _instances(was).items():
         if not {*instance.extensions} <= {*kept.get(name, instance).extensions}:
             yield "databases may use the extension"
         if not {job.name for job in instance.jobs} <= {job.name for job in kept.get(name, instance).jobs}:
-            yield "apply removes no job (cron.unschedule() does)"
+            yield "apply can't remove a job (use cron.unschedule())"
 
 
 def _against_image(was: Topology, now: Topology) -> Iterator[str]:
@@ -97,7 +99,7 @@ def _against_image(was: Topology, now: Topology) -> Iterator[str]:
     if now.on_servers:
         return
     if not {*now.versions} <= {*was.versions, OWN_VERSION}:
-        yield "the lab's image hasn't that PostgreSQL"
+        yield "the lab's image lacks that PostgreSQL version"
     if added_packages(was) != added_packages(now):
         yield "the nodes would need another image"
     if was.services and registry.machine_packages(was) != registry.machine_packages(now):

@@ -34,7 +34,7 @@ AT_LEAST = frozenset(
     }
 )
 UPDATE_FIRST = "run 'tuchanka apply --take-over' with the unchanged topology first"
-TAKE_OVER = "the plan shows it: write what is to stay into the topology, and say --take-over"
+TAKE_OVER = "review the plan, add the changes that you want to keep to the topology, and pass --take-over"
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,9 +188,15 @@ def _update_steps(
 def _renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[Renewable]) -> Work:
     """Return the work for new passwords or certificates: it is done by itself, and on all machines."""
     if plan.keys or plan.bare or plan.migrations or not clusters:
-        raise DeploymentError("--renew comes with no other change", where=now.source, hint="apply without it first")
+        raise DeploymentError(
+            "--renew can't be combined with other changes", where=now.source, hint="run apply without --renew first"
+        )
     for machine, why in plan.silent.items():
-        raise DeploymentError(f"has to get them, too: {why}", where=machine, hint="'tuchanka up' brings it back")
+        raise DeploymentError(
+            f"is unavailable, so its credentials can't be rotated: {why}",
+            where=machine,
+            hint="run 'tuchanka up' to start it",
+        )
     steps = tuple(Step("renew", now.name, subjects=(str(one),)) for one in dict.fromkeys(what))
     return Work(steps, (), plan.differences, tuple(clusters), tuple(clusters))
 
@@ -212,7 +218,7 @@ def _work(
     for name, what in plan.unseen:
         if name in serving:
             raise DeploymentError(
-                f"apply has to know {what}", where=name, hint="'tuchanka status' shows what is missing"
+                f"apply can't determine {what}", where=name, hint="run 'tuchanka status' for details"
             )
     return Work(tuple(steps), tuple(taken), tuple(left), clusters(steps), serving)
 
@@ -223,16 +229,16 @@ def _replaced(plan: Plan, now: Topology, running: Sequence[Cluster], earlier: Se
         had = (needed_by(other, versions_of(cluster.name, [other])) for other in (*earlier, now))
         for name in sorted({*plan.bare}.intersection(*had)):
             if any(find_key_changes(other, now) for other in earlier):
-                hint = "'tuchanka apply' with the topology as it was applied last brings it back first"
-                raise DeploymentError("has nothing of its part any more", where=name, hint=hint)
+                hint = "first run 'tuchanka apply' with the last applied topology to rebuild the machine"
+                raise DeploymentError("has lost its installation", where=name, hint=hint)
             yield Step("replace", name, subjects=(cluster.name,))
 
 
 def _reshaped(cluster: Cluster, reshape: Reshape, parts: Mapping[Part, list[Step]]) -> Iterator[Step]:
     """Yield the steps of a cluster in which something comes or goes."""
     if any(step.action.startswith(("restart", "switchover")) for step in parts["nodes"]):
-        what = "a setting needs a restart, and its members change, too"
-        raise DeploymentError(what, where=cluster.name, hint="change the setting with an apply of its own")
+        what = "a setting requires a restart, and the cluster's members change too"
+        raise DeploymentError(what, where=cluster.name, hint="change the setting with a separate apply")
     staying = [(instance, node) for instance, node in reshape.old_copies if node not in reshape.going]
     yield from (Step("leave", node) for node in reshape.going)
     yield from (Step("hand over", node, one.name) for one, node in staying if one not in reshape.old_instances)
@@ -288,7 +294,7 @@ def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> No
         raise DeploymentError(f"apply can't change this key{more}", where=f"{now.source}: {key}", hint=instead)
     gone = sorted(vip.name for _, vip in standby_vips(was) - standby_vips(now))
     if gone and not prune:
-        hint = "--prune removes what is no longer wanted"
+        hint = "pass --prune to confirm the removal"
         raise DeploymentError(f"clients may still use {' and '.join(gone)}", where=now.source, hint=hint)
 
 
@@ -296,9 +302,9 @@ def _refuse_conflicts(taken: Sequence[Difference], left: Sequence[Difference]) -
     for difference in left:
         beside = {other.subject for other in taken if other.instance and other.instance == difference.instance}
         conflicts = (
-            (difference.asked, "the topology changes it, too"),
-            (difference.dormant and bool(beside), "a reload or restart would put it in force"),
-            (difference.subject in AT_LEAST & beside, "no standby may have less than its primary"),
+            (difference.asked, "the topology also changes it"),
+            (difference.dormant and bool(beside), "a reload or restart would activate the change"),
+            (difference.subject in AT_LEAST & beside, "a standby's value must not be lower than the primary's"),
         )
         if why := next((text for holds, text in conflicts if holds), ""):
             who = "by hand" if difference.origin == "hand" else "by hand or by an earlier version"
@@ -319,8 +325,12 @@ def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -
         return
     for difference in fencing:
         if difference.origin not in {"topology", "version"}:
-            what = f"{difference.subject} isn't as any topology says, so no order of the timeouts is known to be safe"
-            hint = "the plan shows it: undo that by hand first" if difference.origin == "hand" else UPDATE_FIRST
+            what = (
+                f"{difference.subject} matches no applied topology, so the timeouts can't be changed in a safe order"
+            )
+            hint = (
+                "review the plan, and undo the manual change first" if difference.origin == "hand" else UPDATE_FIRST
+            )
             raise DeploymentError(what, where=difference.where, hint=hint)
 
 
@@ -334,8 +344,8 @@ def _asked_files(
     found = {}
     for machine, paths in plan.asked.items():
         if paths and machine in plan.silent:
-            what = "has files that the topology changes, and doesn't answer"
-            raise DeploymentError(what, where=machine, hint="'tuchanka up' brings it back")
+            what = "is unreachable, so its files can't be changed"
+            raise DeploymentError(what, where=machine, hint="run 'tuchanka up' to start it")
         serves = {instance.name for instance in instances_on(lasting, machine)}
         usages = {path: usage_of(topology, machine, path) for path in paths}
         found[machine] = {
@@ -407,7 +417,7 @@ def _instance_steps(
     if not differences:
         return
     if primary is None:
-        hint = f"'tuchanka up {cluster.name}' starts it as it was, then apply changes it"
+        hint = f"run 'tuchanka up {cluster.name}' to start it, then run apply again"
         raise DeploymentError("has no primary", where=instance.name, hint=hint)
     standbys = [node for node in instance.nodes if node != primary]
     lowers = _lowers(instance, differences, primary)
@@ -437,6 +447,6 @@ def _lowers(instance: Instance, differences: Sequence[Difference], primary: str)
     down = [difference.subject for difference in bound if difference.where == primary and difference.direction < 0]
     up = [difference.subject for difference in bound if difference.where != primary and difference.direction > 0]
     if down and up:
-        what = f"{up[0]} has to go up on the standbys first, and {down[0]} down on the primary first"
-        raise DeploymentError(what, where=instance.name, hint="raise with one apply, and lower with the next")
+        what = f"{up[0]} must be raised on the standbys first, but {down[0]} must be lowered on the primary first"
+        raise DeploymentError(what, where=instance.name, hint="raise with one apply, then lower with a second")
     return bool(down)

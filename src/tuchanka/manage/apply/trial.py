@@ -39,4 +39,4 @@ async def try_configuration(machine: Node, instance: Instance, files: Mapping[st
 
 
 def _cause(log: str) -> str:
-    return last_complaint(log) or log.strip() or "it ends without a word"
+    return last_complaint(log) or log.strip() or "the server exited without a message"

@@ -79,5 +79,5 @@ def refuse_mixed_programs(taken: Sequence[Difference], left: Iterable[Difference
     updated = {difference.where for difference in taken if difference.outdated and difference.kind == "programs"}
     for difference in left:
         if difference.where in updated and difference.subject.startswith(PROGRAMS) and difference.outdated:
-            what = f"{difference.subject} was changed by hand, and does not fit the programs of this version"
+            what = f"{difference.subject} was changed by hand, and is incompatible with the programs of this version"
             raise DeploymentError(what, where=difference.where, hint="use --take-over; the replaced file is kept")

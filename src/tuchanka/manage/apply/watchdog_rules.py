@@ -24,8 +24,8 @@ from tuchanka.topology.types import Cluster, Topology
 
 OWN_HOLDERS = frozenset({"sbd", *NAMES})
 """The processes of the stacks that open a watchdog: sbd, or a daemon with its stack's name."""
-MEASURE = "'tuchanka watchdog --measure NODE' resets a standby's node to measure it; then apply again"
-MEASURE_BARE = "'tuchanka apply --measure-watchdogs' resets each new server once to measure it"
+MEASURE = "run 'tuchanka watchdog --measure NODE', which resets a standby's node; then run apply again"
+MEASURE_BARE = "run 'tuchanka apply --measure-watchdogs', which resets each new server once"
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,13 +159,13 @@ def find_conflicts(topology: Topology, watchdog: NodeWatchdog, *, is_bare: bool)
     device, node = watchdog.device, watchdog.node
     if device is None:
         if not is_bare and requires_watchdogs(topology.cluster(watchdog.cluster)):
-            yield Obstacle(node, "has no /dev/watchdog", "load its driver, also on boot")
+            yield Obstacle(node, "has no /dev/watchdog", "load the watchdog driver, and configure it to load at boot")
         return
     yield from find_holders(node, device)
     if watchdog.basis == "failed":
         again = "apply --measure-watchdogs" if is_bare else f"watchdog --measure {node}"
         hint = f"enable it in the firmware, or load another driver; then run 'tuchanka {again}'"
-        yield Obstacle(node, f"its watchdog ({device.identity}) did not reset it when it was measured", hint)
+        yield Obstacle(node, f"its watchdog ({device.identity}) did not reset the node during the measurement", hint)
 
 
 def explain_factors(

@@ -95,7 +95,7 @@ async def survey(
     postponed = needed != factors_of(wanted)
     warnings += rules.explain_factors(wanted, watchdogs, running, needed, bare=plan.bare, postponed=postponed)
     if refusal:
-        warnings.append(replace(refusal, what=f"the timeouts for the watchdogs have to wait: {refusal.what}"))
+        warnings.append(replace(refusal, what=f"the watchdog timeouts can't be changed yet: {refusal.what}"))
     plan = replace(plan, obstacles=(*plan.obstacles, *obstacles), warnings=(*plan.warnings, *warnings))
     return Survey(wanted, replace(plan, sizings=sizings), watchdogs, is_postponed=postponed and not refusal)
 
@@ -122,12 +122,14 @@ async def plan_measurement(servers: Deployment, node: str) -> Absence:
     for instance in state.instances:
         if instance.primary == node:
             hint = f"run 'tuchanka switchover {instance.name}' first"
-            raise DeploymentError(f"has the primary of {instance.name}", where=node, hint=hint)
+            raise DeploymentError(f"runs the primary of {instance.name}", where=node, hint=hint)
     if wrong := problems(state, cluster):
-        raise DeploymentError(wrong[0], where=cluster.name, hint="a node is reset only in a healthy cluster")
+        raise DeploymentError(wrong[0], where=cluster.name, hint="tuchanka resets a node only in a healthy cluster")
     device = await watchdog.identify(servers.machine(node))
     if device is None:
-        raise DeploymentError("has no /dev/watchdog", where=node, hint="load its driver, also on boot")
+        raise DeploymentError(
+            "has no /dev/watchdog", where=node, hint="load the watchdog driver, and configure it to load at boot"
+        )
     for conflict in rules.find_holders(node, device):
         raise DeploymentError(conflict.what, where=node, hint=conflict.hint)
     return await servers.stack_of(cluster).plan_absence(servers, cluster, node)

@@ -44,10 +44,10 @@ def password_in(file: Path) -> str:
     Raises:
         InputError: it can't be read, or isn't one line.
     """
-    hint = "write the password into it, in one line"
+    hint = "put the password in the file, on a single line"
     lines = [line for line in as_text(_read(file, hint), file).split("\n") if line.strip()]
     if len(lines) != 1 or not lines[0].isprintable():
-        raise InputError("isn't a password in one line", where=str(file), hint=hint)
+        raise InputError("does not contain a single-line password", where=str(file), hint=hint)
     if lines[0] != lines[0].strip():
         raise InputError("has a space before or after the password", where=str(file), hint="remove it")
     return lines[0]
@@ -59,21 +59,21 @@ def certificates_in(file: Path) -> str:
     Raises:
         InputError: it can't be read, has none, or one that isn't whole; or it has a private key, too.
     """
-    hint = "name the PEM file of the authority that signed the service's certificate"
+    hint = "specify the PEM file of the CA that signed the service's certificate"
     content = _read(file, hint)
     if content.startswith(DER_BEGINS):
         block = ssl.DER_cert_to_PEM_cert(content)
         if not _is_certificate(block):
-            raise InputError("isn't a certificate, or not all of it", where=str(file), hint=hint)
+            raise InputError("is not a complete certificate", where=str(file), hint=hint)
         return block
     text = "\n".join(line.strip() for line in as_text(content, file).split("\n"))
     blocks = [(one[1], one[0]) for one in PEM.finditer(text)]
     if any("PRIVATE KEY" in kind for kind, _ in blocks):
         what = "has a private key, which would be copied to every node"
-        raise InputError(what, where=str(file), hint="name a file with the certificates alone")
+        raise InputError(what, where=str(file), hint="specify a file that contains only certificates")
     found = [block for kind, block in blocks if kind == "CERTIFICATE"]
     if len(blocks) != len(PEM_BEGINS.findall(text)) or not all(map(_is_certificate, found)):
-        raise InputError("has a certificate that isn't whole", where=str(file), hint="copy the file anew")
+        raise InputError("contains a truncated certificate", where=str(file), hint="copy the file again")
     if not found:
         raise InputError("has no certificate", where=str(file), hint=hint)
     return "\n".join([*found, ""])
@@ -96,15 +96,21 @@ def keys_in(file: Path) -> tuple[str, str]:
     Raises:
         InputError: it can't be read, or it isn't clear which two they are.
     """
-    hint = "write the access key into its first line, the secret key into the second"
+    hint = "put the access key on the first line and the secret key on the second"
     lines = [line.strip() for line in as_text(_read(file, hint), file).splitlines() if line.strip()]
     named = [*_named(lines)]
     if named and sorted(which for which, _ in named) != [0, 1]:
-        what = "names more than one access key and one secret key" if len(named) > 1 else "names only one of two keys"
+        what = (
+            "contains more than one access key or secret key"
+            if len(named) > 1
+            else "contains only one of the two keys"
+        )
         raise InputError(what, where=str(file), hint=hint)
     keys = [key for _, key in sorted(named)] or lines
     if len(keys) != 2 or not all(key.isprintable() and key and " " not in key for key in keys):
-        raise InputError("isn't an access key and a secret key, a line each", where=str(file), hint=hint)
+        raise InputError(
+            "does not contain an access key and a secret key on separate lines", where=str(file), hint=hint
+        )
     return keys[0], keys[1]
 
 
@@ -127,10 +133,10 @@ def keytab_in(file: Path) -> bytes:
     Raises:
         InputError: it can't be read, or is no keytab.
     """
-    hint = "'klist -k FILE' has to show its keys"
+    hint = "check the file with 'klist -k FILE'"
     found = _read(file, hint)
     if not found.startswith(KEYTAB_BEGINS):
-        raise InputError("is no keytab", where=str(file), hint=hint)
+        raise InputError("is not a keytab", where=str(file), hint=hint)
     return found
 
 

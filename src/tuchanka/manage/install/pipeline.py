@@ -179,11 +179,11 @@ def _must_do_without(lab: Lab, name: str, later: Iterable[Cluster]) -> None:
     before = topology_at(lab.folder, name)
     changed = before is not None and any(before.cluster(one.name) != one for one in later)
     if shared or changed:
-        why = f"{', '.join(shared)} would forget what it keeps for it" if shared else "it was upgraded since"
+        why = f"{', '.join(shared)} would lose its data for that cluster" if shared else "it has been upgraded since"
         raise DeploymentError(
-            f"{names} was made after the snapshot {name!r}, and {why}",
+            f"{names} was created after the snapshot {name!r}, and {why}",
             where=str(lab.path),
-            hint="build a lab of its own for one of them ('--lab'), or go back to a later snapshot",
+            hint="use a separate lab ('--lab') for one of the clusters, or revert to a later snapshot",
         )
 
 
@@ -206,10 +206,12 @@ def refuse_taken(lab: Lab, name: str) -> list[Machine]:
     """
     made = [lab.machine(name) for name in _names(lab) if lab.made(name)]
     if not made:
-        raise DeploymentError("no machine is made yet", where=str(lab.path), hint="make them with 'tuchanka up'")
+        raise DeploymentError(
+            "the lab has no machines yet", where=str(lab.path), hint="create them with 'tuchanka up'"
+        )
     taken = [machine.name for machine in made if name in machine.snapshots()]
     if taken or name in STAGES:
-        raise InputError(f"there is a snapshot {name!r} already", where=", ".join(taken), hint="choose another name")
+        raise InputError(f"the snapshot {name!r} already exists", where=", ".join(taken), hint="choose another name")
     return made
 
 
@@ -266,8 +268,10 @@ async def snapshot_running(lab: Lab, name: str, progress: Progress) -> None:
     made = refuse_taken(lab, name)
     on = [machine for machine in made if await machine.power_state() == "on"]
     if not all(isinstance(machine, RunningSnapshots) for machine in made):
-        what = f"the provider {lab.topology.provider!r} can't keep machines while they run"
-        raise InputError(what, hint="leave --running out: they are stopped, kept and started again")
+        what = f"the provider {lab.topology.provider!r} can't take snapshots of running machines"
+        raise InputError(
+            what, hint="omit --running; the machines are then stopped for the snapshot and started again"
+        )
     with progress.step("snapshot", lab.topology.name):
         try:
             await together(*(machine.pause() for machine in on))

@@ -16,13 +16,16 @@ def witness_stands_apart(topology: Topology) -> Iterator[Remark]:
     users = [cluster for cluster in topology.clusters if cluster.witness]
     if not users:
         yield Remark(
-            "warning", "witness", "no cluster uses it", "write witness = true in a cluster, or remove [witness]"
+            "warning",
+            "witness",
+            "no cluster uses the witness",
+            "set witness = true in a cluster, or remove [witness]",
         )
     at = topology.witness.site
     there = [cluster.name for cluster in users if any(node.site == at for node in cluster.nodes)]
     if there:
-        what = f"{at} has nodes of {', '.join(there)} too: the loss of that site takes both their votes"
-        yield Remark("warning", "witness.site", what, "write a site of its own")
+        what = f"{at} also has nodes of {', '.join(there)}: losing that site loses both their votes and the witness's"
+        yield Remark("warning", "witness.site", what, "move the witness to a separate site")
 
 
 def fencing_holds(topology: Topology) -> Iterator[Remark]:
@@ -31,10 +34,10 @@ def fencing_holds(topology: Topology) -> Iterator[Remark]:
         key = f"clusters.{cluster.name}.fencing.levels"
         if cluster.fencing.device and not cluster.fencing.watchdog:
             what = (
-                "a device that fails with its node (a site without power, a site that is cut off) leaves the cluster "
-                "waiting until an administrator confirms that the node is off"
+                "if a fencing device fails together with its node (a site loses power or network), failover "
+                "waits until an administrator confirms that the node is off"
             )
-            yield Remark("warning", key, what, 'write ["device", "watchdog"], or accept that')
+            yield Remark("warning", key, what, 'set ["device", "watchdog"], or accept that risk')
         if not cluster.fencing.device:
             yield from _unused(cluster)
         yield from _two_nodes(cluster)
@@ -45,7 +48,7 @@ def _unused(cluster: Cluster) -> Iterator[Remark]:
         if node.bmc is not None:
             key = f"clusters.{cluster.name}.nodes.{node.name}.bmc"
             yield Remark(
-                "warning", key, "no level of fencing uses it", 'write fencing.levels = ["device", "watchdog"]'
+                "warning", key, "no fencing level uses this BMC", 'set fencing.levels = ["device", "watchdog"]'
             )
 
 
@@ -53,10 +56,12 @@ def _two_nodes(cluster: Cluster) -> Iterator[Remark]:
     """Sbd distrusts the quorum of one of two nodes, and resets whichever is alone (sbd-cluster.c, CHECK_TWO_NODE)."""
     if len(cluster.nodes) == 2 and not cluster.witness and cluster.fencing.device and cluster.fencing.watchdog:
         what = (
-            "the watchdog of either of two nodes without a witness fires when the other is lost, so the one that has "
-            "fenced it is reset, too"
+            "with two nodes and no witness, losing one node triggers the watchdog of the other, so the "
+            "surviving node is reset too"
         )
-        yield Remark("error", f"clusters.{cluster.name}.fencing.levels", what, 'write ["device"], or witness = true')
+        yield Remark(
+            "error", f"clusters.{cluster.name}.fencing.levels", what, 'set ["device"], or add witness = true'
+        )
 
 
 def zabbix_can_read_clusters(topology: Topology) -> Iterator[Remark]:
@@ -65,9 +70,9 @@ def zabbix_can_read_clusters(topology: Topology) -> Iterator[Remark]:
         return
     for machine in topology.services:
         if ZABBIX in machine.runs:
-            readable = " or ".join(f"{name.capitalize()}'s" for name in NAMES if traits_of(name).collector)
-            what = f"what Zabbix is shown of a cluster is {readable}"
-            instead = "remove it and use 'tuchanka metrics', or make two labs"
+            readable = " or ".join(name.capitalize() for name in NAMES if traits_of(name).collector)
+            what = f"Zabbix can monitor only {readable} clusters"
+            instead = "remove Zabbix and use 'tuchanka metrics', or split the topology into two deployments"
             yield Remark("error", f"services.{machine.name}.runs", what, instead)
 
 

@@ -78,6 +78,6 @@ def as_sarif(findings: Iterable[Finding], text: str, version: str) -> dict[str, 
         }
         for one in findings
     ]
-    rule = {"id": "topology", "shortDescription": {"text": "A topology that can't work, or works badly"}}
+    rule = {"id": "topology", "shortDescription": {"text": "A topology that is invalid or unsafe"}}
     driver = {"name": "tuchanka", "version": version, "rules": [rule]}
     return {"$schema": SARIF, "version": "2.1.0", "runs": [{"tool": {"driver": driver}, "results": results}]}

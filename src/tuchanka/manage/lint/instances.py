@@ -30,18 +30,18 @@ def instances_have_room(topology: Topology) -> Iterator[Remark]:
                     what = f"port {instance.port} is already taken by {other.name} on {', '.join(shared)}"
                     used = {one.port for one in cluster.instances}
                     free = next(port for port in range(5432, 65536) if port not in used)
-                    yield Remark("error", f"{key}.port", what, f"write another port, like {free}")
+                    yield Remark("error", f"{key}.port", what, f"use another port, such as {free}")
             yield from _others_port(topology, instance, f"{key}.port")
             standbys = max(len(instance.nodes) - 1, 0)
             if not instance.nodes:
-                what = "no node could hold it: the instance has none"
+                what = "the instance has no node to hold the VIP"
                 yield Remark("error", f"{key}.primary_vip", what, "add nodes to the instance")
             elif not standbys:
-                what = "the instance has one node only, so its loss is an outage that lasts until it is repaired"
+                what = "the instance has only one node, so losing that node causes an outage until it is repaired"
                 yield Remark("warning", f"{key}.nodes", what, "add a second node in another site")
             if len(instance.standby_vips) > standbys:
                 spare = instance.standby_vips[standbys]
-                what = f"{spare.name} has no standby that could hold it: {counted(standbys, 'standby')} in all"
+                what = f"no standby is left to hold {spare.name}: the instance has {counted(standbys, 'standby')}"
                 instead = "remove the VIP, or add a node to the instance"
                 yield Remark("error", f"{key}.standby_vips[{standbys}]", what, instead)
 
@@ -49,10 +49,15 @@ def instances_have_room(topology: Topology) -> Iterator[Remark]:
 def _others_port(topology: Topology, instance: Instance, key: str) -> Iterator[Remark]:
     """The port isn't one that something else on the node has, or may have at any moment."""
     if instance.port == AGENT_PORT and any(isinstance(one, ZabbixAgents) for one in registry.used(topology)):
-        yield Remark("error", key, f"port {instance.port} belongs to Zabbix's agent", "write another port, like 5432")
+        yield Remark(
+            "error", key, f"port {instance.port} belongs to Zabbix's agent", "use another port, such as 5432"
+        )
     if instance.port in GIVEN_OUT:
-        what = f"Linux may have given port {instance.port} to an outgoing connection when the server starts"
-        yield Remark("warning", key, what, f"write a port below {GIVEN_OUT.start}")
+        what = (
+            f"port {instance.port} is in Linux's ephemeral range, so an outgoing connection may occupy it when "
+            "the server starts"
+        )
+        yield Remark("warning", key, what, f"use a port below {GIVEN_OUT.start}")
 
 
 LOCALES = ("lc_monetary", "lc_numeric", "lc_time")
@@ -84,16 +89,21 @@ def _weaknesses(key: str, instance: Instance) -> Iterator[Remark]:
     for weakness in weaknesses(instance):
         name = weakness.parameter
         where, what = f"{key}.settings.{name}", f"{weakness.consequence} ({name} = {weakness.value})"
-        remove = "remove it" if name in GUARDED else "remove it: the file has no settings of a role or database"
+        remove = (
+            "remove it" if name in GUARDED else "remove it: the topology can't hold settings of a role or database"
+        )
         if not weakness.guarantees:
             if name not in instance.accept:
-                yield Remark("warning", where, what, f'write accept = ["{name}"] if that is meant')
+                yield Remark("warning", where, what, f'add accept = ["{name}"] if this is intended')
         elif name in instance.accept:
             yield Remark(
-                "warning", where, f"{what}; accepted: no trial promises otherwise", f"{remove}, to undo that"
+                "warning",
+                where,
+                f"{what}; accepted, so trials don't check this guarantee",
+                f"{remove}, to restore the guarantee",
             )
         else:
-            yield Remark("error", where, what, f'{remove}, or write accept = ["{name}"] if that is meant')
+            yield Remark("error", where, what, f'{remove}, or add accept = ["{name}"] if this is intended')
 
 
 def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Remark]:
@@ -112,19 +122,19 @@ def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Remark
     most, *reserved = (int(text) if text.isdecimal() else 0 for text in written)
     if most and sum(reserved) >= most:
         what = f"{sum(reserved)} of {most} connections are reserved: the server would not start"
-        yield Remark("error", f"{key}.settings.max_connections", what, f"write more than {sum(reserved)}")
+        yield Remark("error", f"{key}.settings.max_connections", what, f"set it to more than {sum(reserved)}")
 
 
 def _accepted(key: str, instance: Instance) -> Iterator[Remark]:
     weak = {weakness.parameter for weakness in weaknesses(instance)}
     for index, name in enumerate(instance.accept):
         if guarded(name) is None:
-            what = f"nothing that a trial promises depends on {name}"
+            what = f"no guarantee depends on {name}"
             yield Remark("error", f"{key}.accept[{index}]", what, f"choose from: {', '.join(GUARDED)}")
         elif name in instance.accept[:index]:
-            yield Remark("warning", f"{key}.accept[{index}]", f"{name} is there twice", "write it once")
+            yield Remark("warning", f"{key}.accept[{index}]", f"{name} is listed twice", "remove the duplicate")
         elif name not in weak:
-            what = f"{name} has a value that weakens nothing, so there is nothing to accept"
+            what = f"the value of {name} weakens no guarantee, so there is nothing to accept"
             yield Remark("warning", f"{key}.accept[{index}]", what, "remove it")
 
 
@@ -145,7 +155,7 @@ def services_leave_guarantees_alone(topology: Topology) -> Iterator[Remark]:
             taken = {name for node in instance.nodes for name in registry.settings(topology, cluster, instance, node)}
             for name in sorted(filter(guarded, taken)):
                 what = f"a service of the topology sets {name}, which guarantees depend on"
-                yield Remark("error", instance_key(cluster, instance), what, "leave the service out")
+                yield Remark("error", instance_key(cluster, instance), what, "remove the service")
 
 
 def machines_run_something(topology: Topology) -> Iterator[Remark]:
@@ -153,7 +163,10 @@ def machines_run_something(topology: Topology) -> Iterator[Remark]:
     for machine in topology.services:
         if not machine.runs:
             yield Remark(
-                "warning", f"services.{machine.name}.runs", "no service runs on it", "name one, or remove it"
+                "warning",
+                f"services.{machine.name}.runs",
+                "no service runs on this machine",
+                "add a service, or remove the machine",
             )
 
 
@@ -163,15 +176,20 @@ def archive_is_of_use(topology: Topology) -> Iterator[Remark]:
     if archive is None:
         return
     if not any(instance.archive for cluster in topology.clusters for instance in cluster.instances):
-        yield Remark("warning", "archive", "no instance is archived", "remove it, or an instance's archive = false")
+        yield Remark(
+            "warning",
+            "archive",
+            "no instance is archived",
+            "remove [archive], or remove archive = false from an instance",
+        )
     if archive.keep_s < archive.full_s:
-        what = "is shorter than full: a backup would expire before the next one"
-        yield Remark("error", "archive.keep", what, "write a longer time, or a shorter one for full")
+        what = "is shorter than archive.full: a backup would expire before the next full backup"
+        yield Remark("error", "archive.keep", what, "increase archive.keep, or decrease archive.full")
     if machine := archive.store or archive.host:
         site = topology.machine(machine).site
         if any(node.site == site for cluster in topology.clusters for node in cluster.nodes):
-            what = f"the store is in the site {site}, and is lost with its nodes"
-            yield Remark("warning", f"services.{machine}.site", what, "put it into a site of its own")
+            what = f"the store shares the site {site} with nodes, and would be lost together with them"
+            yield Remark("warning", f"services.{machine}.site", what, "move the store to a separate site")
     elif archive.directory:
         for instance in (instance for cluster in topology.clusters for instance in cluster.instances):
             if any(overlap(archive.path, path) for path in instance.paths.storage):

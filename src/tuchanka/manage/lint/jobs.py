@@ -24,18 +24,21 @@ def schedules_are_known(topology: Topology) -> Iterator[Remark]:
                 if found := _objection(job.schedule, instance.postgresql):
                     yield Remark("error", f"{instance_key(cluster, instance)}.jobs[{index}].schedule", *found)
             if instance.jobs and instance.postgresql < NEWER_SINCE and topology.timezone not in UTC:
-                what = f"the pg_cron of PostgreSQL {instance.postgresql} reads schedules in UTC, not in the time zone"
-                yield Remark("warning", f"{instance_key(cluster, instance)}.jobs", what, "write their hours in UTC")
+                what = (
+                    f"pg_cron for PostgreSQL {instance.postgresql} interprets schedules in UTC, not in the "
+                    "topology's time zone"
+                )
+                yield Remark("warning", f"{instance_key(cluster, instance)}.jobs", what, "specify the hours in UTC")
 
 
 def _objection(schedule: str, version: int) -> tuple[str, str] | None:
     """Return what is wrong with a schedule, and what to write instead."""
     seconds = schedule.endswith(("second", "seconds"))
     if (seconds or " $ " in schedule) and version < NEWER_SINCE:
-        what = "seconds" if seconds else "last day of a month"
-        return f"the pg_cron of PostgreSQL {version} knows no {what}", 'write it like "* * * * *"'
+        what = "seconds" if seconds else "the last day of a month"
+        return f"pg_cron for PostgreSQL {version} does not support {what}", 'use five fields, such as "* * * * *"'
     if schedule.startswith("0 second"):
-        return "it would run without end", 'write "1 second" or more'
+        return "the job would run continuously", 'use "1 second" or more'
     return None if seconds or schedule.startswith("@") else _never(schedule.split())
 
 
@@ -46,13 +49,16 @@ def _never(fields: list[str]) -> tuple[str, str] | None:
         for part in text.split(",") if (field, text) != ("day", "$") else ():
             first, last, step = _range(part, field, least, most)
             if first is None or last is None or step == 0:
-                return f"{part!r} is no {field}", f"write {least} to {most}, and */5 or 1-5 for several"
+                return (
+                    f"{part!r} is not a valid {field}",
+                    f"use {least} to {most}, a step such as */5, or a range such as 1-5",
+                )
             if first > last:
-                return f"{part!r} never comes: it ends before it begins", f"write {first}-{most},{least}-{last}"
+                return f"the range {part!r} ends before it begins", f"use {first}-{most},{least}-{last}"
             times.setdefault(field, set()).update(range(first, last + 1, step))
     # Where days of the week are named, too, it runs on either.
     if fields[-1] == "*" and min(times["day"], default=1) > max(LONGEST.get(month, 31) for month in times["month"]):
-        return "there is no such day", "write a day that the month has"
+        return "there is no such day", "use a day that exists in that month"
     return None
 
 

@@ -52,7 +52,9 @@ def names_are_unique(topology: Topology) -> Iterator[Remark]:
         for key, name in names(topology):
             if name and name in first and (key, first[name]) not in said:
                 said.add((key, first[name]))
-                yield Remark("error", key, f"the name {name} is already taken by {first[name]}", "write another name")
+                yield Remark(
+                    "error", key, f"the name {name} is already taken by {first[name]}", "choose another name"
+                )
             first.setdefault(name, key)
 
 
@@ -91,7 +93,7 @@ def addresses_are_inside(topology: Topology) -> Iterator[Remark]:
         if topology.on_servers and key in {"network.host", "witness.address"}:  # a third site is often routed
             continue
         if address not in subnet:
-            what = f"{address} of {name} is outside the network {subnet}, so no machine could hold it"
+            what = f"the address {address} of {name} is outside the network {subnet}"
             yield Remark("error", key, what, _free(topology))
         elif address == subnet.network_address:
             yield Remark("error", key, f"{address} is the address of the network itself", _free(topology))
@@ -102,7 +104,7 @@ def addresses_are_inside(topology: Topology) -> Iterator[Remark]:
 def _free(topology: Topology) -> str:
     taken = {address for _key, _name, address in _addresses(topology)}
     free = next((one for one in topology.network.subnet.hosts() if one not in taken), None)
-    return f"write a free one of {topology.network.subnet}, like {free}" if free else "write a bigger network.subnet"
+    return f"use a free address in {topology.network.subnet}, such as {free}" if free else "enlarge network.subnet"
 
 
 BUILT_IN = ("C", "POSIX", "C.UTF-8")
@@ -117,17 +119,17 @@ def time_zone_is_there(topology: Topology) -> Iterator[Remark]:
     if name in time_zones():
         if (given := _OFFSET.fullmatch(name.removeprefix("Etc/"))) and given[2] != "0":
             where = "behind" if given[1] == "+" else "ahead of"
-            what = f"{name} is {given[2]} h {where} UTC: in these names the sign is turned round"
-            yield Remark("warning", "timezone", what, 'write a place, like "Europe/Berlin", if you meant the other')
+            what = f"{name} is {given[2]} h {where} UTC: the sign is reversed in these names"
+            yield Remark("warning", "timezone", what, 'if that is not intended, use a name such as "Europe/Berlin"')
         return
     if given := _OFFSET.fullmatch(name):
-        what = f"{name} has two meanings: PostgreSQL counts westwards, and would be {2 * int(given[2])} h off"
+        what = f"{name} is ambiguous: PostgreSQL counts offsets westwards, and would be {2 * int(given[2])} h off"
         turned = f"Etc/GMT{'-' if given[1] == '+' else '+'}{given[2]}"
-        hint = f'write "{turned}"' if turned in time_zones() else "write a place"
-        yield Remark("error", "timezone", what, f'{hint}, or a place like "Europe/Berlin"')
+        hint = f'use "{turned}"' if turned in time_zones() else 'use "Etc/UTC"'
+        yield Remark("error", "timezone", what, f'{hint}, or a name such as "Europe/Berlin"')
         return
     near = old_time_zones().get(name) or _near(name, time_zones()) or _by_city(name)
-    hint = f"did you mean {near}?" if near else 'write a place, like "Europe/Berlin", or "Etc/UTC"'
+    hint = f"did you mean {near}?" if near else 'use a name such as "Europe/Berlin" or "Etc/UTC"'
     yield Remark("error", "timezone", f"the machines have no time zone {name}", hint)
 
 
@@ -141,9 +143,9 @@ def locale_is_there(topology: Topology) -> Iterator[Remark]:
         return
     near = place if place in locales() else _near(place, locales())
     what = (
-        "is no locale that the machines can have" if codeset == ".UTF-8" else "isn't in UTF-8, as the databases are"
+        "is not an available locale" if codeset == ".UTF-8" else "is not a UTF-8 locale, which the databases require"
     )
-    hint = f'write "{near}.UTF-8"' if near else 'write one like "en_US.UTF-8" or "C.UTF-8"'
+    hint = f'use "{near}.UTF-8"' if near else 'use a locale such as "en_US.UTF-8" or "C.UTF-8"'
     yield Remark("error", "locale", f"{name} {what}", hint)
 
 

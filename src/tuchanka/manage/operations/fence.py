@@ -69,8 +69,8 @@ def device_of(cluster: Cluster, node: str) -> FencingDevice:
     """
     device = cluster.fencing.device_of(node)
     if device is None:
-        hint = "its watchdog alone fences it; give the cluster fencing.levels with a device"
-        raise DeploymentError("has no fencing device that could be asked", where=node, hint=hint)
+        hint = 'only its watchdog fences the node; to use a device, add "device" to fencing.levels'
+        raise DeploymentError("has no fencing device to query", where=node, hint=hint)
     return device
 
 

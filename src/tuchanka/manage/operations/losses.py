@@ -43,9 +43,9 @@ async def with_losses(deployment: Deployment, cluster: Cluster, state: ClusterSt
     """Return the state with a finding for each stopped copy that has commits which the primary has not."""
 
     def with_finding(copy: Copy, losses: list[Loss]) -> Copy:
-        todo = f"'tuchanka restore {copy.node}' saves that WAL, and then discards it"
+        todo = f"run 'tuchanka restore {copy.node}', which saves that WAL and then discards it"
         own = (loss for loss in losses if loss.node == copy.node)
-        found = (Reason("lost", f"has what the failover has lost, {loss.amount}", todo) for loss in own)
+        found = (Reason("lost", f"has commits that were lost in the failover: {loss.amount}", todo) for loss in own)
         return replace(copy, found=(*copy.found, *found))
 
     instances: list[InstanceState] = []

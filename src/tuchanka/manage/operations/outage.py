@@ -171,7 +171,7 @@ async def watch_outage(
         since = time.monotonic()
         result = await act()
         with progress.step("service", instance.name):
-            await wait_until(back, deadline_s=BACK_S, what="the service's return", why_not=why_not)
+            await wait_until(back, deadline_s=BACK_S, what="the recovery of the service", why_not=why_not)
     primary = primary_of(await deployment.stack_of(cluster).roles(deployment, cluster, instance))
     if primary is None:
         raise DeploymentError(f"{instance.name} has no primary to count commits on", where=cluster.name)

@@ -39,7 +39,7 @@ async def reboot_machine(machine: Node, progress: Progress) -> None:
         before = (await machine.run(["cat", BOOT_ID])).stdout
         # With a delay, so that this command still gets its answer.
         await machine.run(["systemd-run", "--quiet", "--on-active=1", "--timer-property=AccuracySec=1", "reboot"])
-        await wait_for_boot(machine, before, note, then="'tuchanka unstandby' brings a node back")
+        await wait_for_boot(machine, before, note, then="run 'tuchanka unstandby' to bring a node back")
 
 
 async def wait_for_boot(machine: Node, old_boot: str, note: Note, *, then: str) -> None:
@@ -61,7 +61,7 @@ async def wait_for_boot(machine: Node, old_boot: str, note: Note, *, then: str) 
         interval_s=2,
         what=f"the boot of {machine.name}",
         why_not=lambda: why,
-        hint=f"look at its console; when it runs, {then}",
+        hint=f"check its console; when it is up, {then}",
     )
     await machine.wait_ready()
 

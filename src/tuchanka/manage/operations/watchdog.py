@@ -65,7 +65,9 @@ async def measure(server: Node, timeout_s: int, note: Note) -> Measurement:
     """
     device = await identify(server)
     if device is None:
-        raise DeploymentError(f"has no {DEVICE}", where=server.name, hint="load its driver, also on boot")
+        raise DeploymentError(
+            f"has no {DEVICE}", where=server.name, hint="load the watchdog driver, and configure it to load at boot"
+        )
     if device.holders:
         raise DeploymentError(
             f"{device.holders[0]} holds {DEVICE}", where=server.name, hint="stop that process first"
@@ -114,7 +116,7 @@ async def _arm(server: Node, timeout_s: int) -> tuple[str, str]:
         async with asyncio.timeout(SYNC_S + limit_s):
             output, errors = await process.communicate()
     except TimeoutError as error:
-        raise DeadlineExceeded("the measurement of the watchdog has not ended", where=server.name) from error
+        raise DeadlineExceeded("the watchdog measurement did not finish", where=server.name) from error
     finally:
         with suppress(ProcessLookupError):  # it has ended by itself
             process.kill()

@@ -41,10 +41,10 @@ async def search(machine: Runner, synced: Synced, filters: Sequence[str], attrib
         text = (await machine.run(argv, stdin="".join(f"{one}\n" for one in filters).encode(), timeout=ASK_S)).stdout
     except CommandFailed as error:
         why = error.output.strip().rpartition("\n")[2] or f"status {error.status}"
-        raise DeploymentError(f"the directory can't be asked: {why}", where=synced.instance) from error
+        raise DeploymentError(f"the LDAP directory can't be queried: {why}", where=synced.instance) from error
     # A search says last how it ended.
     if len(re.findall(r"^result: 0\b.*\n", text, re.MULTILINE)) != len(filters):
-        raise DeploymentError("the directory's answer was cut off: no role is changed", where=synced.instance)
+        raise DeploymentError("the LDAP response was truncated, so no role was changed", where=synced.instance)
     return list(read_ldif(text))
 
 
@@ -150,7 +150,7 @@ async def ask_directory(machine: Runner, synced: Synced) -> Membership:
             groups.setdefault(group, set()).update(map(read_name, members))
     people = await search(machine, synced, [*any_of(terms.values())], PERSON) if terms else []
     if terms and not people:
-        raise DeploymentError("the directory doesn't show who the members of its groups are", where=synced.instance)
+        raise DeploymentError("the LDAP directory does not reveal the members of its groups", where=synced.instance)
     told = membership(groups, people, [entry for entry in found if _is(entry, "pwdPolicy")])
     return Membership(told.people, told.locked, tuple(group for group in synced.groups if group not in groups))
 
@@ -204,7 +204,7 @@ async def _members(machine: Runner, synced: Synced, group: Entry) -> tuple[str, 
         answer = await search(machine, synced, [_term(group, dn)], [f"member;range={rest}-*"])
         part, following = _part(answer[0], rest) if answer else ((), 0)
         if not part:
-            what = f"the directory shows {rest} members of {dn}, and not the rest: no role is changed"
+            what = f"the LDAP directory returned only {rest} members of {dn}, so no role was changed"
             raise DeploymentError(what, where=synced.instance)
         found, rest = (*found, *part), following
     return found

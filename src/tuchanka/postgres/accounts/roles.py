@@ -52,7 +52,7 @@ def changes(
     """
     known = {role.name: role for role in roles}
     given = {name for names in groups.values() for name in names}
-    found = [Change(name, "is no role here, and nobody gets it") for name in sorted(given - known.keys())]
+    found = [Change(name, "is not an existing role, so it can't be granted") for name in sorted(given - known.keys())]
     ours = {person: mine for person, theirs in people.items() if (mine := groups.keys() & theirs)}
     for person in sorted(ours):
         wanted = {role for group in ours[person] for role in groups[group] if role in known}
@@ -75,25 +75,25 @@ def without_asking(
     if told.missing:
         kept = tuple(one for one in made if not one.takes or one.who in told.locked)
         if kept != made:
-            why.append(f"nobody loses anything while the directory lacks a group ({', '.join(told.missing)})")
+            why.append(f"nothing is revoked while a group is missing from the directory ({', '.join(told.missing)})")
         made = kept
     able = sum(role.may_log_in and PEOPLE in role.member_of for role in roles)
     out = sorted({one.who for one in made if one.takes == "login"})
     if len(out) > MOST_OUT or len(out) == able > 1:
         names = ", ".join(out[:MOST_OUT]) + (" …" if len(out) > MOST_OUT else "")
-        why.append(f"{len(out)} of {able} people would lose their login at once ({names}), and keep it for now")
+        why.append(f"{len(out)} of {able} users would lose their login at once ({names}), so nothing is revoked yet")
         made = tuple(one for one in made if one.who not in out)
     return made, tuple(why)
 
 
 def _let_in(person: str, wanted: set[str], role: Role | None, given: set[str]) -> Iterator[Change]:
     if role is None and (person in RESERVED or person.startswith("pg_") or len(person.encode()) > ROLE_BYTES):
-        yield Change(person, "can't be the name of a role, and gets none")
+        yield Change(person, "is not a valid role name, and is skipped")
         return
     if role is None:
         yield Change(person, "may log in", f"create role {identifier(person)} login in role {PEOPLE};\n")
     elif PEOPLE not in role.member_of:
-        yield Change(person, "is a role of its own here, and stays as it is")
+        yield Change(person, "is an existing role that tuchanka does not manage, and is left unchanged")
         return
     elif not role.may_log_in:
         yield Change(person, "may log in again", f"alter role {identifier(person)} login;\n")

@@ -35,7 +35,7 @@ def main() -> int:
     try:
         synced = read_synced(Path(SYNCED).read_text(encoding="utf-8"), instance)
     except (OSError, ValueError, KeyError, TypeError):
-        return _say(f"{SYNCED} says nothing of {instance}: render it again", 2)
+        return _say(f"{SYNCED} has no entry for {instance}: run 'tuchanka apply'", 2)
     try:
         found, why = asyncio.run(sync(ThisMachine(""), synced, dry_run=DRY_RUN in options, agreed=YES in options))
     except TuchankaError as error:
@@ -46,7 +46,7 @@ def main() -> int:
         print(f"{change.who}: {change.does}")  # noqa: T201 - it is its output
     if not why:
         return 0
-    text = f"{instance}: {'; '.join(why)}; 'tuchanka roles sync {instance} {YES}' takes it from them"
+    text = f"{instance}: {'; '.join(why)}; run 'tuchanka roles sync {instance} {YES}' to revoke anyway"
     if DRY_RUN not in options:
         return _say(text, 1)
     print(text)  # noqa: T201
@@ -76,7 +76,7 @@ async def sync(
         done = await psql(machine, synced.port, f"\\set ON_ERROR_STOP off\n{statements}")
         if failed := re.search(r"ERROR: *(.*)", done.stderr):
             raise DeploymentError(f"not all roles could be changed: {failed[1]}", where=synced.instance)
-    missing = (Change(group, "is no group of the directory") for group in told.missing)
+    missing = (Change(group, "is not a group in the directory") for group in told.missing)
     return (*missing, *made), why
 
 

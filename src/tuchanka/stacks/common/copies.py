@@ -102,7 +102,8 @@ def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:
             continue
         if socket := shown.get(f"socket {name}"):
             why = (
-                f"runs, and can't be asked: its socket {socket} was removed; a restart of the server makes a new one"
+                f"is running but can't be queried: its socket {socket} was removed; restart the server to "
+                "recreate the socket"
             )
             answers[name] = {"refused": why}
             continue
@@ -113,7 +114,10 @@ def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:
             answers[name] = {"in_recovery": True, "receives": "streaming", "closed": True}
         elif said := REFUSAL.search(text):
             receives = "streaming" if text.endswith(STREAMS) else None
-            answers[name] = {"refused": f"refuses its administrator: {said[1] or said[2]}", "receives": receives}
+            answers[name] = {
+                "refused": f"refuses the superuser's connection: {said[1] or said[2]}",
+                "receives": receives,
+            }
         elif segment := REPLAYS.search(text):
             answers[name] = {"replaying": segment[1]}
     return answers
@@ -168,7 +172,7 @@ def describe_divergence(standby: Answer, primary: Answer) -> str:
     if not (timeline and received and primary.get("lsn")) or primary["in_recovery"]:
         return ""
     if standby["system"] != primary["system"]:
-        return f"holds the database system {standby['system']}, and the primary {primary['system']}"
+        return f"has the system identifier {standby['system']}, but the primary has {primary['system']}"
     ends = parse_history(primary["history"] or "") | {primary["timeline"]: primary["lsn"]}
     if timeline not in ends:
         return f"is ahead of the primary: it is on timeline {timeline}, and the primary on {primary['timeline']}"

@@ -115,8 +115,8 @@ async def refuse_files(machine: Runner, directory: str) -> None:
         DeploymentError: something is in it.
     """
     if (await machine.run(["sh", "-c", IS_EMPTY, "look", directory], check=False)).status:
-        what = f"{directory} is not empty, so no new instance is made there"
-        raise DeploymentError(what, where=machine.name, hint="move it away, or set another directory")
+        what = f"{directory} is not empty, so the instance can't be created there"
+        raise DeploymentError(what, where=machine.name, hint="move its contents away, or set another directory")
 
 
 async def initdb(machine: Runner, paths: InstancePaths, locale: str) -> None:

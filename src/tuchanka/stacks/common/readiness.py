@@ -119,11 +119,13 @@ def read_places(text: str) -> Iterator[Reason]:
     """Yield what that shows against the node."""
     for free, _, place in (line.strip().partition(" ") for line in text.splitlines()):
         if not free.isdecimal():
-            todo = "'dmesg' there says why; repair the disk, and reboot the node"
-            yield Reason("disk", f"has a system disk that takes no writes any more ({free})", todo)
+            todo = "check 'dmesg' on the node, repair the disk, and reboot the node"
+            yield Reason("disk", f"has a system disk that is no longer writable ({free})", todo)
         elif int(free) < PLACES.get(place, 0):
             yield Reason(
-                "room", f"has {size(int(free))} left on {place}, where the cluster needs room", "make room there"
+                "room",
+                f"has only {size(int(free))} free on {place}, where the cluster needs disk space",
+                "free disk space on that node",
             )
 
 
@@ -212,37 +214,47 @@ def of_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iterato
     if facts and copy.role == "primary":
         yield from of_primary(facts)
     if copy.role == "standby" and (copy.lag_s or 0) > LATE_S and not (facts and facts.paused):
-        yield Reason("behind", f"replays WAL {copy.lag_s:.0f} s late", "see what its disk and its queries do")
+        yield Reason(
+            "behind",
+            f"has a replay lag of {copy.lag_s:.0f} s",
+            "check the standby's disk I/O and long-running queries",
+        )
 
 
 def of_machine(here: Inspected) -> Iterator[Reason]:
     """Yield what its machine has against a copy."""
     if here.refusal and here.refusal not in here.last_words and not (here.facts and any(of_any(here.facts))):
-        yield Reason("configuration", f"would not start again: {here.refusal}", "correct that there")
+        yield Reason("configuration", f"would not start again: {here.refusal}", "correct the cause on that node")
     for claim in here.claims:
         yield Reason("boot", f"would not start after a reboot: {claim.problem}", claim.remedy)
     if here.gone:
-        yield Reason("data", f"has no data: {here.gone} is empty or gone", "'tuchanka restore' copies it to the node")
+        yield Reason(
+            "data",
+            f"has no data: {here.gone} is empty or missing",
+            "run 'tuchanka restore' to copy the data to the node",
+        )
     if here.mode:
         yield Reason(
             "configuration",
-            f"would not start again: its data directory has the mode {here.mode}, open to others",
-            "'chmod 700' it",
+            f"would not start again: its data directory has mode {here.mode}, which is too permissive",
+            "run 'chmod 700' on the directory",
         )
     if here.disk and here.free < ROOM * here.disk:
-        yield Reason("room", f"has {size(here.free)} left on {here.mount or 'its disk'}", "make room there")
+        yield Reason(
+            "room", f"has only {size(here.free)} free on {here.mount or 'its disk'}", "free disk space on that node"
+        )
     yield from _of_slots(here)
     if here.no_files:
-        todo = "see who makes so many small files there, and delete them ('df --inodes' shows how many are left)"
-        yield Reason("room", f"can't make new files soon: no inodes are left on {here.no_files}", todo)
+        todo = "find and delete the many small files ('df --inodes' shows the free inodes)"
+        yield Reason("room", f"is running out of inodes on {here.no_files}", todo)
     if here.foreign:
         yield Reason(
             "file",
             f"can't be copied: {here.foreign} belongs to another user",
-            "take it away, or give it to postgres",
+            "remove the file, or make postgres its owner",
         )
     if here.certificate:
-        yield Reason("certificate", f"has a certificate that ends on {here.certificate}", "renew it")
+        yield Reason("certificate", f"has a certificate that expires on {here.certificate}", "renew it")
 
 
 def _of_slots(here: Inspected) -> Iterator[Reason]:
@@ -263,8 +275,8 @@ def _of_slots(here: Inspected) -> Iterator[Reason]:
 def of_last_words(copy: Copy, here: Inspected, primary: str | None) -> Iterator[Reason]:
     """Yield why a copy streams nothing, or is stopped, in its server's words."""
     if copy.role == "standby" and primary and copy.state != "streaming" and "ERROR:" in here.last_words:
-        todo = f"'tuchanka restore {copy.node}' copies what it needs"
-        yield Reason("not-streaming", f'gets no WAL: "{here.last_words}"', todo)
+        todo = f"run 'tuchanka restore {copy.node}' to resynchronize the standby"
+        yield Reason("not-streaming", f'receives no WAL: "{here.last_words}"', todo)
     if copy.role == "stopped" and here.last_words:
-        back = f"correct that, then 'tuchanka restore {copy.node}'"
-        yield Reason("stopped", f'ended with "{here.last_words}"', back)
+        back = f"correct the cause, then run 'tuchanka restore {copy.node}'"
+        yield Reason("stopped", f'stopped with "{here.last_words}"', back)

@@ -51,10 +51,12 @@ async def find_migrations(deployment: Deployment, cluster: Cluster) -> list[Migr
             untrusted.append(instance)
     migrations = []
     if plain:
-        consequence = "PostgreSQL reloads and offers TLS, and standbys verify it; clients may still connect without"
+        consequence = (
+            "PostgreSQL reloads and offers TLS, and standbys verify it; clients may still connect without TLS"
+        )
         migrations.append(_migration("TLS for PostgreSQL", consequence, plain))
     if untrusted:
-        consequence = "the nodes trust the authorities of the certificates that ssl_cert_file has now"
+        consequence = "the nodes trust the CAs of the certificates that are now in ssl_cert_file"
         migrations.append(_migration("new certificates for replication", consequence, untrusted))
     return migrations
 

@@ -135,7 +135,9 @@ def members_of(places: Mapping[str, str], hosts: Sequence[Host]) -> list[Member]
         if not address and host and host.interfaces:
             address = str(host.interfaces[0].ip)
         if not address:
-            raise DeploymentError(f"no IPv4 address of {place} is known", where=known_as, hint="name that node, too")
+            raise DeploymentError(
+                f"no IPv4 address of {place} is known", where=known_as, hint="specify that node too"
+            )
         members.append(Member(plain_name(short, (member.name for member in members)), known_as, address, host))
     return members
 
@@ -158,7 +160,7 @@ def firewalls(account: Account, places: Mapping[str, str], ports: Iterable[int])
             barred = [name for name, host in account.hosts.items() if host[section] and host.resolve(place)]
             if member.host and not member.host[section] and barred:
                 what = f"{' and '.join(barred)} can't reach port {port} of {member.name}, which is open there"
-                yield Risk(what, "let it through the firewall between them")
+                yield Risk(what, "open the port in the firewall between them")
 
 
 def postgres_sections(instance: str, data: str, programs: str) -> dict[str, str]:
@@ -189,7 +191,7 @@ def instance_table(account: Account, instance: str, nodes: Sequence[str], found:
     values = answer.get("values", {})
     account.notes += _of_copies(instance, hosts, answer.get("settings") or {})
     if values.get("archive_mode", "off") != "off":
-        account.notes.append(f"{instance} has an archive of its own")
+        account.notes.append(f"{instance} has its own WAL archiving")
     if answer:
         account.top = {"locale": answer["locale"], "timezone": values["timezone"]} | account.top
     return {
@@ -210,12 +212,12 @@ def _of_copies(instance: str, hosts: Mapping[str, Host], settings: Mapping[str, 
             own = answer["settings"] or {}
             for name in sorted({*own, *settings}):
                 if own.get(name) != settings.get(name) and is_setting(name, ""):
-                    yield f"{instance} on {node} has another {name}: {own.get(name, 'the default')}"
+                    yield f"{instance} on {node} has a different {name}: {own.get(name, 'the default')}"
         elif host["user"] in {"root", "postgres"}:
-            why = host[f"postgres {instance}"].partition("\n")[0] or "its server doesn't run"
+            why = host[f"postgres {instance}"].partition("\n")[0] or "its server is not running"
             yield f"{UNSEEN}: the settings of {instance} on {node}: {why}"
         else:
-            yield f"{UNSEEN}: the settings of {instance} on {node}: sudo, or a login as postgres, shows them"
+            yield f"{UNSEEN}: the settings of {instance} on {node}: use sudo, or log in as postgres"
 
 
 def synchronous(standby_names: str) -> Table | None:

@@ -92,7 +92,7 @@ def _margins(timing: Timing) -> tuple[str, ...]:
         margin = safety_margin_s(timing)
         lines.append(f"safety margin of a cut-off primary: {margin:.1f} s (at least {SLACK_S:g} s)")
     if timing.reset_factor != 1:
-        lines.append(f"the watchdogs count as resetting after {timing.reset_factor:g} x their timeout")
+        lines.append(f"the watchdogs are assumed to reset after {timing.reset_factor:g} x their timeout")
     lines.append(f"a node that is paused is fenced after about {fenced_when_paused_s(timing):.1f} s")
     return tuple(lines)
 

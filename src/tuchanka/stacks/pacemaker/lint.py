@@ -20,25 +20,38 @@ def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Rema
         key = f"clusters.{cluster.name}.witness"
         count = len(cluster.nodes)
         if cluster.witness and topology.witness is None:
-            yield Remark("error", key, "asks for a quorum device, but there is no [witness]", "add [witness]")
+            yield Remark("error", key, "requires a quorum device, but there is no [witness]", "add [witness]")
         yield from _fencing(cluster) if topology.on_servers else ()
         if cluster.found and cluster.found.tie_breaker and not cluster.witness and count % 2 == 0:
             yield _tie_breaker(cluster, cluster.found.tie_breaker)
         elif not cluster.witness and count == 2 and not cluster.fencing.levels:
-            yield Remark("warning", key, "two nodes without a witness: no vote decides between them", "add one")
+            yield Remark(
+                "warning",
+                key,
+                "two nodes without a witness: nothing breaks the tie in a network partition",
+                "add a witness",
+            )
         elif not cluster.witness and count == 2 and cluster.fencing.device:
-            what = "two nodes without a witness: whichever switches the other off first goes on, not the better one"
-            yield Remark("warning", key, what, "write witness = true")
+            what = (
+                "two nodes without a witness: in a network partition, the node that fences first survives, even "
+                "if it is behind"
+            )
+            yield Remark("warning", key, what, "set witness = true")
         elif not cluster.witness and count == 2:
             # Source: sbd, sbd-cluster.c (CHECK_TWO_NODE): it distrusts the quorum of one of two.
-            what = "2 nodes without a quorum device: the loss of either resets the other, too"
-            yield Remark("error", key, what, 'write witness = true, or fence by devices: fencing.levels = ["device"]')
+            what = "2 nodes without a quorum device: losing either node resets the other too"
+            yield Remark(
+                "error", key, what, 'set witness = true, or use fencing devices: fencing.levels = ["device"]'
+            )
         elif not cluster.witness and count % 2 == 0:
-            what = f"{count} nodes without a quorum device: half of them is no quorum, so both halves stop"
-            yield Remark("error", key, what, "write witness = true, or add a node in another site")
+            what = (
+                f"{count} nodes without a quorum device: after an even split neither half has quorum, so both "
+                "halves stop"
+            )
+            yield Remark("error", key, what, "set witness = true, or add a node in another site")
         if cluster.witness and (count + cluster.witness_votes) % 2 == 0:
             what = f"{count} nodes and a quorum device have an even number of votes"
-            yield Remark("warning", key, what, "write witness = false, or add a node")
+            yield Remark("warning", key, what, "set witness = false, or add a node")
         if cluster.witness or count % 2:
             yield from _sites_of(topology, cluster)
 
@@ -47,20 +60,20 @@ def _fencing(cluster: Cluster) -> Iterator[Remark]:
     """Every node can be fenced; only servers can have it otherwise."""
     key = f"clusters.{cluster.name}.fencing"
     if not cluster.fencing.levels:
-        what = "no fencing: a node that hangs or is cut off may stay a primary beside the new one"
+        what = "no fencing: a node that hangs or is cut off may remain primary alongside the new primary"
         yield Remark(
             "error", f"{key}.levels", what, "give each node a fencing device or sbd, with stonith-enabled=true"
         )
     for node in unfenced(cluster):
-        what = f"nothing switches {node} off: after its loss the others wait, and promote nobody"
-        yield Remark("error", f"{key}.devices", what, "give it a fencing device")
+        what = f"no device can fence {node}: if that node is lost, no standby is promoted"
+        yield Remark("error", f"{key}.devices", what, "add a fencing device for the node")
 
 
 def _tie_breaker(cluster: Cluster, node: str) -> Remark:
     key, pair = f"clusters.{cluster.name}.found.tie_breaker", len(cluster.nodes) == 2
     lost, ends = node if pair else f"the half with {node}", "resets" if cluster.fencing.watchdog else "stops"
     what = f"auto_tie_breaker: the loss of {lost} {ends} the other, too"
-    return Remark("error" if pair else "warning", key, what, "add a quorum device in its place")
+    return Remark("error" if pair else "warning", key, what, "use a quorum device instead")
 
 
 def _sites_of(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
@@ -80,10 +93,15 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
     yield from _failback(topology, clusters)
     limited = (instance_key(c, one) for c in clusters for one in c.instances if one.max_lag_bytes)
     for key in () if wrapped(topology.helpers) else limited:
-        yield Remark("error", f"{key}.max_lag", "needs tuchanka's resource agent", "remove it, or turn a helper on")
+        yield Remark(
+            "error", f"{key}.max_lag", "requires tuchanka's resource agent", "remove max_lag, or enable a helper"
+        )
     if not topology.helpers.paf_order and topology.archive is not None:
-        what = "PAF elects by what a standby has received, and would overlook WAL from the archive"
-        yield Remark("error", "helpers.paf_order", what, "write true, or remove [archive]")
+        what = (
+            "PAF elects the standby that has received the most WAL by streaming, and would overlook WAL from "
+            "the archive"
+        )
+        yield Remark("error", "helpers.paf_order", what, "set it to true, or remove [archive]")
 
 
 def _replication(clusters: Sequence[Cluster]) -> Iterator[Remark]:
@@ -98,9 +116,11 @@ def _replication(clusters: Sequence[Cluster]) -> Iterator[Remark]:
                     f"replication between its {len(instance.nodes)} nodes is asynchronous: commits that the primary "
                     "acknowledged but had not yet streamed at the moment of a fault are lost"
                 )
-                instead = "accept that, or add [….synchronous] and enough nodes that it doesn't block commits"
+                instead = (
+                    "accept that risk, or add [….synchronous] with enough nodes that losing one doesn't block commits"
+                )
                 if instance.max_lag_bytes is None:
-                    what += ", however many they are"
+                    what += ", without a limit"
                     instead = f'set max_lag = "16MiB" to limit the loss; {instead}'
                 yield Remark("warning", key, what, instead.replace("…", key))
             else:
@@ -115,17 +135,17 @@ def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remar
                 continue
             if not topology.helpers.caught_up:
                 what = (
-                    "needs the helper caught_up, which is off: without it the primary would move back to a copy that "
-                    "is behind"
+                    "requires the helper caught_up, which is disabled: the primary could fail back to a lagging "
+                    "standby"
                 )
-                instead = 'write failback = "wait", or switch helpers.caught_up on'
+                instead = 'set failback = "wait", or enable helpers.caught_up'
                 yield Remark("error", f"{instance_key(cluster, instance)}.failback", what, instead)
             if instance.synchronous is None:
                 what = (
-                    f"moves back to {instance.home} by itself although replication is asynchronous: a second outage "
-                    "follows the first before what was lost can be looked at"
+                    f"fails back to {instance.home} automatically although replication is asynchronous: a "
+                    "second outage follows before the lost commits can be examined"
                 )
-                instead = 'write failback = "wait", or make it synchronous'
+                instead = 'set failback = "wait", or use synchronous replication'
                 yield Remark("warning", f"{instance_key(cluster, instance)}.failback", what, instead)
 
 
@@ -136,14 +156,14 @@ def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
     standbys = len(instance.nodes) - 1
     sites = {node.name: node.site for node in cluster.nodes if node.name in instance.nodes}
     if asked.count > standbys:
-        what = f"asks for {counted(asked.count, 'standby')}, but there can be {standbys} at most: every commit blocks"
+        what = f"requires {counted(asked.count, 'standby')}, but there can be at most {standbys}: every commit blocks"
         yield Remark("error", f"{key}.count", what, _fewer(standbys - 1))
     elif asked.count == standbys:
         # An error and no warning: after a failover the old primary is missing among the standbys, so the new one
         # couldn't commit either. Such a cluster doesn't survive any single fault.
         what = (
-            f"asks for every standby ({standbys}): the loss of any one node, and so every failover, "
-            "blocks commits until it is repaired"
+            f"requires every standby ({standbys}): losing any node, and therefore every failover, blocks "
+            "commits until the node is repaired"
         )
         yield Remark("error", f"{key}.count", what, _fewer(standbys - 1))
     else:
@@ -155,22 +175,20 @@ def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
                 f"after the loss of site {' or '.join(blocking)} too few nodes are left for "
                 f"{counted(asked.count, 'standby')}: commits block"
             )
-            instead = "write less, or add a node" if asked.count > 1 else "add a node in another site"
+            instead = "lower the count, or add a node" if asked.count > 1 else "add a node in another site"
             yield Remark("warning", f"{key}.count", what, instead)
     if asked.other_site_first and len(set(sites.values())) < 2:
         what = "all nodes of the instance are in one site"
-        yield Remark("warning", f"{key}.other_site_first", what, "write false, or add a node in another site")
+        yield Remark("warning", f"{key}.other_site_first", what, "set it to false, or add a node in another site")
     if asked.other_site_first and asked.method == "ANY":
-        what = "ANY doesn't heed the order of the list"
-        yield Remark(
-            "warning", f"{key}.other_site_first", what, 'write method = "FIRST", or other_site_first = false'
-        )
+        what = "ANY ignores the order of the list"
+        yield Remark("warning", f"{key}.other_site_first", what, 'set method = "FIRST", or other_site_first = false')
 
 
 def _fewer(most: int) -> str:
     if most < 1:
         return "add a node, or remove the table (asynchronous replication)"
-    return f"write at most {most}, or add a node"
+    return f"set at most {most}, or add a node"
 
 
 def _late_watchdogs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
@@ -179,7 +197,7 @@ def _late_watchdogs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
     factor = UNMEASURED_FACTOR if topology.adopted else cluster.reset_factor
     exact_ms, late_ms = (least_fencing_ms(replace(timing, reset_factor=value)) for value in (1.0, factor))
     if cluster.fencing.watchdog and exact_ms <= timing.stonith_watchdog_timeout_ms < late_ms:
-        which = "as iTCO_wdt can" if topology.adopted else "as machine.watchdog_factor says"
+        which = "as iTCO_wdt can" if topology.adopted else "as set in machine.watchdog_factor"
         what = f"{cluster.name} can have two primaries if a watchdog resets after {factor:g} x its timeout, {which}"
         yield Remark("warning", "timing.stonith_watchdog_timeout_ms", what, f"set at least {late_ms}")
 

@@ -57,7 +57,11 @@ def _configuration(hosts: Sequence[Host]) -> tuple[Corosync, Cib]:
     """Return that of the node which hears the most others."""
     readable = [host for host in hosts if host["cib"].endswith("</configuration>")]
     if not readable:
-        hint = "is Pacemaker set up?" if hosts[0]["user"] == "root" else "sudo, or the group haclient, shows it"
+        hint = (
+            "check that Pacemaker is configured"
+            if hosts[0]["user"] == "root"
+            else "use sudo, or add the account to the group haclient"
+        )
         raise DeploymentError(f"{hosts[0]['user']} can't read the CIB", where=hosts[0].ssh, hint=hint)
     host = max(readable, key=lambda host: len(_corosync(host).joined))
     cib = Cib(ElementTree.fromstring(host["cib"]))  # noqa: S314 - Pacemaker wrote it, on the user's own server
@@ -150,7 +154,7 @@ def _timeouts(account: Account, cib: Cib) -> dict[str, int]:
     first, *others = (_whole(_of_database(account, cib, database)) for database in cib.databases)
     for database, own in zip(cib.databases[1:], others, strict=True):
         if differing := [f"{key} = {value}" for key, value in own.items() if first.get(key) != value]:
-            account.notes.append(f"{database.name} has timeouts of its own: {', '.join(differing)}")
+            account.notes.append(f"{database.name} has its own timeouts: {', '.join(differing)}")
     timeouts = {"dc_deadtime_s": seconds(cib.properties.get("dc-deadtime", "20"))}
     for device in cib.devices[:1]:
         usual = cib.properties.get("stonith-timeout", "60")
@@ -159,7 +163,7 @@ def _timeouts(account: Account, cib: Cib) -> dict[str, int]:
     whole = _whole(timeouts) | first
     most = {key: LONGEST_S * (1000 if key.endswith("_ms") else 1) for key in whole}
     account.notes += (
-        f"{key} is {whole[key]}, more than a topology can have" for key in whole if whole[key] > most[key]
+        f"{key} is {whole[key]}, which exceeds the maximum for a topology" for key in whole if whole[key] > most[key]
     )
     return {key: min(whole[key], most[key]) for key in whole}
 

@@ -90,7 +90,9 @@ async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = 
         DeploymentError: another stack keeps the cluster, so what asked for this can't be done with it.
     """
     if cluster.stack != "pacemaker":
-        what = f"can't be done with a cluster that {cluster.stack.capitalize()} keeps"
-        raise DeploymentError(what, where=cluster.name, hint="docs/reference/patroni.md says what can")
+        what = f"this operation is not supported on a {cluster.stack.capitalize()} cluster"
+        raise DeploymentError(
+            what, where=cluster.name, hint="see docs/reference/patroni.md for the supported operations"
+        )
     looks = await together(*(ask_node(machine, cluster, thorough=thorough) for machine in deployment.nodes(cluster)))
     return join_reports(cluster, dict(zip((node.name for node in cluster.nodes), looks, strict=True)))

@@ -42,14 +42,18 @@ EVERYWHERE = frozenset({"*", "0.0.0.0"})  # noqa: S104 - what is expected, not w
 NEVER_BACK = frozenset({"configuration", "library", "password", "refused", "network"})
 LOGIN: tuple[tuple[str, Kind, str], ...] = (
     ("no password supplied", "password", f"copy {PGPASS} from another node"),
-    ("not permitted to log in", "password", "'alter role replicator login' there"),
+    ("not permitted to log in", "password", "run 'alter role replicator login' on the primary"),
     (
         "password authentication failed|GSSAPI|does not exist|permission denied|must be",
         "password",
-        f"give 'replicator' there REPLICATION and the password in {PGPASS} of the nodes, or change that file",
+        f"give the role 'replicator' REPLICATION and the password from {PGPASS} on the nodes, or correct that file",
     ),
-    ("pg_hba.conf", "refused", "correct pg_hba.conf there"),
-    ("max_wal_senders", "refused", "end clients there that stream WAL (pg_stat_replication), or allow more of them"),
+    ("pg_hba.conf", "refused", "correct pg_hba.conf on that server"),
+    (
+        "max_wal_senders",
+        "refused",
+        "disconnect WAL clients of that server (pg_stat_replication), or raise max_wal_senders",
+    ),
 )
 """What a refusal says, its kind, and what to do."""
 
@@ -193,14 +197,14 @@ def findings(
         if one.forbids and one.node == copy.node and one.resource in own:
             yield Reason(
                 "constraint",
-                f"may not take over: the constraint {one.name} forbids it",
-                f"'pcs resource clear {one.resource}' on a node",
+                f"can't take over: the constraint {one.name} forbids it",
+                f"run 'pcs resource clear {one.resource}' on a node",
             )
     if here.unseen and instance.primary is None:
         yield Reason(
             "alone",
-            f"is not promoted: it started without {here.unseen}, where there may be newer data",
-            f"'tuchanka restore {copy.node}' says what may be missing",
+            f"is not promoted: it started without {here.unseen}, which may have newer data",
+            f"run 'tuchanka restore {copy.node}' to see what may be missing",
         )
     if instance.primary is None and not found:
         yield from _of_withheld_promotion(instance.name, copy, here)
@@ -208,8 +212,8 @@ def findings(
     if moved := ", ".join(sorted(WHERE.intersection(here.facts.pending if here.facts else ()))):
         yield Reason(
             "configuration",
-            f"would start again where the cluster doesn't look for it: {moved} was changed",
-            "change that back, then 'select pg_reload_conf()' there",
+            f"would restart where the cluster can't find it: {moved} was changed",
+            "revert the change, then run 'select pg_reload_conf()' on that server",
         )
     listens = (here.facts.files or {}).get("listens") if here.facts else None
     if (
@@ -219,24 +223,30 @@ def findings(
     ):
         yield Reason(
             "configuration",
-            f"would start again where clients don't reach it: listen_addresses = '{listens}'",
-            f"set it to '{wanted_listens}' there",
+            f"would be unreachable for clients after a restart: listen_addresses = '{listens}'",
+            f"set it to '{wanted_listens}' on that server",
         )
     if here.unit:
-        why = f"is started by {here.unit} when its node boots, where Pacemaker may have another primary"
-        yield Reason("boot", why, f"'systemctl disable {here.unit}' there")
+        why = f"is started by {here.unit} at boot, when Pacemaker may already run another primary"
+        yield Reason("boot", why, f"run 'systemctl disable {here.unit}' on that node")
     yield from here.places
     if here.strange:
         yield Reason(
             "address",
-            f"can't have the address {here.strange[0]}: no interface of its node is in that network",
-            "see 'ip address' and 'ip route' there, and on the other nodes",
+            f"can't hold the address {here.strange[0]}: its node has no interface in that network",
+            "compare 'ip address' and 'ip route' on that node and on the others",
         )
     if here.removes:
         yield Reason(
             "memory",
-            "loses its shared memory, and lets nobody in, when a job or a login of user postgres ends",
-            "'RemoveIPC=no' in /etc/systemd/logind.conf there, then 'systemctl restart systemd-logind'",
+            (
+                "will lose its shared memory and refuse connections when a job or login session of the user "
+                "postgres ends"
+            ),
+            (
+                "set 'RemoveIPC=no' in /etc/systemd/logind.conf on that node, then run 'systemctl restart "
+                "systemd-logind'"
+            ),
         )
     yield from readiness.of_machine(here)
     yield from _of_logins(here, inspected)
@@ -253,8 +263,8 @@ def _of_logins(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[
         elif inspected.get(other, Inspected()).facts:
             yield Reason(
                 "network",
-                f"could not stream from {other}, though a server runs there: {said}",
-                "look for a firewall between the two, and at listen_addresses there",
+                f"could not stream from {other}, although a server is running there: {said}",
+                "check the firewall between the two nodes, and listen_addresses",
             )
 
 
@@ -269,6 +279,6 @@ def _of_corosync(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterato
         changed = next((line.strip() for line in now if line not in then), "lines are missing")
         yield Reason(
             "boot",
-            f"may not come back when its node restarts: its corosync.conf is not that of {first} ({changed})",
-            "make that file the same on all nodes, then 'corosync-cfgtool -R' on one",
+            f"may not rejoin after a reboot: its corosync.conf differs from that of {first} ({changed})",
+            "make that file identical on all nodes, then run 'corosync-cfgtool -R' on one node",
         )

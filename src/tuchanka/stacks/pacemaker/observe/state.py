@@ -9,8 +9,10 @@ from tuchanka.postgres.readiness import Reason
 
 MIB = 1 << 20
 """The least ``max_lag``. A standby that has just connected has a negative score, too, until the next monitor."""
-OVER_MAX_LAG = Reason("score", "would not be promoted: it is more than max_lag behind", "see what slows its link")
-NO_SCORE = Reason("score", "has no promotion score yet", "the primary's next monitor gives it one")
+OVER_MAX_LAG = Reason(
+    "score", "would not be promoted: it is more than max_lag behind", "check the standby's network connection"
+)
+NO_SCORE = Reason("score", "has no promotion score yet", "wait for the primary's next monitor operation")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +64,7 @@ class PacemakerCopy(Copy):
     def passed_over(self) -> Reason | None:
         """The agent pgsql promotes the synchronous standby."""
         spare = self.data_status == "STREAMING|POTENTIAL"
-        return Reason("score", "isn't synchronous", "have the synchronous standby take over") if spare else None
+        return Reason("score", "isn't synchronous", "switch over to the synchronous standby") if spare else None
 
     @property
     def rank(self) -> str:
@@ -95,13 +97,13 @@ class PacemakerState(ClusterState):
     def complaints(self) -> Iterator[str]:
         """Yield what commands have left behind."""
         for name in self.unmanaged:
-            yield f"{name} is not managed, so nothing is done when it fails: 'pcs resource manage {name}' on a node"
+            yield f"{name} is not managed, so Pacemaker won't recover it: run 'pcs resource manage {name}' on a node"
         for one in self.constraints:
             does = "keeps" if one.forbids else "pulls"
             way = f"off {one.node}" if one.forbids else f"to {one.node}"
             yield (
-                f"the constraint {one.name}, which a command has left, {does} {one.resource} {way}: "
-                f"'pcs resource clear {one.resource}' on a node takes it away"
+                f"the leftover constraint {one.name} {does} {one.resource} {way}: run 'pcs resource clear "
+                f"{one.resource}' on a node"
             )
 
     @property

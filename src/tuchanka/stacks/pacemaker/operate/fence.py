@@ -37,13 +37,13 @@ def plan(state: ClusterState, cluster: Cluster, node: str) -> FencingPlan:
     others = [peer.name for peer in state.nodes if peer.name != node and peer.stack_running and peer.online]
     if not others:
         raise DeploymentError(
-            "no other node runs the cluster", where=node, hint=f"'tuchanka cluster start {cluster.name}'"
+            "no other node runs the cluster", where=node, hint=f"run 'tuchanka cluster start {cluster.name}'"
         )
     why = standby_refusal(state, node, cluster.instances)
     if not why and state.node(node).online and not state.quorum.spares(1):
-        why = "the others would have no quorum without it"
+        why = "the other nodes would lose quorum without it"
     if why:
-        raise SwitchoverRefused(why, where=node, hint="'tuchanka status' shows what is missing; repair that first")
+        raise SwitchoverRefused(why, where=node, hint="repair the problems that 'tuchanka status' shows first")
     primaries = tuple(instance.name for instance in state.instances if instance.primary == node)
     return FencingPlan(state.coordinator if state.coordinator in others else others[0], primaries)
 
@@ -60,7 +60,9 @@ async def ask_device(deployment: Deployment, cluster: Cluster, device: FencingDe
     others = [deployment.machine(peer.name) for peer in state.nodes if peer.name != node and peer.power == "on"]
     if not others:
         raise DeploymentError(
-            "no other node could ask the device", where=node, hint="switch one on: 'tuchanka power-on'"
+            "no other node is available to query the fencing device",
+            where=node,
+            hint="start another node with 'tuchanka power-on'",
         )
     return tuple(await together(*(_ask(machine, device.agent, told) for machine in others)))
 
@@ -87,7 +89,7 @@ async def fence(
     Raises:
         DeploymentError: Pacemaker could not.
     """
-    note(f"{by} asks for it")
+    note(f"requesting fencing from {by}")
     command = ["stonith_admin", "--reboot", node, "--timeout", str(FENCED_S)]
     done = await deployment.machine(by).run(command, timeout=FENCED_S + ANSWER_S, check=False)
     if done.status != 0:

@@ -52,12 +52,12 @@ def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
     numbers = {node.name: node.number for node in was.nodes}
     for node in now.nodes:
         if numbers.get(node.name, node.number) != node.number:
-            return f"{node.name} would get another node id", f"write number = {numbers[node.name]} for it"
+            return f"{node.name} would get another node id", f"set number = {numbers[node.name]} for that node"
     staying = len(numbers.keys() & {node.name for node in now.nodes})
     regroups = was.witness != now.witness or not staying == len(was.nodes) == len(now.nodes)
     if regroups and any(2 * staying <= len(cluster.nodes) + cluster.witness for cluster in (was, now)):
-        what = f"the {staying} nodes that stay would have no quorum by themselves on the way"
-        return what, "change one node with each apply, and have a witness only beside an even number of them"
+        what = f"the {staying} remaining nodes would lose quorum during the change"
+        return what, "change one node per apply, and use a witness only with an even number of nodes"
     return None
 
 
