@@ -82,7 +82,9 @@ def test_a_failed_build_leaves_no_image_and_says_why(tmp_path: Path, monkeypatch
     monkeypatch.setattr(images, "mmdebstrap_command", lambda recipe, target: ["sh", "-c", script])
     monkeypatch.setattr(images, "ROOM_BYTES", 0)
     notes: list[str] = []
-    with pytest.raises(ImageError, match="ended with status 25: E: no mirror; can the host reach a Debian mirror"):
+    with pytest.raises(
+        ImageError, match="ended with status 25: E: no mirror; check that this host can reach a Debian mirror"
+    ):
         asyncio.run(images.ensure(RECIPE, notes.append, tmp_path))
     assert notes == ["running debootstrap", "cleaning up"]
     assert not (tmp_path / RECIPE.name).exists()
@@ -170,10 +172,10 @@ def archive_of_something_else(file: Path) -> None:
     ("harm", "words"),
     [
         (cut, "is broken"),
-        (flip, "is broken|isn't an image"),
-        (archive_of_something_else, "isn't an image of tuchanka's"),
-        (lambda file: file.write_text("my thesis"), "isn't an image of tuchanka's"),
-        (lambda file: file.write_text(""), "isn't an image of tuchanka's"),
+        (flip, "is broken|is not a tuchanka image"),
+        (archive_of_something_else, "is not a tuchanka image"),
+        (lambda file: file.write_text("my thesis"), "is not a tuchanka image"),
+        (lambda file: file.write_text(""), "is not a tuchanka image"),
         (lambda file: file.unlink(), "can't be read"),
     ],
     ids=["cut off", "a bit is wrong", "another archive", "a text", "empty", "not there"],
@@ -190,7 +192,7 @@ def test_what_is_broken_or_foreign_is_refused_and_changes_nothing(
 
 def test_an_image_for_another_recipe_is_refused(file: Path, tmp_path: Path):
     wanted = Recipe(suite="s", packages=("newer",), before=(), after=())
-    with pytest.raises(InputError, match=f"what is needed here is {wanted.name}; save it with this version"):
+    with pytest.raises(InputError, match=f"this topology needs {wanted.name}; save it with this version"):
         asyncio.run(images.load([wanted], file, silent, tmp_path / "new"))
 
 

@@ -155,7 +155,7 @@ def test_kvm_is_used_only_where_it_runs_any_kernel(
 def test_kvm_that_was_asked_for_and_is_not_there_is_an_error(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(provider, "why_not_kvm", lambda: "there is no /dev/kvm")
     assert not provider.uses_kvm("auto")
-    with pytest.raises(HostError, match="can't have KVM: there is no /dev/kvm"):
+    with pytest.raises(HostError, match="KVM is not available: there is no /dev/kvm"):
         provider.uses_kvm("kvm")
 
 

@@ -73,7 +73,7 @@ def test_a_provider_that_is_not_there_is_one_error_with_a_hint(name: str):
     assert (finding.severity, finding.key) == ("error", "provider")
     with pytest.raises(TopologyError) as caught:
         registry.refuse_impossible(topology)
-    what = f"{DEFAULT.source}: provider: the provider {name!r} is not there yet"
+    what = f"{DEFAULT.source}: provider: there is no provider {name!r}"
     assert str(caught.value) == f"{what}; choose from: nspawn, libvirt, virtualbox, servers"
     with pytest.raises(TopologyError, match="choose from: nspawn, libvirt, virtualbox"):
         registry.kind(name)
@@ -105,7 +105,9 @@ def test_only_versions_of_postgresql_that_the_image_has_are_possible(version: in
 
 
 def test_a_version_that_the_image_has_not_is_one_error_with_a_hint():
-    with pytest.raises(TopologyError, match="image can't have PostgreSQL 16; write 15 or 17 or 18"):
+    with pytest.raises(
+        TopologyError, match="PostgreSQL 16 is not available for the machines' image; use 15 or 17 or 18"
+    ):
         registry.refuse_impossible(with_version(16))
 
 

@@ -258,6 +258,6 @@ def test_a_power_loss_is_measured_and_explained(bed: Bed, tmp_path: Path) -> Non
     assert (tmp_path / "run/report.html").exists(), measured.stderr
     (successor,) = until(lambda: {*bed.json("status")[0]["vips"][0]["nodes"]} - {primary}, "the failover")
     told = [(line["who"], line["what"]) for line in bed.json("explain", "--since", "1h")[0]["happened"]]
-    assert (successor, "gave up a node that is silent") in told
+    assert (successor, "declared a silent node lost") in told
     assert (successor, f"is the new primary of {instance.name}") in told
     assert (successor, "has the primary's VIP") in told

@@ -148,14 +148,14 @@ def test_without_them_nothing_is_there():
 @pytest.mark.parametrize(
     ("more", "why"),
     [
-        ("[accounts.people]\nalice = []\n", "accounts.people: no machine has the directory"),
+        ("[accounts.people]\nalice = []\n", "accounts.people: no machine runs the directory"),
         (
             DEPOT.format('"directory"') + '[accounts.people]\nalice = ["dba"]\n',
             r"accounts.people.alice\[0\]: there is no group .dba.",
         ),
         (
             DEPOT.format('"directory"') + DEPOT.format('"directory"').replace("depot", "other").replace("250", "249"),
-            "services.other.runs: depot has the directory already",
+            "services.other.runs: the directory already runs on depot",
         ),
     ],
 )

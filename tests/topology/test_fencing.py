@@ -90,9 +90,9 @@ def test_a_lab_s_copy_of_the_topology_means_the_files_beside_the_original(tmp_pa
 @pytest.mark.parametrize(
     ("cluster", "a", "b", "more", "key", "what"),
     [
-        ('fencing.levels = ["watchdog", "watchdog"]', "", "", "", "fencing.levels", "names a level twice"),
-        (LEVELS, 'bmc = "192.0.2.11"', "", "", "fencing.levels", "nothing switches b off"),
-        ("", "", "", DEVICE.format(node="a", more=""), "fencing.devices", "no level uses a device"),
+        ('fencing.levels = ["watchdog", "watchdog"]', "", "", "", "fencing.levels", "lists a level twice"),
+        (LEVELS, 'bmc = "192.0.2.11"', "", "", "fencing.levels", "no device can fence b"),
+        ("", "", "", DEVICE.format(node="a", more=""), "fencing.devices", "no fencing level uses a device"),
         (LEVELS, "", "", DEVICE.format(node="c", more=""), "fencing.devices.c", "the cluster has no node 'c'"),
         (
             LEVELS,
@@ -100,7 +100,7 @@ def test_a_lab_s_copy_of_the_topology_means_the_files_beside_the_original(tmp_pa
             'bmc = "192.0.2.12"',
             DEVICE.format(node="a", more=""),
             "fencing.devices.a",
-            "has a BMC of the lab, too",
+            "also has a simulated BMC",
         ),
         ('fencing.levels = ["luck"]', "", "", "", "fencing.levels[0]", ""),
         ("fencing.levels = []", "", "", "", "fencing.levels", ""),
@@ -151,8 +151,8 @@ def test_one_message_of_one_line_has_key_and_hint():
     with pytest.raises(TopologyError) as refused:
         fencing(LEVELS, 'bmc = "192.0.2.11"')
     assert str(refused.value) == (
-        "/lab/pair.toml: clusters.pair.fencing.levels: nothing switches b off; "
-        "give the node a bmc, or write [clusters.pair.fencing.devices.b]"
+        "/lab/pair.toml: clusters.pair.fencing.levels: no device can fence b; give the node a bmc, or add "
+        "[clusters.pair.fencing.devices.b]"
     )
 
 

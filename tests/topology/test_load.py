@@ -53,7 +53,7 @@ def changed(old: str, new: str) -> str:
         ('subnet = "192.168.89.0/24"', 'subnet = "0.0.0.0/0"', "network.subnet: "),
         ('subnet = "192.168.89.0/24"', 'subnet = "127.0.0.0/24"', "can't be the network of machines"),
         ('subnet = "192.168.89.0/24"', 'subnet = "fd00::/64"', "isn't an IPv4 network"),
-        ('provider = "nspawn"', 'provider = "Docker"', "provider: 'Docker' isn't a name of a provider; write"),
+        ('provider = "nspawn"', 'provider = "Docker"', "provider: 'Docker' isn't a valid provider name; write"),
         ('\nprofile = "fast"', '\nprofile = "hasty"', "profile: there is no timing profile"),
         ("postgresql = 17", "postgresql = 9", "postgresql: 9 is too small"),
         ("# token_ms = 400", "token = 1000", "timing.token: there is no such timeout; did you mean token_ms?"),
@@ -67,7 +67,7 @@ def changed(old: str, new: str) -> str:
         (
             'nodes = ["tuchanka1a", "tuchanka1b"]',
             'nodes = ["tuchanka1a", "tuchanka1a"]',
-            "'tuchanka1a' is there twice",
+            "'tuchanka1a' is listed twice",
         ),
         ('nodes = ["tuchanka1a", "tuchanka1b"]', 'nodes = "tuchanka1a"', "krogan1a.nodes: must be a list"),
         ("port = 5433", "port = 80", "krogan1a.port: 80 is too small"),
@@ -86,7 +86,7 @@ def changed(old: str, new: str) -> str:
         ("# shared_buffers = ", '"a b" = ', ".settings.'a b': 'a b' isn't the name"),
         ("# shared_buffers = ", '"a\\n" = ', r".settings.'a\n': 'a\n' isn't the name"),
         ('# shared_buffers = "256MB"', "work_mem = [1]", KROGAN4 + ".settings.work_mem: must be a string"),
-        ("[sites.dc1]", '[sites."../x"]', "isn't a name for a site"),
+        ("[sites.dc1]", '[sites."../x"]', "isn't a valid name for a site"),
         ("[clusters.tuchanka4]", "[clusters.tuchanka4]\nnods = 1", "tuchanka4.nods: there is no such key; did"),
     ],
 )
@@ -215,7 +215,7 @@ def test_what_can_not_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
         "pipe.toml": "is not a regular file",
         "big.toml": "is bigger than 1 MiB",
         "latin.toml": "line 2: isn't UTF-8; save it as UTF-8",
-        "nul\0.toml": "isn't the name of a file",
+        "nul\0.toml": "isn't a valid file name",
     }.items():
         with pytest.raises(TopologyError) as caught:
             load(tmp_path / name)
@@ -241,7 +241,9 @@ def test_each_helper_has_a_key_and_stock_switches_all_of_them_off():
     assert helpers("stock = true\nfirst_aid = false") == STOCK
     for field in fields(Helpers):
         assert helpers(f"{field.name} = false") == replace(ALL, **{field.name: False})
-    with pytest.raises(TopologyError, match=r"helpers\.first_aid: is true beside stock = true; write one of the two"):
+    with pytest.raises(
+        TopologyError, match=r"helpers\.first_aid: can't be true together with stock = true; remove one of the two"
+    ):
         helpers("stock = true\nfirst_aid = true")
 
 

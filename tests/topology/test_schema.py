@@ -25,7 +25,7 @@ BEYOND = (
     "controlled by tuchanka",  # of hundreds of PostgreSQL's parameters
     "has host bits set",
     "can't be the network of machines",
-    "is a secret, or what tuchanka sets itself",
+    "is a secret, or a parameter that tuchanka sets itself",
     "can't be the name of a machine",  # where it is a key
     "isn't the name of a PostgreSQL parameter",  # include
 )

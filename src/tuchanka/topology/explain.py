@@ -78,13 +78,13 @@ def _problem(error: Any, model: type[BaseModel]) -> Problem:
     key = dotted(parts) or "the whole file"
     match kind:
         case "extra_forbidden" if isinstance(value, Mapping) and _is_domain(parts, _known(model, parts[:-1])):
-            what = f"a machine's name has no domain, as {parts[-2]}.{parts[-1]} has one"
-            hint = f"write [{dotted(parts[:-1])}]; the key domain at the top of the file is that of all machines"
+            what = f"a machine's name can't include a domain, as {parts[-2]}.{parts[-1]} does"
+            hint = f"use [{dotted(parts[:-1])}], and set the domain of all machines with the top-level key domain"
         case "extra_forbidden":
             what, hint = "there is no such key", _nearest(str(parts[-1]), _known(model, parts[:-1]))
         case "value_error" if isinstance(value, Mapping) and parts[-2:-1] == ("settings",):
             what = "a parameter with a dot in its name needs quotes"
-            hint = f'write "{parts[-1]}.{next(iter(value), "…")}" = …'
+            hint = f'use "{parts[-1]}.{next(iter(value), "…")}" = …'
         case "missing":
             what, hint = "this key is missing", f"add it; {EXAMPLE}"
         case "value_error":
@@ -93,13 +93,16 @@ def _problem(error: Any, model: type[BaseModel]) -> Problem:
         case "literal_error":
             what, hint = f"{shown(value)} isn't known here", f"choose from: {context['expected']}"
         case "greater_than_equal":
-            what, hint = f"{shown(value)} is too small", f"write at least {context['ge']}"
+            what, hint = f"{shown(value)} is too small", f"use at least {context['ge']}"
         case "less_than_equal":
-            what, hint = f"{shown(value)} is too big", f"write at most {context['le']}"
+            what, hint = f"{shown(value)} is too big", f"use at most {context['le']}"
         case "too_short":
-            what, hint = f"has {context['actual_length']} entries", f"write at least {context['min_length']}"
+            what, hint = (
+                f"has {context['actual_length']} entries",
+                f"add entries; at least {context['min_length']} are required",
+            )
         case "too_long" | "string_too_long":
-            what, hint = "is too long", f"at most {context['max_length']} fit"
+            what, hint = "is too long", f"the maximum length is {context['max_length']}"
         case _:
             what, hint = f"{_KINDS.get(kind, 'has a wrong value')}, not {shown(value)}", EXAMPLE
     return Problem(key, what, hint)
@@ -113,7 +116,7 @@ def _is_domain(parts: Sequence[str | int], known: Sequence[str]) -> bool:
 def _worded(error: ValueError) -> tuple[str, str]:
     if len(error.args) == 2:
         return str(error.args[0]), str(error.args[1])
-    return "has a wrong value", EXAMPLE
+    return "has an invalid value", EXAMPLE
 
 
 def _near(word: str, known: Sequence[str]) -> list[str]:

@@ -43,35 +43,37 @@ BUILT_IN = "default.toml"
 KEPT = "topology.toml"
 """The name of a lab's own copy of the file that it was built from, in its folder."""
 SYNTAX = {
-    r"Illegal character '\n'": "end the text with a quote",
-    "Unescaped '\\'": "put a text with a backslash into single quotes",
+    r"Illegal character '\n'": "close the string with a quote",
+    "Unescaped '\\'": "put a string that contains a backslash in single quotes",
 }
 """What to do about mistakes that the parser names by what it met."""
 UNSEEN = {
-    "\u00a0\u2007\u202f\u200b\ufeff": "this line has a space that isn't a plain one, as web pages have: type it anew",
-    "\u201c\u201d\u201e\u2018\u2019": "this line has quotes of a word processor: write straight ones",
+    "\u00a0\u2007\u202f\u200b\ufeff": "this line contains a non-breaking or invisible space: retype the line",
+    "\u201c\u201d\u201e\u2018\u2019": "this line contains typographic quotes: use straight quotes",
 }
 """What editors show like the right sign."""
 Words = Mapping[str, tuple[str, str]]
 """Key → what is wrong, and what to do."""
 OF_ADOPTED = ("found", "known_as", "resource")
 NOT_IN_LABS: Words = dict.fromkeys(
-    (*OF_ADOPTED, "config", "hosts"), (f'is for provider = "{SERVERS}"', "remove it: a lab has its own")
+    (*OF_ADOPTED, "config", "hosts"),
+    (f'is valid only with provider = "{SERVERS}"', "remove it: a lab configures this itself"),
 )
 NOT_DEPLOYED: Words = {
-    **dict.fromkeys(OF_ADOPTED, ("is for an adopted cluster", "remove it, or else [network]")),
-    "bmc": ("is for labs", "name the server's BMC in a table of fencing.devices"),
+    **dict.fromkeys(OF_ADOPTED, ("is valid only for an adopted cluster", "remove this key, or remove [network]")),
+    "bmc": ("is valid only in a lab", "configure the server's BMC in a fencing.devices table"),
 }
 DEPLOYED: Words = {
-    "primary_vip": ("this key is missing", "the standbys and the clients need it"),
-    "levels": ("is empty", 'write ["watchdog"]'),
+    "primary_vip": ("this key is missing", "add it: standbys and clients connect to this VIP"),
+    "levels": ("is empty", 'set ["watchdog"]'),
 }
 IN_EVERY_LAB: Words = {
     **DEPLOYED,
-    **dict.fromkeys(("network", "network.host", "primary_vip"), ("this key is missing", "a lab needs it")),
+    **dict.fromkeys(("network", "network.host", "primary_vip"), ("this key is missing", "add it: a lab requires it")),
 }
 NOT_ADOPTED: Words = dict.fromkeys(
-    ("data_directory", "wal_directory"), ("isn't for an adopted cluster", "remove it; found.data names its data")
+    ("data_directory", "wal_directory"),
+    ("is not valid for an adopted cluster", "remove it, and set the data directory in found.data"),
 )
 LARGEST_LAB_DISK = 2**40
 HTTPS, PGBACKREST_PORT = 443, 8432
@@ -128,7 +130,7 @@ def _parsed(text: str, source: str, folder: Path, existing: bool) -> Topology:
         text.encode("utf-8")
         document = tomllib.loads(text)
     except RecursionError as error:
-        raise TopologyError("is nested too deeply", where=source, hint="write flat tables") from error
+        raise TopologyError("is nested too deeply", where=source, hint="use flat tables") from error
     except ValueError as error:  # TOMLDecodeError, a number out of bounds, half a surrogate pair
         reason = printable(" ".join(str(error).split()))[:200]
         raise TopologyError(f"isn't TOML: {reason}", where=source, hint=_about_syntax(text, reason)) from error
@@ -162,7 +164,7 @@ def read(path: Path) -> str:
         TopologyError: there is none.
     """
     try:
-        return read_text(path, hint="name a TOML file; `tuchanka topology` prints one to start from")
+        return read_text(path, hint="specify a TOML file; `tuchanka topology` prints an example")
     except InputError as error:
         raise TopologyError(error.what, where=error.where, hint=error.hint) from error
 
@@ -184,7 +186,7 @@ def _contradictions(model: Table) -> Iterator[Problem]:
     if model.helpers.stock:
         for key in sorted(model.helpers.model_fields_set - {"stock"}):
             if getattr(model.helpers, key):
-                yield Problem(f"helpers.{key}", "is true beside stock = true", "write one of the two")
+                yield Problem(f"helpers.{key}", "can't be true together with stock = true", "remove one of the two")
     for machine, its_own in model.services.items():
         yield from _site(model, its_own.site, dotted(("services", machine, "site")))
     yield from _archive_contradictions(model)
@@ -196,7 +198,7 @@ def _contradictions(model: Table) -> Iterator[Problem]:
             yield from _site(model, its.site, dotted(("clusters", name, "nodes", node, "site")))
             if (first := next(other for other in numbers if numbers[other] == numbers[node])) != node:
                 key = dotted(("clusters", name, "nodes", node, "number"))
-                yield Problem(key, f"{first} has the number {numbers[node]}, too", "write a free one")
+                yield Problem(key, f"{first} also has the number {numbers[node]}", "use an unused number")
         for instance, kept in cluster.instances.items():
             yield from _instance_contradictions(dotted(("clusters", name, "instances", instance)), cluster, kept)
 
@@ -206,16 +208,16 @@ def _of_servers(model: Table) -> Iterator[Problem]:
     only_repository = model.network and all(machine.runs == [REPOSITORY] for machine in model.services.values())
     if "services" in model.model_fields_set and not only_repository:
         hint = f'name your own S3 service, directory or KDC instead; a server can run only "{REPOSITORY}"'
-        yield Problem("services", "is for labs", hint)
+        yield Problem("services", "is valid only in a lab", hint)
     if model.network:
         yield from _of_keys(model, NOT_DEPLOYED, DEPLOYED)
         if model.archive and not model.archive.passphrase_file:
-            hint = "it has to outlive all servers: 'openssl rand -hex 24 > FILE' makes one"
+            hint = "create the file with 'openssl rand -hex 24 > FILE', and keep a copy outside the servers"
             yield Problem("archive.passphrase_file", "this key is missing", hint)
     else:
         yield from _of_keys(model, NOT_ADOPTED, {})
         for key in sorted(model.model_fields_set & {"archive", "accounts"}):
-            yield Problem(key, "isn't for an adopted cluster, which is only read", "remove it")
+            yield Problem(key, "is not valid for an adopted cluster, which is only monitored", "remove it")
     nodes = [node for cluster in model.clusters.values() for node in cluster.nodes]
     named = {f"ssh.hosts.{node}": node for node in model.ssh.hosts}
     named |= {
@@ -261,11 +263,13 @@ def _instance_contradictions(key: str, cluster: Table, instance: Table) -> Itera
             what = f"the cluster has no node {shown(node)}"
             yield Problem(f"{key}.nodes[{index}]", what, f"choose from: {', '.join(cluster.nodes)}")
         elif node in nodes[:index]:
-            yield Problem(f"{key}.nodes[{index}]", f"{shown(node)} is there twice", "write each node once")
+            yield Problem(f"{key}.nodes[{index}]", f"{shown(node)} is listed twice", "remove the duplicate")
     names = [job.name for job in instance.jobs]
     for index, name in enumerate(names):
         if name in names[:index]:
-            yield Problem(f"{key}.jobs[{index}].name", f"{shown(name)} is there twice", "name each job once")
+            yield Problem(
+                f"{key}.jobs[{index}].name", f"{shown(name)} is listed twice", "give each job a unique name"
+            )
     if names and "pg_cron" not in instance.extensions:
         yield Problem(f"{key}.jobs", "need pg_cron", 'write extensions = ["pg_cron"]')
     if instance.home not in nodes:
@@ -281,7 +285,7 @@ def _archive_contradictions(model: Table) -> Iterator[Problem]:
         return
     places = [place for place in (asked.store, asked.endpoint, asked.host or asked.directory) if place]
     if len(places) != 1:
-        yield Problem("archive", "names two stores" if places else "names no store", ARCHIVE_PLACES)
+        yield Problem("archive", "specifies two stores" if places else "specifies no store", ARCHIVE_PLACES)
     elif asked.store is not None:
         yield from _of_the_lab(model, asked, asked.store)
     elif asked.endpoint is None:
@@ -289,12 +293,12 @@ def _archive_contradictions(model: Table) -> Iterator[Problem]:
     else:
         for key in ("bucket", "key_file"):
             if getattr(asked, key) is None:
-                yield Problem(f"archive.{key}", "this key is missing", "an endpoint needs it")
+                yield Problem(f"archive.{key}", "this key is missing", "add it: an endpoint requires it")
     yield from _of_repository_host(model, (asked.host or "").partition(":")[0])
     if asked.keep_s % DAY_S:
-        yield Problem("archive.keep", "isn't a number of days", 'write it like "14d"')
+        yield Problem("archive.keep", "is not a whole number of days", 'use a value such as "14d"')
     if asked.differential_s > asked.full_s:
-        yield Problem("archive.differential", "is longer than full", "write at most what full is")
+        yield Problem("archive.differential", "is longer than archive.full", "set it to at most archive.full")
 
 
 def _of_directory(model: Table, asked: Table) -> Iterator[Problem]:
@@ -332,10 +336,10 @@ def _of_the_lab(model: Table, asked: Table, store: str) -> Iterator[Problem]:
             "archive.store", f"there is no machine {shown(store)} in [services]", f"choose from: {machines}"
         )
     elif STORE not in model.services[store].runs:
-        yield Problem("archive.store", f"no store runs on {store}", f'write runs = ["{STORE}"] there')
+        yield Problem("archive.store", f"no store runs on {store}", f'set runs = ["{STORE}"] for that machine')
     for key in ("bucket", "key_file", "ca_file", "passphrase_file"):
         if getattr(asked, key) is not None:
-            yield Problem(f"archive.{key}", "belongs to an endpoint, not to a store of the lab", "remove it")
+            yield Problem(f"archive.{key}", "is valid only with an endpoint, not with a lab's store", "remove it")
 
 
 def _accounts_contradictions(model: Table) -> Iterator[Problem]:
@@ -343,17 +347,19 @@ def _accounts_contradictions(model: Table) -> Iterator[Problem]:
     asked, directories = model.accounts, _running(model, DIRECTORY)
     if len(directories) > 1:
         key = dotted(("services", directories[1], "runs"))
-        yield Problem(key, f"{directories[0]} has the directory already", f'remove "{DIRECTORY}" from one of them')
+        yield Problem(
+            key, f"the directory already runs on {directories[0]}", f'remove "{DIRECTORY}" from one of them'
+        )
     for key, own, service in (("directory", asked.directory, DIRECTORY), ("kerberos", asked.realm, KDC)):
         if own and (machines := _running(model, service)):
-            what = f"{machines[0]} runs one as well"
+            what = f"{machines[0]} also runs this service"
             yield Problem(f"accounts.{key}", what, f'remove it, or "{service}" from services.{machines[0]}.runs')
     if asked.groups and not directories and not asked.directory:
-        hint = f'write runs = ["{DIRECTORY}"] in a [services.NAME], or [accounts.directory] for your own'
+        hint = f'set runs = ["{DIRECTORY}"] in a [services.NAME], or configure your own in [accounts.directory]'
         yield Problem("accounts.groups", "there is no directory", hint)
     if asked.people and not directories:
-        hint = f'write runs = ["{DIRECTORY}"] in a [services.NAME], or leave people to your own directory'
-        yield Problem("accounts.people", "no machine has the directory", hint)
+        hint = f'set runs = ["{DIRECTORY}"] in a [services.NAME], or keep the people in your own directory'
+        yield Problem("accounts.people", "no machine runs the directory", hint)
     for name, groups in asked.people.items():
         for index, group in enumerate(groups):
             if group not in asked.groups:
@@ -370,21 +376,21 @@ def _fencing_contradictions(key: str, cluster: Table, model: Table) -> Iterator[
     """Yield what leaves the fencing without a meaning; ``key`` is its table's."""
     asked = cluster.fencing
     if len(set(asked.levels)) < len(asked.levels):
-        yield Problem(f"{key}.levels", "names a level twice", "write each once")
+        yield Problem(f"{key}.levels", "lists a level twice", "remove the duplicate")
     for node in asked.devices:
         if node not in cluster.nodes:
             what = f"the cluster has no node {shown(node)}"
             yield Problem(f"{key}.devices.{dotted((node,))}", what, f"choose from: {', '.join(cluster.nodes)}")
     if "device" not in asked.levels:
         if asked.devices:
-            yield Problem(f"{key}.devices", "no level uses a device", 'write levels = ["device", "watchdog"]')
+            yield Problem(f"{key}.devices", "no fencing level uses a device", 'set levels = ["device", "watchdog"]')
         return
     for node, its in cluster.nodes.items():
         if node in asked.devices and its.bmc is not None:
-            yield Problem(f"{key}.devices.{node}", "the node has a BMC of the lab, too", "write one of the two")
+            yield Problem(f"{key}.devices.{node}", "the node also has a simulated BMC", "remove one of the two")
         if node not in asked.devices and its.bmc is None and model.provider != SERVERS:  # there it is a finding
-            what = f"nothing switches {node} off"
-            yield Problem(f"{key}.levels", what, f"give the node a bmc, or write [{key}.devices.{node}]")
+            what = f"no device can fence {node}"
+            yield Problem(f"{key}.levels", what, f"give the node a bmc, or add [{key}.devices.{node}]")
 
 
 # --- From the file's tables to the topology: what isn't derived goes by the names of the fields

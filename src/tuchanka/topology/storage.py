@@ -37,7 +37,7 @@ def _read_path(value: object) -> str:
     if len(path) > LONGEST or not PATH.fullmatch(path):
         raise ValueError("isn't an absolute path of two or more names in letters, digits and _.@+-", EXAMPLE)
     if OF_THE_SYSTEM.fullmatch(f"{path}/"):
-        raise ValueError("is a directory of the system", EXAMPLE)
+        raise ValueError("is a system directory", EXAMPLE)
     return path
 
 

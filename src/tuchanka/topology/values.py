@@ -161,7 +161,7 @@ _OWN_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@:/-]{0,252}")
 _SERVER_PATH = re.compile(r"/[A-Za-z0-9_.@+/-]{0,250}")
 _URL = re.compile(rf"https?://(\{{\}}|[A-Za-z0-9_.-]{{1,253}}):{_TCP_PORT}")
 
-_NAME = "write 1 to 32 lower-case letters, digits and hyphens, a letter first"
+_NAME = "use 1 to 32 lower-case letters, digits and hyphens, starting with a letter"
 
 
 def _text(value: object) -> str:
@@ -200,22 +200,24 @@ def _host_name(value: object) -> str:
     text = _text(value)
     if "." in text and _DOMAIN.fullmatch(text):
         name = text.partition(".")[0]
-        raise ValueError("has a domain", f'write "{name}"; the key domain at the top of the file is for all machines')
+        raise ValueError(
+            "includes a domain", f'use "{name}", and set the domain of all machines with the top-level key domain'
+        )
     if not _LABEL.fullmatch(text):
         raise ValueError(
             "isn't a host name (RFC 1123)",
-            "write 1 to 63 lower-case letters, digits and inner hyphens",
+            "use 1 to 63 lower-case letters, digits and inner hyphens",
         )
     # Pacemaker takes a number for a node's id; and the other two already have a meaning in /etc/hosts.
     if text.isdigit() or text in {"localhost", "ip6-localhost"}:
-        raise ValueError("can't be the name of a machine", "write a name with a letter that isn't localhost")
+        raise ValueError("can't be the name of a machine", "use a name that contains a letter and is not localhost")
     return text
 
 
 def _domain(value: object) -> str:
     text = _text(value)
     if len(text) > 180 or not all(_LABEL.fullmatch(label) for label in text.split(".")):
-        raise ValueError("isn't a domain name", 'write lower-case labels with dots between, like "lab.example"')
+        raise ValueError("isn't a domain name", 'use lower-case labels separated by dots, such as "lab.example"')
     return text
 
 
@@ -224,7 +226,7 @@ def _address(value: object) -> IPv4Address:
     try:
         return IPv4Address(text)
     except ValueError as error:
-        raise ValueError("isn't an IPv4 address", 'write four numbers with dots, like "192.168.89.11"') from error
+        raise ValueError("isn't an IPv4 address", 'use an address such as "192.168.89.11"') from error
 
 
 def _subnet(value: object) -> IPv4Network:
@@ -232,27 +234,27 @@ def _subnet(value: object) -> IPv4Network:
     try:
         network = IPv4Network(text, strict=False)
     except ValueError as error:
-        raise ValueError("isn't an IPv4 network", 'write one like "192.168.89.0/24"') from error
+        raise ValueError("isn't an IPv4 network", 'use a value such as "192.168.89.0/24"') from error
     if "/" not in text or not text.rpartition("/")[2].isdecimal():
-        raise ValueError("has no prefix length", f'write "{network.network_address}/24" for instance')
+        raise ValueError("has no prefix length", f'add one, as in "{network.network_address}/24"')
     if text.split("/")[0] != str(network.network_address):
-        raise ValueError("has host bits set", f'write "{network}"')
+        raise ValueError("has host bits set", f'use "{network}"')
     if not 8 <= network.prefixlen <= 29:
-        raise ValueError(f"has the prefix length {network.prefixlen}", "write one from 8 to 29")
+        raise ValueError(f"has the prefix length {network.prefixlen}", "use a length from 8 to 29")
     if network.is_loopback or network.is_multicast or network.is_reserved or network.is_link_local:
-        raise ValueError("can't be the network of machines", 'write a private one like "192.168.89.0/24"')
+        raise ValueError("can't be the network of machines", 'use a private network such as "192.168.89.0/24"')
     if network.overlaps(IPv4Network("0.0.0.0/8")):
-        raise ValueError("can't be the network of machines", 'write a private one like "192.168.89.0/24"')
+        raise ValueError("can't be the network of machines", 'use a private network such as "192.168.89.0/24"')
     return network
 
 
 def _size(value: object) -> int:
     match = _SIZE.fullmatch(_text(value))
     if not match:
-        raise ValueError("isn't a size", 'write a whole number with its unit, like "512MiB" or "1GiB"')
+        raise ValueError("isn't a size", 'use a whole number with its unit, such as "512MiB" or "1GiB"')
     size = int(match[1]) * UNITS[match[2]]
     if not 256 * UNITS["MiB"] <= size <= 1024 * UNITS["TiB"]:
-        raise ValueError("is too small or too big for a machine", 'write "256MiB" to "1024TiB"')
+        raise ValueError("is too small or too big for a machine", 'use "256MiB" to "1024TiB"')
     return size
 
 
@@ -266,7 +268,7 @@ def _lag(value: object) -> int:
 def _duration(value: object) -> int:
     match = _DURATION.fullmatch(_text(value))
     if not match:
-        raise ValueError("isn't a duration", 'write a whole number with its unit, like "60s", "6h" or "14d"')
+        raise ValueError("isn't a duration", 'use a whole number with its unit, such as "60s", "6h" or "14d"')
     return int(match[1]) * _SECONDS[match[2]]
 
 
@@ -276,18 +278,18 @@ def _limit(value: object) -> str:
         return text
     match = _SIZE.fullmatch(text)
     if not match:
-        raise ValueError("is neither a share nor a size", 'write it like "25%" or "1GiB"')
+        raise ValueError("is neither a percentage nor a size", 'use a value such as "25%" or "1GiB"')
     return str(int(match[1]) * UNITS[match[2]])
 
 
 def _agent_parameter(value: object) -> str:
     text = _text(value)
     if not _AGENT_PARAMETER.fullmatch(text):
-        raise ValueError("isn't a parameter of a fence agent", 'write lower-case letters, like "ip" or "power_wait"')
+        raise ValueError("isn't a parameter of a fence agent", 'use lower-case letters, such as "ip" or "power_wait"')
     if text in _SET_BY_TUCHANKA or any(word in text for word in _SECRET):
         raise ValueError(
-            "is a secret, or what tuchanka sets itself",
-            "remove it; a password is in the file that password_file names",
+            "is a secret, or a parameter that tuchanka sets itself",
+            "remove it; put a password in the file specified by password_file",
         )
     return text
 
@@ -300,8 +302,8 @@ def _agent_value(value: object) -> str:
     text = _text(value)
     if not _AGENT_VALUE.fullmatch(text):
         raise ValueError(
-            "has a character that a parameter of a fence agent can't have",
-            "write up to 200 letters, digits and _.,:/@+-",
+            "contains a character that is not allowed in a fence agent's parameter",
+            "use up to 200 letters, digits and _.,:/@+-",
         )
     return text
 
@@ -312,7 +314,7 @@ def _parameter_name(value: object) -> str:
     if not _PARAMETER.fullmatch(text) or text in DIRECTIVES:
         raise ValueError(
             "isn't the name of a PostgreSQL parameter",
-            'write letters, digits and underscores, like "shared_buffers"',
+            'use letters, digits and underscores, such as "shared_buffers"',
         )
     return text
 
@@ -328,7 +330,7 @@ def _parameter(value: object, info: ValidationInfo) -> str:
     if controlled(text) and not (info.context or {}).get(EXISTING):
         raise ValueError(
             "this PostgreSQL parameter is controlled by tuchanka",
-            "remove it; other keys of the topology, the cluster or the measurement decide it",
+            "remove it; tuchanka derives it from the topology",
         )
     return text
 
@@ -341,11 +343,11 @@ def _parameter_value(value: object) -> str:
     if isinstance(value, float) and math.isfinite(value):
         return repr(value)
     if not isinstance(value, str):
-        raise ValueError("must be a string, a number or a boolean", 'write it like "256MB"')  # noqa: TRY004
+        raise ValueError("must be a string, a number or a boolean", 'use a value such as "256MB"')  # noqa: TRY004
     if len(value) > 200 or not value.isprintable() or set(value) & set("'\"\\`$"):
         raise ValueError(
-            "has a character that has no place in postgresql.conf or a shell script",
-            "write up to 200 printable characters without quotes, backslash, backquote and $",
+            "contains a character that is unsafe in postgresql.conf or a shell script",
+            "use up to 200 printable characters without quotes, backslash, backquote and $",
         )
     return value
 
@@ -371,7 +373,7 @@ def _ssh_key(value: object) -> str:
     """Return the line of a .pub file. What follows the key is for people, and means nothing to a server."""
     text = _text(value)
     if not _SSH_KEY.fullmatch(text):
-        raise ValueError("isn't a public key of SSH", 'write the line of the .pub file, "ssh-ed25519 AAAA… name"')
+        raise ValueError("isn't an SSH public key", 'use the line of the .pub file, "ssh-ed25519 AAAA… name"')
     return text.strip()
 
 
@@ -383,14 +385,14 @@ def _words(value: object) -> str:
 def _description(value: object) -> str:
     text = _words(value)
     if len(text) > _DESCRIPTION_LONGEST or not _JOINERS.sub("", text).isprintable():
-        raise ValueError("isn't a description", f"write up to {_DESCRIPTION_LONGEST} characters that can be seen")
+        raise ValueError("isn't a description", f"use up to {_DESCRIPTION_LONGEST} printable characters")
     return text
 
 
 def _job_name(value: object) -> str:
     text = _words(value)
     if not text or len(text.encode(errors="replace")) > _NAME_BYTES or not text.isprintable():
-        raise ValueError("isn't a name for a job", f"write characters that can be seen, up to {_NAME_BYTES} bytes")
+        raise ValueError("isn't a valid job name", f"use up to {_NAME_BYTES} bytes of printable characters")
     return text
 
 
@@ -400,7 +402,7 @@ def _schedule(value: object) -> str:
     if not _SCHEDULE.fullmatch(text):
         raise ValueError(
             "isn't a schedule",
-            'write it like "5 * * * *" or "30 seconds"; @reboot would run after every promotion',
+            'use a value such as "5 * * * *" or "30 seconds"; @reboot would run after every promotion',
         )
     return text
 
@@ -411,21 +413,21 @@ def _like(*patterns: re.Pattern[str], **more: object) -> WithJsonSchema:
     return WithJsonSchema({"type": "string", **(found[0] if len(found) == 1 else {"allOf": found}), **more})
 
 
-TopologyName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a name for a lab", _NAME)]
-GroupName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a name for a site or a cluster", _NAME)]
-ProviderName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a name of a provider", _NAME)]
-FaultName = Annotated[str, Matching(re.compile(r"[a-z][a-z0-9-]{0,60}"), "isn't a name of a fault", _NAME)]
+TopologyName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a valid name for a deployment", _NAME)]
+GroupName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a valid name for a site or a cluster", _NAME)]
+ProviderName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a valid provider name", _NAME)]
+FaultName = Annotated[str, Matching(re.compile(r"[a-z][a-z0-9-]{0,60}"), "isn't a valid fault name", _NAME)]
 _TIME = r"([01][0-9]|2[0-3]):[0-5][0-9]"
 Window = Annotated[
-    str, Matching(re.compile(f"{_TIME}-{_TIME}"), "isn't a time window", 'write it like "22:00-04:30"')
+    str, Matching(re.compile(f"{_TIME}-{_TIME}"), "isn't a time window", 'use a value such as "22:00-04:30"')
 ]
-ServiceName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a name of a service", _NAME)]
+ServiceName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a valid service name", _NAME)]
 InstanceName = Annotated[
     str,
     Matching(
         _INSTANCE,
-        "isn't a name for an instance",
-        "write 1 to 40 lower-case letters, digits and underscores, no digit first",
+        "isn't a valid instance name",
+        "use 1 to 40 lower-case letters, digits and underscores, not starting with a digit",
     ),
 ]
 HostName = Annotated[
@@ -449,8 +451,10 @@ ListenAddress = Annotated[
 ]
 Size = Annotated[int, BeforeValidator(_size), _like(_SIZE)]
 Lag = Annotated[int, BeforeValidator(_lag), _like(_SIZE)]
-Locale = Annotated[str, Matching(_LOCALE, "isn't a locale", 'write one like "C.UTF-8" or "en_US.UTF-8"')]
-TimeZone = Annotated[str, Matching(_TIMEZONE, "isn't a time zone", 'write one like "Etc/UTC" or "Europe/Berlin"')]
+Locale = Annotated[str, Matching(_LOCALE, "isn't a locale", 'use a value such as "C.UTF-8" or "en_US.UTF-8"')]
+TimeZone = Annotated[
+    str, Matching(_TIMEZONE, "isn't a time zone", 'use a value such as "Etc/UTC" or "Europe/Berlin"')
+]
 Description = Annotated[str, BeforeValidator(_description), WithJsonSchema({"type": "string"})]
 SshKey = Annotated[str, BeforeValidator(_ssh_key), _like(_SSH_KEY)]
 ParameterName = Annotated[str, BeforeValidator(_parameter_name), _like(_PARAMETER)]
@@ -460,7 +464,7 @@ ParameterValue = Annotated[
     BeforeValidator(_parameter_value),
     WithJsonSchema({"type": ["string", "number", "boolean"], "maxLength": 200}),
 ]
-AgentName = Annotated[str, Matching(_AGENT, "isn't the name of a fence agent", 'write one like "fence_ipmilan"')]
+AgentName = Annotated[str, Matching(_AGENT, "isn't the name of a fence agent", 'use a value such as "fence_ipmilan"')]
 AgentParameter = Annotated[str, BeforeValidator(_agent_parameter), _like(_AGENT_PARAMETER)]
 AgentValue = Annotated[
     str,
@@ -471,13 +475,15 @@ FilePath = Annotated[
     str,
     Matching(
         _FILE_PATH,
-        "isn't the name of a file",
-        "write its path, from / or from the topology file's folder",
+        "isn't a valid file name",
+        "use an absolute path, or a path relative to the topology file",
     ),
 ]
-SshHost = Annotated[str, Matching(SSH_HOST, "isn't a host for ssh", "write NAME or USER@NAME")]
-OwnName = Annotated[str, Matching(_OWN_NAME, "isn't a name", "write letters, digits and _.@:/-")]
-ServerPath = Annotated[str, Matching(_SERVER_PATH, "isn't a path", "write it from /, in letters, digits and _.@+-")]
+SshHost = Annotated[str, Matching(SSH_HOST, "isn't a valid SSH host", "use NAME or USER@NAME")]
+OwnName = Annotated[str, Matching(_OWN_NAME, "isn't a name", "use letters, digits and _.@:/-")]
+ServerPath = Annotated[
+    str, Matching(_SERVER_PATH, "isn't a path", "use an absolute path of letters, digits and _.@+-")
+]
 Directory = Annotated[
     str | dict[str, str], BeforeValidator(read_directory), WithJsonSchema({"type": ["string", "object"]})
 ]
@@ -485,44 +491,54 @@ ArchiveDirectory = Annotated[str, BeforeValidator(read_archive_directory)]
 RepositoryHost = Annotated[
     str, Matching(_ENDPOINT, "isn't the name of a machine", 'use name or name:port, like "vault"')
 ]
-Url = Annotated[str, Matching(_URL, "isn't an address", 'write one like "http://10.0.0.1:2379"')]
+Url = Annotated[str, Matching(_URL, "isn't an address", 'use a value such as "http://10.0.0.1:2379"')]
 Duration = Annotated[int, BeforeValidator(_duration), _like(_DURATION)]
 """Seconds."""
 Limit = Annotated[str, BeforeValidator(_limit), _like(_LIMIT)]
 """A share of a disk, like ``25%``, or a number of bytes."""
 Endpoint = Annotated[
-    str, Matching(_ENDPOINT, "isn't the address of an S3 service", 'write host or host:port, like "s3.example.com"')
+    str, Matching(_ENDPOINT, "isn't the address of an S3 service", 'use host or host:port, such as "s3.example.com"')
 ]
 ServerAddress = Annotated[
-    str, Matching(_ENDPOINT, "isn't the address of a server", 'write host or host:port, like "dc1.example.com"')
+    str, Matching(_ENDPOINT, "isn't the address of a server", 'use host or host:port, such as "dc1.example.com"')
 ]
 Bucket = Annotated[
-    str, Matching(_BUCKET, "isn't the name of a bucket", "write 3 to 63 lower-case letters, digits, dots and hyphens")
+    str, Matching(_BUCKET, "isn't the name of a bucket", "use 3 to 63 lower-case letters, digits, dots and hyphens")
 ]
-Region = Annotated[str, Matching(_REGION, "isn't the name of a region", 'write one like "eu-central-1"')]
+Region = Annotated[str, Matching(_REGION, "isn't the name of a region", 'use a value such as "eu-central-1"')]
 JobName = Annotated[str, BeforeValidator(_job_name), WithJsonSchema({"type": "string"})]
 Schedule = Annotated[str, BeforeValidator(_schedule), _like(_SCHEDULE)]
 DatabaseName = Annotated[
-    str, Matching(_DATABASE, "isn't a database", "write lower-case letters, digits and underscores, no digit first")
+    str,
+    Matching(
+        _DATABASE,
+        "isn't a valid database name",
+        "use lower-case letters, digits and underscores, not starting with a digit",
+    ),
 ]
 PersonName = Annotated[
     str,
     Matching(
-        _PERSON, "isn't a name for a person or a group", "write lower-case letters, digits and _.-, a letter first"
+        _PERSON,
+        "isn't a name for a person or a group",
+        "use lower-case letters, digits and _.-, starting with a letter",
     ),
 ]
 RoleName = Annotated[
-    str, Matching(ROLE, "isn't a role", "write lower-case letters, digits and underscores, no digit first")
+    str,
+    Matching(
+        ROLE, "isn't a valid role name", "use lower-case letters, digits and underscores, not starting with a digit"
+    ),
 ]
 HbaRule = Annotated[
     str,
     Matching(
         _HBA_RULE,
         "isn't a host line of pg_hba.conf without a secret",
-        'write one like "host shop clerk 10.1.0.0/16 scram-sha-256"',
+        'use a value such as "host shop clerk 10.1.0.0/16 scram-sha-256"',
     ),
 ]
-Statement = Annotated[str, Matching(_STATEMENT, "isn't a statement", "write up to 1000 characters")]
+Statement = Annotated[str, Matching(_STATEMENT, "isn't a statement", "use up to 1000 characters")]
 Extension = Literal["pg_cron", "pg_stat_statements", "pgaudit"]
 WholeNumber = int
 
@@ -531,7 +547,7 @@ TAKEN_PORTS = {2224: "pcsd", 3121: "pacemaker_remoted", 5403: "corosync-qnetd"}
 
 def _port(value: int) -> int:
     if value in TAKEN_PORTS:
-        raise ValueError(f"belongs to {TAKEN_PORTS[value]}", "write another one, like 5432")
+        raise ValueError(f"belongs to {TAKEN_PORTS[value]}", "use another port, such as 5432")
     return value
 
 
@@ -549,16 +565,20 @@ _BIND = re.compile(r'[^"\x00-\x1f]{1,250}')
 _LOGIN = re.compile(r'[^"{}\x00-\x1f]{0,250}\{\}[^"{}\x00-\x1f]{0,250}')
 _GROUP = re.compile(r"[^\x00-\x20]([^\x00-\x1f]{0,62}[^\x00-\x20])?")
 _REALM = re.compile(r"[A-Z0-9]([A-Z0-9.-]{0,200}[A-Z0-9])?")
-DistinguishedName = Annotated[str, Matching(_DN, "isn't a distinguished name", 'write one like "dc=example,dc=com"')]
+DistinguishedName = Annotated[
+    str, Matching(_DN, "isn't a distinguished name", 'use a value such as "dc=example,dc=com"')
+]
 DirectoryGroup = Annotated[
-    str, Matching(_GROUP, "isn't a name for a group", "write up to 64 characters, and no space at either end")
+    str, Matching(_GROUP, "isn't a name for a group", "use up to 64 characters, and no space at either end")
 ]
 BindName = Annotated[
     str,
-    Matching(_BIND, "isn't a name to bind with", 'write one like "cn=reader,dc=example,dc=com"'),
+    Matching(_BIND, "isn't a valid bind name", 'use a value such as "cn=reader,dc=example,dc=com"'),
 ]
 LoginName = Annotated[
     str,
-    Matching(_LOGIN, "has no {} for a person's name", 'write it like "{}@example.com" or "uid={},dc=example,dc=com"'),
+    Matching(
+        _LOGIN, "has no {} for a person's name", 'use a value such as "{}@example.com" or "uid={},dc=example,dc=com"'
+    ),
 ]
-RealmName = Annotated[str, Matching(_REALM, "isn't the name of a realm", 'write one like "EXAMPLE.COM"')]
+RealmName = Annotated[str, Matching(_REALM, "isn't the name of a realm", 'use a value such as "EXAMPLE.COM"')]

@@ -233,12 +233,12 @@ def test_everything_is_named_in_one_line():
 
     assert "\n" not in text
     assert "room at /var/lib/x (1.0 GB free, 4 needed)" in text
-    assert "make room there" in text
+    assert "free disk space" in text
 
 
 def test_without_root_that_is_all_that_is_said():
     assert words([of_user(1000), of_program(IP, None, debian_like=True)]) == (
-        "only root can make machines and networks; run the command again through sudo"
+        "only root can create machines and networks; run the command again through sudo"
     )
 
 

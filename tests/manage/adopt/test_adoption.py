@@ -70,7 +70,7 @@ def test_corosyncs_file_says_what_the_daemon_says(cluster: str) -> None:
         ("pair", '"ssl" : "on"', '"fsync" : "off"', "fsync = off"),
         ("pair", "/var/lib/postgresql/15/main", "/my data", 'found.data is "/my data"'),
         ("trio", "@@resolve arbiter", "@@none", "the witness arbiter can"),
-        ("trio", 'value="db3.example.com"', 'value="db3"', "nothing switches db3 off"),
+        ("trio", 'value="db3.example.com"', 'value="db3"', "no device can fence db3"),
         ("trio", "@@name\ndb2", "@@knock db1.example.com 5433\nfailed\n@@name\ndb2", "port 5433 of db1"),
         ("trio", "@@name\ndb2", "@@on boot\ncorosync-qdevice\n@@name\ndb2", "starts at boot on db2"),
         ("pat", '"ttl": 30', '"ttl": 25', "lease over two tries"),
@@ -122,7 +122,7 @@ def test_what_the_owner_has_chosen_is_no_difference() -> None:
 
 def test_a_lab_takes_no_names_of_servers() -> None:
     lab = 'network = { subnet = "10.77.0.0/24", host = "10.77.0.1" }'
-    with pytest.raises(TopologyError, match='is for provider = "servers"'):
+    with pytest.raises(TopologyError, match='is valid only with provider = "servers"'):
         parse(adopt(hosts_of("pair")).text.replace('provider = "servers"', lab), "my.toml")
 
 

@@ -96,7 +96,10 @@ def test_a_window_is_in_the_topologys_time(window: str, hour: int, inside: bool)
 def test_a_drill_is_what_undoes_itself_and_was_allowed():
     assert DRILLS.keys() <= CATALOGUE.keys()
     refuse_forbidden(PROD, ["switchover"], datetime.now(UTC))
-    for fault, words in (("kill-postgres", "isn't allowed"), ("power-off", "is no fault for servers")):
+    for fault, words in (
+        ("kill-postgres", "isn't allowed"),
+        ("power-off", "this fault can't be injected on servers"),
+    ):
         with pytest.raises(InputError, match=words):
             refuse_forbidden(PROD, [fault], datetime.now(UTC))
 

@@ -46,7 +46,7 @@ def test_the_device_comes_first():
 
 
 def test_a_bmc_that_no_level_uses_is_warned_of():
-    found = [key for key, what in said(example(Fencing(), bmc="211"), "warning") if "no level" in what]
+    found = [key for key, what in said(example(Fencing(), bmc="211"), "warning") if "no fencing level" in what]
     assert found == [f"clusters.tuchanka2.nodes.tuchanka2{x}.bmc" for x in "ab"]
 
 

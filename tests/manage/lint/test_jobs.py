@@ -37,7 +37,7 @@ def test_schedules_that_pg_cron_runs(schedule: str) -> None:
     [
         ("0 25 * * *", "'25' is no hour; write 0 to 23"),
         ("60 * * * *", "'60' is no minute; write 0 to 59"),
-        ("0 0 0 * *", "'0' is no day; write 1 to 31"),
+        ("0 0 0 * *", "'0' is not a valid day; use 1 to 31"),
         ("0 0 * 13 *", "'13' is no month"),
         ("0 0 * * 8", "'8' is no weekday"),
         ("0 0 * * Montag", "'Montag' is no weekday"),

@@ -273,7 +273,7 @@ UNKNOWN = (
         ("margin", "fencing", "bystanders"),
         lambda events: unlogged(swap(MachineStopped, lambda _: None)(events)),
     ),
-    Harm("nobody logs when a node stops", ("fencing", "bystanders"), unlogged),
+    Harm("the stops of a node are not logged", ("fencing", "bystanders"), unlogged),
     Harm("no answer for the VIPs", "VIPs", swap(VipHolders, lambda e: replace(e, nodes=[]))),
     Harm(
         "nobody counted",

@@ -65,7 +65,7 @@ def test_what_was_old_enough_may_not():
 
 
 def test_nobody_counted():
-    assert found("lost log").detail == "nobody counted what was lost of krogan2"
+    assert found("lost log").detail == "the lost commits of krogan2 were not counted"
 
 
 def test_the_most_that_waited_during_a_trial_counts():

@@ -18,7 +18,7 @@ BACK = replace(MOVED, serving=INSTANCE, gap_s=1.02)
         ("move", [MOVED], "kept", "krogan9 serves, 20008 rows are equal; closed for 0.21 s"),
         ("move", [BACK], "violated", "the database from krogan2 to krogan9 is served by krogan2"),
         ("move", [replace(MOVED, differences=["public.kept differs"])], "violated", "public.kept differs"),
-        ("move", [], "not checked", "the move did not come to its end"),
+        ("move", [], "not checked", "the move did not finish"),
         ("move taken back", [BACK], "kept", "krogan2 serves, 20008 rows are equal; closed for 1.02 s"),
         ("move taken back", [MOVED], "violated", "the database from krogan2 to krogan9 is served by krogan9"),
     ],

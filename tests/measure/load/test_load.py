@@ -23,7 +23,7 @@ def test_clients_may_be_left_out() -> None:
 
 @pytest.mark.parametrize("text", ["", "0", "200:", "200:0", "-5", "2e2", "200:8:1", "10001", "200:51", "9" * 5000])
 def test_what_is_no_load_is_refused(text: str) -> None:
-    with pytest.raises(InputError, match="is not a load"):
+    with pytest.raises(InputError, match="is not a valid load"):
         Load.of(text)
 
 

@@ -48,27 +48,27 @@ FAILS = {"file": "0001", "last": "2026-12-20 20:31", "fails_s": 86400}
 @pytest.mark.parametrize(
     ("seen", "told"),
     [
-        ([primary(), standby(received=100, replayed=100)], "doesn't get what pg1 writes"),
-        ([primary(), standby(received=250)], "follows another server than pg1"),
+        ([primary(), standby(received=100, replayed=100)], "does not receive WAL from pg1"),
+        ([primary(), standby(received=250)], "follows a server other than pg1"),
         ([primary(), standby(receiver={**RECEIVER, "timeline": 2})], "on timeline 2, not 1"),
-        ([primary(), standby(receiver=None, received=90, replayed=90)], "receives nothing"),
-        ([primary(), standby(replayed=100)], "has not replayed what its primary wrote"),
+        ([primary(), standby(receiver=None, received=90, replayed=90)], "receives no WAL"),
+        ([primary(), standby(replayed=100)], "of the primary's WAL left to replay"),
         ([primary(), standby(read_only=True)], "as a primary it refuses writes"),
-        ([primary(), standby(sync_names="*")], "as a primary it lets every commit wait"),
+        ([primary(), standby(sync_names="*")], "as a primary it would block all commits"),
         ([primary(), standby(next={"max_connections": "50"})], "would not start again as a standby"),
-        ([primary(), replace(standby(), several=True)], "leads to another server each time"),
+        ([primary(), replace(standby(), several=True)], "connects to a different server each time"),
         ([primary(), standby(service="Amazon Aurora")], "is promoted by Amazon Aurora itself"),
-        ([replace(primary(), marked=None, xid=7), standby(xmax=7)], "doesn't show what pg1 commits"),
-        ([replace(primary(), marked=None), standby()], "positions in the WAL aren't shown"),
-        ([replace(primary(), marked=None, xid=7)], "positions in the WAL aren't shown"),
+        ([replace(primary(), marked=None, xid=7), standby(xmax=7)], "does not show the commits of pg1"),
+        ([replace(primary(), marked=None), standby()], "WAL positions are not visible"),
+        ([replace(primary(), marked=None, xid=7)], "WAL positions are not visible"),
         ([primary(fed=[])], "has no standby"),
-        ([primary(fed=[row(name="store", replayed=None)])], "has no standby: nobody could take over; store can't"),
-        ([primary(fed=[row(name="reports", logical=True)])], "nobody could take over; reports can't"),
-        ([primary(fed=[row(name="nightly", state="backup")])], "nobody could take over; nightly can't"),
-        ([primary(monitor=False, fed=[row(state=None, replayed=None)])], "only its primary was asked"),
+        ([primary(fed=[row(name="store", replayed=None)])], "has no standby to fail over to; store can't"),
+        ([primary(fed=[row(name="reports", logical=True)])], "no standby to fail over to; reports can't"),
+        ([primary(fed=[row(name="nightly", state="backup")])], "no standby to fail over to; nightly can't"),
+        ([primary(monitor=False, fed=[row(state=None, replayed=None)])], "only the primary was queried"),
         (
             [primary(monitor=False), standby(monitor=False, receiver=None, received=90, replayed=90)],
-            "receives nothing",
+            "receives no WAL",
         ),
         ([primary(fed=[], service="Amazon RDS")], "may have a standby that Amazon RDS doesn't show"),
         ([primary(fed=[row(state="catchup")])], "is in state 'catchup'"),
@@ -101,7 +101,7 @@ def test_without_a_primary_a_standby_may_be_the_one_to_promote():
 
 
 def test_a_name_that_leads_to_several_servers_is_no_primary():
-    assert "leads to another server each time" in words(judge([replace(primary(), several=True), standby()]))
+    assert "connects to a different server each time" in words(judge([replace(primary(), several=True), standby()]))
 
 
 def test_a_slot_that_is_lost_is_no_reason_to_bring_its_client_back():

@@ -175,7 +175,7 @@ def test_new_clients_that_are_refused_show_where_they_are_tried(server: Server, 
         measurement.until("first write was acknowledged")
         server.sql(f"ALTER ROLE {USER} CONNECTION LIMIT 1", database="postgres")
         try:
-            measurement.until("the server itself said no: .*too many connections")
+            measurement.until("the server refused the writes: .*too many connections")
         finally:
             server.sql(f"ALTER ROLE {USER} CONNECTION LIMIT -1", database="postgres")
         assert measurement.end() == 0, measurement.printed
@@ -308,7 +308,7 @@ def test_ctrl_c_heals_and_what_stays_broken_is_the_last_word(server: Server, tmp
         ("host=127.0.0.1 port={port} user=heartbeat dbname=heartbeat", PASSWORD, "permission denied"),
         ("password=se cret-7 host=127.0.0.1", PASSWORD, "a word without '='"),
         ("hots=127.0.0.1", PASSWORD, "did you mean host?"),
-        ("postgresql://u:p@se-cret-7@127.0.0.1/x", PASSWORD, "write %40"),
+        ("postgresql://u:p@se-cret-7@127.0.0.1/x", PASSWORD, "in a password as %40"),
     ],
 )
 def test_an_error_is_one_line(server: Server, tmp_path: Path, words: str, password: str, told: str):

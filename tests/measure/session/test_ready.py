@@ -99,7 +99,7 @@ def test_any_account_hears_that_nothing_arrives(ask: Ask):
         wait(lambda: standby.sql("SELECT 1 FROM pg_roles WHERE rolname = 'plain'"))
         standby.cut_off()
         status, said = ask(primary, standby, user=PLAIN)
-    assert (status, "NOT READY: receives nothing" in said) == (1, True), said
+    assert (status, "NOT READY: receives no WAL" in said) == (1, True), said
 
 
 def test_a_base_backup_is_no_standby_whatever_its_name(two: tuple[Server, Standby], ask: Ask, tmp_path: Path):
@@ -138,7 +138,7 @@ def test_a_standby_that_would_not_start_again_as_one_is_not_ready(two: tuple[Ser
     )
     sockets = f"host={two[0].folder},{standby.folder} port={two[0].port},{standby.port} dbname=postgres user=postgres"
     for string, told in (
-        ("", "CAN'T TELL: would start again with another max_"),
+        ("", "CAN'T TELL: would restart with a different max_"),
         (sockets, "= 4, the"),
     ):
         status, said = ask(*two, string=string)
@@ -248,8 +248,8 @@ def test_a_standby_of_the_old_primary_is_not_ready(two: tuple[Server, Standby], 
             wait(lambda: not new.sql("SELECT pg_is_in_recovery()", database="postgres")[0][0])
             new.sql("CREATE TABLE written AS SELECT generate_series(1, 1000)", database="postgres")
             status, said = ask(new, left)
-            assert (status, "follows another server" in said) == (1, True), said
+            assert (status, "follows a server other than" in said) == (1, True), said
             status, said = ask(old, new, left)
-            assert (status, "are primaries, both of them" in said) == (1, True), said
+            assert (status, "are both primaries" in said) == (1, True), said
         finally:
             left.stop()

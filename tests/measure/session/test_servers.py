@@ -17,4 +17,4 @@ def test_the_way_is_blamed_only_where_the_server_is_not():
     assert "synchronous standby" in servers.explain(2.0)[0]
     servers.note_refusal(4.0, "too many clients")
     assert "too many clients" in servers.explain(3.0)[0]
-    assert "the way to it failed" in servers.explain(5.0)[0]
+    assert "the network path failed" in servers.explain(5.0)[0]

@@ -41,7 +41,7 @@ def test_what_a_failover_takes_back_is_told_and_is_as_promised(tmp_path: Path, k
             assert judged["lost"] > 0
             assert (judged["anomalies"], judged["problem"], judged["keeps_all"]) == ([], "", False)
             assert re.search(r"transactions at serializable: as promised \(serializable\)", measurement.printed)
-            assert f"{judged['lost']} acknowledged transactions are gone" in measurement.printed
+            assert f"{judged['lost']} acknowledged transactions are lost" in measurement.printed
             assert "What transactions saw" in (measurement.out / "report.html").read_text()
             assert standby.sql(LEFT, database="postgres") == []
 

@@ -27,7 +27,7 @@ def test_other_work_is_refused(text: str):
     if text == "append:":
         assert Wanted.of(text) == Wanted("append")
         return
-    with pytest.raises(InputError, match="is no such work; write append or bank"):
+    with pytest.raises(InputError, match="is not a valid workload; use append or bank"):
         Wanted.of(text)
 
 

@@ -62,7 +62,7 @@ def test_only_the_repetition_of_an_interrupted_trial_is_judged():
 def test_the_plan_is_found():
     event = to_event(1.0, WISH, PLAN, "tuchanka test")
     assert plan_of([Clock(0.0, 0.0), event], where="x") == (WISH, PLAN)
-    with pytest.raises(InputError, match="x: holds no plan"):
+    with pytest.raises(InputError, match="x: contains no plan"):
         plan_of([Clock(0.0, 0.0)], where="x")
 
 

@@ -240,7 +240,7 @@ def test_service_that_returns_only_with_the_healing_is_a_problem_with_evidence(
     monkeypatch.setattr(module, "SERVICE_S", 0.5)
     world.away_s = 0.55
     events = world.run(tmp_path)
-    assert "the service's return did not happen within 0.5 s: krogan2: no writes" in ended(events).problem
+    assert "the recovery of the service did not happen within 0.5 s: krogan2: no writes" in ended(events).problem
     assert [event.folder for event in events if isinstance(event, EvidenceKept)] == ["evidence/trial-1/unhealed"]
     assert kinds(events)[:7] == [
         "trial-started",
@@ -258,7 +258,7 @@ def test_service_that_never_returns(world: World, tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(module, "SERVICE_S", 0.3)
     world.away_s = 1000.0
     events = world.run(tmp_path)
-    assert ended(events).problem.count("the service's return did not happen within 0.3 s") == 2
+    assert ended(events).problem.count("the recovery of the service did not happen within 0.3 s") == 2
     assert world.provider.machine(A).on
     assert world.repaired
     assert not world.healthy

@@ -29,7 +29,7 @@ def test_what_uses_resources_up_is_a_unit_that_outlives_its_command(tmp_path: Pa
 def test_a_disk_that_is_the_host_s_is_not_filled(tmp_path: Path):
     host = os.statvfs(tmp_path)
     provider = FakeProvider([("stat", Completed(0, f"{host.f_blocks} {host.f_frsize}\n", ""))])
-    with pytest.raises(DeploymentError, match="tuchanka2a: its data disk has no limit of its own"):
+    with pytest.raises(DeploymentError, match="tuchanka2a: its data disk has no size limit"):
         asyncio.run(CATALOGUE["data-disk-full"].apply(target_of(tmp_path, provider, "tuchanka2", "tuchanka2a", None)))
     assert [command.split()[0] for command in provider.commands()] == ["stat"]
 

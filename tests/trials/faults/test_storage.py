@@ -55,7 +55,7 @@ def test_a_table_is_damaged_and_reading_it_says_so(tmp_path: Path):
 
 def test_damage_that_nobody_notices_is_an_error(tmp_path: Path):
     provider = FakeProvider(Copy(Completed(0, "1500\n", "")))
-    with pytest.raises(MachineError, match="krogan2 reads a damaged table as if it were sound"):
+    with pytest.raises(MachineError, match="krogan2 read a damaged table without an error"):
         asyncio.run(
             CATALOGUE["table-corrupted"].apply(target_of(tmp_path, provider, "tuchanka2", "tuchanka2a", "krogan2"))
         )

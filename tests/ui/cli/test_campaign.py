@@ -167,10 +167,10 @@ def test_what_cannot_be_resumed(tuchanka: Tuchanka, tmp_path: Path):
     tuchanka("test", "--resume", "--out", out).refused(2, "can't be read", "No such file")
     out.mkdir()
     (out / "history.jsonl").write_text("".join(to_json(event) + "\n" for event in power_loss()))
-    tuchanka("test", "--resume", "--out", out).refused(2, "holds no plan")
+    tuchanka("test", "--resume", "--out", out).refused(2, "contains no plan")
     planned = CampaignPlanned(1e12, 1, ["tuchanka2"], ["power-off"], "primary", None, None, "tuchanka test", [])
     (out / "history.jsonl").write_text(to_json(planned) + "\n")
-    tuchanka("test", "--resume", "--out", out).refused(2, "before this host was last restarted")
+    tuchanka("test", "--resume", "--out", out).refused(2, "before this host's last reboot")
 
 
 def test_sigterm_ends_like_ctrl_c_when_everything_is_cleaned_up():

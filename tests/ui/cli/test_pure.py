@@ -221,7 +221,7 @@ def test_several_runs_are_merged_or_compared(tuchanka: Tuchanka, measured: Path,
     tuchanka("report", measured, "--other-systems", tmp_path / "missing").refused(2, "can't be read")
     tuchanka("report", "--compare", measured).refused(2, "two runs")
     tuchanka("report", measured, other, "--out", tmp_path / "merged").refused(2, "not an empty folder")
-    tuchanka("report", measured, measured).refused(2, "named twice")
+    tuchanka("report", measured, measured).refused(2, "given twice")
 
 
 def test_report_of_a_run_that_was_killed_is_a_failed_trial(tuchanka: Tuchanka, measured: Path):
@@ -235,13 +235,13 @@ def test_report_of_a_run_that_was_killed_is_a_failed_trial(tuchanka: Tuchanka, m
 @pytest.mark.parametrize(
     ("content", "words"),
     [
-        (b"", "holds no trial"),
+        (b"", "contains no trial"),
         (b'{"a": 1}\n', "history.jsonl:1"),
         (b"not JSON\n", "history.jsonl:1"),
         (b"\xff\xfe\n", "UTF-8"),
         (b'{"kind":"clock","t":1,"wall":2}\n{"kind":"wri\n', "history.jsonl:2"),
         (b"[]\n", "history.jsonl:1"),
-        (b'{"kind":"clock","t":1,"wall":2}\n', "holds no trial"),
+        (b'{"kind":"clock","t":1,"wall":2}\n', "contains no trial"),
     ],
 )
 def test_report_of_something_else(tuchanka: Tuchanka, tmp_path: Path, content: bytes, words: str):
@@ -312,14 +312,14 @@ def test_as_another_user():
         (
             'provider = "nspawn"',
             'provider = "docker"',
-            "provider: the provider 'docker' is not there yet; choose from: nspawn, libvirt",
+            "provider: there is no provider 'docker'; choose from: nspawn, libvirt",
         ),
         (
             "postgresql = 17",
             "postgresql = 16",
-            "postgresql: the machines' image can't have PostgreSQL 16; write 15 or 17",
+            "postgresql: PostgreSQL 16 is not available for the machines' image; write 15 or 17",
         ),
-        ('name = "witness"', f'name = "{"w" * 40}"', "witness.name: the machine's sockets would have paths"),
+        ('name = "witness"', f'name = "{"w" * 40}"', "witness.name: the machine's socket paths would exceed"),
     ],
 )
 def test_check_says_what_the_provider_can_not_do(tuchanka: Tuchanka, tmp_path: Path, old: str, new: str, said: str):
@@ -339,7 +339,7 @@ def test_anomalies_judges_each_history_and_says_who_shows_it(tuchanka: Tuchanka,
     outcome = tuchanka("anomalies", bad, "--model", "snapshot-isolation")
     assert outcome.status == 1
     said = " ".join(outcome.out.split())
-    assert "neither knew of the other (lost-update) 1. session 0: read list x: empty, appended 1" in said
+    assert "without seeing each other's change (lost-update) 1. session 0: read list x: empty, appended 1" in said
     outcome = tuchanka("anomalies", good, bad, "--json")
     first, second = map(json.loads, outcome.out.splitlines())
     assert (outcome.status, first["valid"], first["anomalies"], second["valid"]) == (1, True, [], False)

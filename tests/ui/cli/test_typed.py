@@ -72,13 +72,17 @@ def test_a_machine_may_have_a_long_name(tuchanka: Tuchanka, tmp_path: Path):
     ("old", "new", "words"),
     [
         (INSTANCE, f"{INSTANCE}settings = {{ pg_stat_statements.max = 1 }}\n", 'write "pg_stat_statements.max" = …'),
-        (NODE, "[clusters.tuchanka2.nodes.db1.example.com]", "write [clusters.tuchanka2.nodes.db1]; the key domain"),
-        (NODE, '[clusters.tuchanka2.nodes."db1.example.com"]', 'has a domain; write "db1"; the key domain'),
+        (
+            NODE,
+            "[clusters.tuchanka2.nodes.db1.example.com]",
+            "use [clusters.tuchanka2.nodes.db1], and set the domain",
+        ),
+        (NODE, '[clusters.tuchanka2.nodes."db1.example.com"]', 'includes a domain; use "db1", and set the domain'),
         ('profile = "fast"', 'profile = "быстро"', "there is no timing profile called 'быстро'"),
-        ('\nprofile = "fast"', '\nprofile = "fast', "; end the text with a quote"),
-        ('\nprofile = "fast"', '\nprofile =\u00a0"fast"', "has a space that isn't a plain one"),
-        ('\nprofile = "fast"', "\nprofile = \u201cfast\u201d", "write straight ones"),
-        ('\nprofile = "fast"', '\nprofile = "fast\\i"', "into single quotes"),
+        ('\nprofile = "fast"', '\nprofile = "fast', "; close the string with a quote"),
+        ('\nprofile = "fast"', '\nprofile =\u00a0"fast"', "contains a non-breaking or invisible space"),
+        ('\nprofile = "fast"', "\nprofile = \u201cfast\u201d", "use straight quotes"),
+        ('\nprofile = "fast"', '\nprofile = "fast\\i"', "in single quotes"),
     ],
 )
 def test_a_refusal_says_what_to_write(tuchanka: Tuchanka, typed: Typed, old: str, new: str, words: str):

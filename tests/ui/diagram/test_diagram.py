@@ -258,7 +258,7 @@ def test_a_device_that_nobody_is_there_to_ask_is_not_called_silent():
     state = join_reports(cluster, {A: NodeReport("off", "absent"), B: look(primary(), crm=view("survivor.xml"))})
     text = description(seen(FENCING, cluster, state, (), when=WHEN))
     assert "BMC 192.168.93.211 (does not answer)" in text
-    assert "BMC 192.168.93.212 (asked by nobody)" in text
+    assert "BMC 192.168.93.212 (not monitored by any node)" in text
 
 
 def test_other_agents_are_shown_with_their_address_and_without_the_watchdog():

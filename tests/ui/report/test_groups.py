@@ -106,7 +106,7 @@ def test_equal_runs_show_no_difference() -> None:
 def test_too_few_trials_say_nothing() -> None:
     (one,) = differences(report(five(), power_loss(), compare=True))
     assert one.interval is None
-    assert one.meaning == "not enough trials: 5 and 1; it takes 5 of each"
+    assert one.meaning == "not enough trials: 5 and 1; each run needs 5"
 
 
 def test_what_only_one_run_has() -> None:
@@ -127,7 +127,7 @@ def test_pooled_trials_have_numbers_of_their_own(tmp_path: Path) -> None:
 def test_runs_of_the_same_name_are_told_apart(tmp_path: Path) -> None:
     folders = [write_run(tmp_path / "a" / "run", power_loss()), write_run(tmp_path / "b" / "run", power_loss())]
     assert [run.name for run in read_report(folders, tmp_path, RULES).runs] == ["a/run", "b/run"]
-    with pytest.raises(InputError, match="named twice"):
+    with pytest.raises(InputError, match="given twice"):
         read_report([folders[0], folders[0] / ".." / "run"], tmp_path, RULES)
 
 

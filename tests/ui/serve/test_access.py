@@ -32,8 +32,8 @@ def test_places(listen: str, tls: bool, url: str, base: str):
         ("192.0.2.1:80", False, "", "plain text"),
         ("[::]:80", False, "", "plain text"),
         ("[::]:80", True, "", "every address"),
-        ("192.0.2.1:80", False, "http://lab.example.org", "no address with TLS"),
-        *((text, False, "", "no IP address") for text in ("80", ":80", "127.0.0.1", "127.0.0.1:70000", "pg1:80")),
+        ("192.0.2.1:80", False, "http://lab.example.org", "not an https URL"),
+        *((text, False, "", "not an IP address") for text in ("80", ":80", "127.0.0.1", "127.0.0.1:70000", "pg1:80")),
     ],
 )
 def test_places_that_are_refused(listen: str, tls: bool, url: str, why: str):
@@ -73,5 +73,5 @@ def test_a_token_is_new_unless_a_private_file_keeps_it(tmp_path: Path):
     with pytest.raises(InputError, match="no token"):
         read_token(file)
     file.chmod(0o644)
-    with pytest.raises(InputError, match="others may read"):
+    with pytest.raises(InputError, match="readable or writable by other users"):
         read_token(file)

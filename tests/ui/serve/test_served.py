@@ -139,7 +139,7 @@ def test_tls_and_an_end_while_somebody_looks(home: Path, tmp_path: Path):
 
 def test_what_keeps_it_from_starting_is_one_line(served: Served, home: Path, capsys: pytest.CaptureFixture[str]):
     for arguments, status, words in (
-        (["--listen", urlsplit(served.address).netloc], 3, "can't listen there"),
+        (["--listen", urlsplit(served.address).netloc], 3, "can't listen on this address"),
         (["--listen", "127.0.0.1:0", "--certificate", str(home / "none")], 2, "can't be used"),
         (["--key", "key"], 2, "name both"),
     ):

@@ -83,7 +83,7 @@ def test_machines_for_services_have_rows_and_changes():
     text = "\n".join(screen(mon, height=60))
     assert re.search(r"depot +dc3 +192\.168\.89\.250 +store +on +ok", text)
     assert [line.split("depot")[1].strip() for line in changes(mon, height=60)] == [
-        *("is switched off", "is switched on", "the disk is full", "its services are well again")
+        *("is switched off", "is switched on", "the disk is full", "its services have recovered")
     ]
 
 

@@ -71,7 +71,7 @@ SILENT = {
     "for": "60s",
     "labels": {"severity": "critical"},
     "annotations": {
-        "summary": "nothing is told of any cluster: nobody would notice a fault",
+        "summary": "no cluster is being monitored: a fault would go unnoticed",
         "description": "look at 'tuchanka metrics --listen', and at the way there",
     },
 }

@@ -102,7 +102,7 @@ def install_command(packages: Iterable[str], *, debian_like: bool) -> str:
     names = " ".join(dict.fromkeys(packages))
     if debian_like:
         return f"{DEBIAN.commands.install_by_hand} --no-install-recommends {names}"
-    return f"install what this system calls {names}"
+    return f"install this system's equivalent of {names}"
 
 
 def of_program(requirement: Requirement, found: str | None, *, debian_like: bool) -> HostCheck:
@@ -123,8 +123,8 @@ def of_user(user_id: int) -> HostCheck:
     return HostCheck(
         name="root",
         ok=root,
-        found="root" if root else f"user id {user_id}; what needs root wasn't tried",
-        needed_for="making machines and networks",
+        found="root" if root else f"user ID {user_id}; checks that need root were skipped",
+        needed_for="creating machines and networks",
         remedy="" if root else "run it through sudo",
     )
 
@@ -154,7 +154,7 @@ def of_disk(folder: Path, free_bytes: int) -> HostCheck:
     """Room on the file system that ``folder`` is, or will be, on."""
     ok = free_bytes >= DISK_WANTED_BYTES
     found = f"{free_bytes / 10**9:.1f} GB free, {DISK_WANTED_BYTES / 10**9:g} needed"
-    remedy = "" if ok else f"make room there, or mount a larger file system at {folder}"
+    remedy = "" if ok else f"free disk space, or mount a larger file system at {folder}"
     return HostCheck(f"room at {folder}", ok, found, "the image and the machines' layers", remedy)
 
 
@@ -225,7 +225,7 @@ def complain(checks: Sequence[HostCheck], *, debian_like: bool) -> None:
     if not lacking:
         return
     if any(check.name == "root" for check in lacking):
-        raise HostError("only root can make machines and networks", hint="run the command again through sudo")
+        raise HostError("only root can create machines and networks", hint="run the command again through sudo")
     named = [check.name if check.found == "missing" else f"{check.name} ({check.found})" for check in lacking]
     packages = [check.package for check in lacking if check.package]
     steps = [install_command(packages, debian_like=debian_like)] if packages else []

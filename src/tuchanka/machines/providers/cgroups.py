@@ -98,7 +98,7 @@ def slow_down(group: str, device: str, writes: int, root: Path = ROOT) -> None:
         else:
             (root / "blkio" / group / V1_WRITES).write_text(f"{device} {writes}")
     except OSError as error:
-        hint = "it takes a kernel with CONFIG_BLK_DEV_THROTTLING, and the controller io, or blkio"
+        hint = "use a kernel with CONFIG_BLK_DEV_THROTTLING and the io or blkio controller"
         raise HostError(f"a disk can't be slowed down: {error.strerror}", hint=hint) from error
 
 

@@ -275,7 +275,7 @@ class GuestMachine(LabMachine, SshNode, OwnKernel):
         if await self.power_state() == "off":
             return
         if await self.paused():
-            hint = f"'tuchanka power-off {self.name}' cuts its power"
+            hint = f"run 'tuchanka power-off {self.name}' instead"
             raise MachineError("is paused, so it can't shut down", where=self.name, hint=hint)
         await self.run(["systemctl", "--no-block", "poweroff"])
         await self.wait_off(SHUTDOWN_S)

@@ -95,9 +95,9 @@ def must_have_room(cache: Path) -> None:
     free = shutil.disk_usage(cache).free
     if free < ROOM_BYTES:
         raise HostError(
-            f"the image needs {ROOM_BYTES >> 30} GiB, there is {free / (1 << 30):.1f} GiB",
+            f"the image needs {ROOM_BYTES >> 30} GiB, but only {free / (1 << 30):.1f} GiB are free",
             where=str(cache),
-            hint="make room, or mount a larger file system there",
+            hint="free disk space, or mount a larger file system there",
         )
 
 
@@ -124,7 +124,7 @@ async def _build(recipe: Recipe, folder: Path, note: Callable[[str], None]) -> N
             last = await _follow(process, log, note)
             status = await process.wait()
     except TimeoutError as error:
-        raise ImageError(f"the build had not ended after {BUILD_S:g} s", where=str(log)) from error
+        raise ImageError(f"the build did not finish within {BUILD_S:g} s", where=str(log)) from error
     finally:
         if process.returncode is None:
             process.kill()
@@ -133,7 +133,7 @@ async def _build(recipe: Recipe, folder: Path, note: Callable[[str], None]) -> N
         raise ImageError(
             f"mmdebstrap ended with status {status}: {last}",
             where=str(log),
-            hint="can the host reach a Debian mirror?",
+            hint="check that this host can reach a Debian mirror",
         )
     manifest = {"recipe": recipe.name, "packages": recipe.packages, "fingerprint": fingerprint(half / "root")}
     (half / "manifest.json").write_text(json.dumps(manifest, indent=1))
@@ -240,7 +240,9 @@ async def save(recipes: Sequence[Recipe], file: Path, note: Note, cache: Path = 
             )
             if said:
                 raise HostError(
-                    f"can't be written: {said}", where=str(file), hint="is there room, and may you write there?"
+                    f"can't be written: {said}",
+                    where=str(file),
+                    hint="check the directory's permissions and free disk space",
                 )
             half.replace(file)
         finally:
@@ -269,7 +271,7 @@ async def look_into(recipes: Sequence[Recipe], file: Path) -> tuple[str, About]:
     about = await _about(file, program)
     if not {recipe.name for recipe in recipes} & {*about.images}:
         raise InputError(
-            f"has {', '.join(about.images)}, and what is needed here is {', '.join(one.name for one in recipes)}",
+            f"contains {', '.join(about.images)}, but this topology needs {', '.join(one.name for one in recipes)}",
             where=str(file),
             hint="save it with this version of tuchanka, for the same --topology",
         )
@@ -304,7 +306,7 @@ async def load(recipes: Sequence[Recipe], file: Path, note: Note, cache: Path = 
                 note("checking what was unpacked")
                 for name in lacking:
                     if said or not await asyncio.to_thread(_whole, half / name):
-                        raise _broken(file, said or f"{name} isn't as it was saved")
+                        raise _broken(file, said or f"{name} has changed since it was saved")
                 for name in lacking:
                     with await locked(cache / f"{name}.lock", "the end of another process's build of the image"):
                         if not (cache / name / "manifest.json").exists():
@@ -324,11 +326,11 @@ def _whole(folder: Path) -> bool:
 
 
 def _broken(file: Path, why: str) -> InputError:
-    return InputError(f"is broken: {why}", where=str(file), hint="get it once more; nothing has been loaded")
+    return InputError(f"is broken: {why}", where=str(file), hint="copy the file again; nothing was loaded")
 
 
 def _foreign(file: Path) -> InputError:
-    return InputError("isn't an image of tuchanka's", where=str(file), hint="'tuchanka image save' writes them")
+    return InputError("is not a tuchanka image", where=str(file), hint="create one with 'tuchanka image save'")
 
 
 def _reader(file: Path) -> str:
@@ -342,13 +344,13 @@ def _reader(file: Path) -> str:
         with file.open("rb") as opened:
             begins = opened.read(4)
     except OSError as error:
-        raise InputError(f"can't be read ({error.strerror})", where=str(file), hint="name another file") from error
+        raise InputError(f"can't be read ({error.strerror})", where=str(file), hint="specify another file") from error
     program = next((name for mark, name in COMPRESSORS.items() if begins.startswith(mark)), None)
     if program is None:
         raise _foreign(file)
     if shutil.which(program) is None:
         raise HostError(
-            f"{program} is missing, which unpacks it",
+            f"{program} is needed to unpack it, and is not installed",
             where=str(file),
             hint=f"{DEBIAN.commands.install_by_hand} {program}",
         )
@@ -375,7 +377,7 @@ async def _about(file: Path, program: str) -> About:
         )
     if about.architecture != platform.machine():
         what = f"is for {about.architecture}, and this host is {platform.machine()}"
-        raise InputError(what, where=str(file), hint="'tuchanka image' builds one for this host")
+        raise InputError(what, where=str(file), hint="run 'tuchanka image' to build an image for this host")
     return about
 
 
@@ -405,7 +407,7 @@ async def _tar(progress: Callable[[int], None], *arguments: str) -> str:
                     said = said or line
             return (said or f"tar ended with status {process.returncode}") if await process.wait() else ""
     except TimeoutError as error:
-        raise HostError(f"tar had not ended after {TAR_S:g} s", hint="is the disk very slow?") from error
+        raise HostError(f"tar did not finish within {TAR_S:g} s", hint="check the disk's speed") from error
     finally:
         if process.returncode is None:
             process.kill()

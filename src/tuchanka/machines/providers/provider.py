@@ -72,7 +72,9 @@ class LabProvider:
 
     async def _start_bmcs(self, addresses: dict[str, str]) -> None:
         if why := self.missing().get(Bmc):
-            raise HostError(f"the machines' BMCs can't be made: {why}", hint="'tuchanka doctor' names the command")
+            raise HostError(
+                f"the machines' BMCs can't be created: {why}", hint="run 'tuchanka doctor' for the remedy"
+            )
         folder, group = self.paths.folder, f"{self.paths.group}/bmcs"
         cgroups.make(group)
         topology = str(folder / KEPT)

@@ -60,9 +60,9 @@ def image_findings(topology: Topology) -> tuple[Finding, ...]:
 def _versions(topology: Topology) -> Iterator[tuple[str, str, str]]:
     for version in topology.versions:
         if version not in POSTGRESQL:
-            what = f"the machines' image can't have PostgreSQL {version}"
+            what = f"PostgreSQL {version} is not available for the machines' image"
             for key in _keys(topology, version):
-                yield key, what, f"write {' or '.join(map(str, POSTGRESQL))}"
+                yield key, what, f"use {' or '.join(map(str, POSTGRESQL))}"
 
 
 def _keys(topology: Topology, version: int) -> Iterator[str]:
@@ -83,8 +83,8 @@ def _names(topology: Topology) -> Iterator[tuple[str, str, str]]:
     keys |= {machine.name: f"services.{machine.name}" for machine in topology.services}
     for machine in topology.machines:
         if len(machine.name) > NAME_LONGEST:
-            what = "the machine's sockets would have paths that are too long for Linux"
-            yield keys.get(machine.name, "witness.name"), what, f"take a name of at most {NAME_LONGEST} letters"
+            what = "the machine's socket paths would exceed Linux's length limit"
+            yield keys.get(machine.name, "witness.name"), what, f"use a name of at most {NAME_LONGEST} characters"
 
 
 NAMES = ("nspawn", "libvirt", "virtualbox")
@@ -94,7 +94,7 @@ FASTEST = "fast"
 
 
 def _absent(name: str) -> tuple[str, str]:
-    return f"the provider {name!r} is not there yet", f"choose from: {', '.join((*NAMES, SERVERS))}"
+    return f"there is no provider {name!r}", f"choose from: {', '.join((*NAMES, SERVERS))}"
 
 
 def kind(name: str) -> Kind:
@@ -136,10 +136,11 @@ def too_fast(topology: Topology, pace: float) -> tuple[Finding, ...]:
     if topology.profile != FASTEST or pace <= 1:
         return ()
     what = (
-        f"{FASTEST!r} is for machines at full speed, and these are emulated, {pace:g} times slower: a busy node "
-        "would be taken for a dead one, and a cut-off primary might still live when the next one starts"
+        f"{FASTEST!r} requires machines at full speed, but these are emulated and {pace:g} times slower: a busy "
+        "node would be treated as failed, and a cut-off primary might still be running when the new primary "
+        "starts"
     )
-    return (Finding("error", topology.source, "profile", what, "write 'steady', or use a host with KVM"),)
+    return (Finding("error", topology.source, "profile", what, "use 'steady', or a host with KVM"),)
 
 
 def refuse_impossible(topology: Topology) -> None:

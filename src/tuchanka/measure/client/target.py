@@ -23,7 +23,7 @@ SHOWN = (
     "sslmode",
     "connect_timeout",
 )
-HINT = 'write it as for psql: "host=pg1,pg2 dbname=postgres user=app target_session_attrs=read-write"'
+HINT = 'use a connection string as for psql: "host=pg1,pg2 dbname=postgres user=app target_session_attrs=read-write"'
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +73,7 @@ class Target:
         values = {name: value.decode() for name, value in options.items() if value}
         if any("@" in host[1:] for host in values.get("host", "").split(",")):
             raise InputError(
-                "a host has an @ in its name", where="the connection string", hint="write %40 in a password"
+                "a host has an @ in its name", where="the connection string", hint="encode an @ in a password as %40"
             )
         seconds = values.get("connect_timeout", "0")
         if seconds.isdigit() and int(seconds):

@@ -25,7 +25,7 @@ def from_json(line: str, *, where: str = "history") -> Event:
     Raises:
         InputError: the line is no event of this version.
     """
-    hint = "was the file cut off or edited?"
+    hint = "check whether the file was truncated or edited"
     try:
         values: dict[str, Any] = json.loads(line)
         event = KINDS[values.pop("kind")].of(values)
@@ -75,4 +75,6 @@ def stream(path: Path) -> Iterator[Event]:
                 yield from read_history(lines, where=str(path))
     except (OSError, UnicodeDecodeError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it isn't UTF-8"
-        raise InputError(f"can't be read: {reason}", where=str(path), hint="name a report's folder") from error
+        raise InputError(
+            f"can't be read: {reason}", where=str(path), hint="specify the directory of a report"
+        ) from error

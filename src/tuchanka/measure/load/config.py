@@ -33,9 +33,12 @@ class Load:
         rate, clients = (int(found[1]), int(found[2] or CLIENTS)) if found else (0, 0)
         if not (0 < rate <= MOST_RATE and 0 < clients <= MOST_CLIENTS):
             raise InputError(
-                f"{text!r} is not a load",
+                f"{text!r} is not a valid load",
                 where="--load",
-                hint=f"write it as 200 or 200:8; at most {MOST_RATE} a second, by {MOST_CLIENTS} clients",
+                hint=(
+                    f"use RATE or RATE:CLIENTS, such as 200:8; at most {MOST_RATE} per second and "
+                    f"{MOST_CLIENTS} clients"
+                ),
             )
         return cls(rate, clients)
 

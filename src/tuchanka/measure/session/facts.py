@@ -114,4 +114,4 @@ class Seen:
 
     def granted(self, to_see: str = MONITOR) -> str:
         """Return what would show this account more."""
-        return f"'GRANT {to_see} TO {self.facts.get('user', '…')}' there shows it"
+        return f"run 'GRANT {to_see} TO {self.facts.get('user', '…')}' on the primary"

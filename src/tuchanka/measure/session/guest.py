@@ -51,7 +51,7 @@ class Table:
         if given is None:
             return cls(f"{SCHEMA}.beats_{run}", run, owner=owner)
         if not _NAME.fullmatch(given):
-            raise InputError(f"not a table's name: {given!r}", hint="write it as in SQL: schema.table")
+            raise InputError(f"not a valid table name: {given!r}", hint="use SQL syntax: schema.table")
         return cls(given, owner or run, own=False)  # a row has no other place to say whose it is
 
     def beside(self, user: str) -> "Table":

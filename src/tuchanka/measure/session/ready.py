@@ -23,9 +23,9 @@ FAILS_S = 60
 ON_THE_WAY = {"not-streaming", "behind"}
 
 UNSEEN = (
-    "room on the disks",
+    "free disk space",
     "the cluster software: its votes, scores and constraints, and whether it would fence the old primary",
-    "whether clients are led to the new primary",
+    "whether clients are routed to the new primary",
 )
 """What SQL doesn't tell."""
 UNSEEN_FILES = "whether a server would start again: errors in its files are shown to superusers only"
@@ -190,12 +190,20 @@ def _told_of(fed: Fed, primary: Seen | None) -> Standby:
     """Judge a standby by what is seen of it at the server that feeds it."""
     state, replayed = fed.row["state"], fed.row["replayed"]
     if not fed.source.monitor:
-        what = Reason("not-streaming", "only its primary was asked, and doesn't show its state", fed.source.granted())
+        what = Reason(
+            "not-streaming",
+            "only the primary was queried, and it does not show this standby's state",
+            fed.source.granted(),
+        )
         return Standby(fed.name, (), asked=False, unknown=(what,))
     marked = primary.marked if primary else None
     reasons = []
     if state != "streaming":
-        reasons.append(Reason("not-streaming", f"is in state {state!r} at its primary", "wait, or look at its log"))
+        reasons.append(
+            Reason(
+                "not-streaming", f"is in state {state!r} according to the primary", "wait, or check the standby's log"
+            )
+        )
     elif marked is not None and replayed <= marked:
         reasons.append(_late(marked - replayed))
     behind = None if marked is None else max(0, marked - replayed)
@@ -205,29 +213,33 @@ def _told_of(fed: Fed, primary: Seen | None) -> Standby:
 
 def _late(lacks: int, more: str = "") -> Reason:
     return Reason(
-        "behind", f"has not replayed what its primary wrote: {size(lacks)} are left", f"wait, or see why{more}"
+        "behind", f"has {size(lacks)} of the primary's WAL left to replay", f"wait, or find the cause{more}"
     )
 
 
 def _standby(one: Seen, primary: Seen | None, fed: Sequence[Fed], *, alone: bool) -> Standby:
     """Judge a standby that was asked; ``alone``: there is a primary that it should follow."""
     if one.identity is None:
-        told = f"can't be asked: {one.error}"
+        told = f"can't be queried: {one.error}"
         if one.refused:  # it runs, and more isn't known
-            why = Reason("refused", told, "let this account in, or give another; its primary may know more")
+            why = Reason(
+                "refused", told, "allow this account to connect, or use another account; the primary may show more"
+            )
             return Standby(one.name, (), unknown=(why,))
-        return Standby(one.name, (Reason("stopped", told, "start it, or see why it refuses"),))
+        return Standby(one.name, (Reason("stopped", told, "start the server, or check why it refuses connections"),))
     if one.several:
-        what = Reason("cluster", "leads to another server each time", "name each server by itself")
+        what = Reason("cluster", "connects to a different server each time", "list each server separately")
         return Standby(one.name, (), unknown=(what,))
     if alone and primary is None:
-        other = Reason("cluster", "is a copy of another cluster than the primary", "name the hosts of one cluster")
+        other = Reason(
+            "cluster", "belongs to a different cluster than the primary", "list the hosts of a single cluster"
+        )
         return Standby(one.name, (other,))
     if one.facts.get("service") in ONE_STORAGE:
         what = Reason(
             "service",
-            f"is promoted by {one.facts['service']} itself, which shows SQL nothing of it",
-            "try a failover",
+            f"is promoted by {one.facts['service']} itself, which can't be checked with SQL",
+            "test a failover",
         )
         return Standby(one.name, (), unknown=(what,))
     server = one.server
@@ -251,8 +263,8 @@ def _arrives(one: Seen, primary: Seen | None, *, held: bool) -> Iterator[Reason]
     if primary is None:
         return  # it has nothing to follow, and may be the one to promote
     if receiver is None and "receiver" in one.facts and (marked is None or got is None or got <= marked):
-        todo = "its log says why: the primary's address, a password, or WAL that is gone"
-        yield Reason("not-streaming", "receives nothing from any primary", todo)
+        todo = "check its log for a wrong primary address, a wrong password or removed WAL"
+        yield Reason("not-streaming", "receives no WAL from any primary", todo)
     elif primary.identity and got is not None and marked is not None:
         at = f" {receiver['host']}:{receiver['port']}" if receiver and receiver["host"] else ""
         follows, writes = (receiver or {}).get("timeline"), primary.identity.timeline
@@ -260,23 +272,23 @@ def _arrives(one: Seen, primary: Seen | None, *, held: bool) -> Iterator[Reason]
             line = f", on timeline {follows}, not {writes}" if follows and follows != writes else ""
             yield Reason(
                 "not-streaming",
-                f"follows another server than {primary.name}{at and ':'}{at}{line}",
-                f"let it follow {primary.name} (primary_conninfo), or copy it anew",
+                f"follows a server other than {primary.name}{at and ':'}{at}{line}",
+                f"point primary_conninfo at {primary.name}, or rebuild the standby",
             )
         elif got <= marked:
             to = f"; it is connected to{at}" if at else ""
             yield Reason(
                 "not-streaming",
-                f"doesn't get what {primary.name} writes, and lacks {size(marked - got)}{to}",
-                "see whether the network between them works, and whom it follows (primary_conninfo)",
+                f"does not receive WAL from {primary.name}, and is {size(marked - got)} behind{to}",
+                "check the network between the two servers, and primary_conninfo",
             )
         elif not held and (one.facts.get("replayed") or got) <= marked:
             yield _late(got - one.facts["replayed"], "" if one.monitor else f": {one.granted()}")
     elif not held and _has_commit(one, primary) is False:
         yield Reason(
             "not-streaming",
-            f"doesn't show what {primary.name} commits",
-            "see whether the network between them works, and whom it follows (primary_conninfo)",
+            f"does not show the commits of {primary.name}",
+            "check the network between the two servers, and primary_conninfo",
         )
 
 
@@ -298,9 +310,11 @@ def _as_primary(one: Seen, primary: Seen | None, fed: Sequence[Fed]) -> Iterator
     if wanted > left:
         yield Reason(
             "commits",
-            f"as a primary it lets every commit wait: synchronous_standby_names = '{names}' wants {wanted} of "
-            f"these standbys, {left} would be there",
-            "'alter system set synchronous_standby_names = ''''' and 'select pg_reload_conf()' there",
+            (
+                f"as a primary it would block all commits: synchronous_standby_names = '{names}' requires {wanted} "
+                f"of these standbys, and would have {left}"
+            ),
+            "run 'alter system set synchronous_standby_names = ''''' and 'select pg_reload_conf()' on that standby",
         )
     coming = one.facts.get("next") or {}
     lower = [
@@ -312,7 +326,7 @@ def _as_primary(one: Seen, primary: Seen | None, fed: Sequence[Fed]) -> Iterator
         yield Reason(
             "settings",
             f"would not start again as a standby: {'; '.join(lower)}",
-            "give it at least the primary's value ('alter system set …' works on a standby)",
+            "set at least the primary's value ('alter system set …' works on a standby)",
         )
 
 
@@ -322,18 +336,21 @@ def _unsure(one: Seen, primary: Seen | None) -> Iterator[Reason]:
         last = f"of {one.facts['replayed_at']} UTC" if one.facts.get("replayed_at") else "not known"
         yield Reason(
             "alone",
-            f"nobody can say what it lacks: the last commit that it has is {last}",
-            "if no primary is left, promote the standby that has the most",
+            f"its lag is unknown without a primary: its last commit is {last}",
+            "if no primary is left, promote the most advanced standby",
         )
     needed = set(primary.server.settings) if primary else set()
     if waits := needed & set(one.facts.get("pending", ())) if "next" in one.hidden else set():
         yield Reason(
             "settings",
-            f"would start again with another {', '.join(sorted(waits))}: only superusers see whether that is enough",
-            "compare it with the primary's, or ask as a superuser",
+            (
+                f"would restart with a different {', '.join(sorted(waits))}: only superusers can see whether the "
+                "value is sufficient"
+            ),
+            "compare the value with the primary's, or connect as a superuser",
         )
     if "receiver" in one.hidden and _got(one) is None:
-        yield Reason("not-streaming", "doesn't show whether it receives anything", one.granted())
+        yield Reason("not-streaming", "does not show whether it receives WAL", one.granted())
     elif primary and None in {primary.marked, _got(one)} and _has_commit(one, primary) is None:
         yield _no_position(primary)
 
@@ -341,8 +358,8 @@ def _unsure(one: Seen, primary: Seen | None) -> Iterator[Reason]:
 def _no_position(primary: Seen) -> Reason:
     return Reason(
         "behind",
-        f"may not get what {primary.name} writes: their positions in the WAL aren't shown",
-        f"name every host, or {primary.granted('EXECUTE ON FUNCTION pg_current_wal_lsn()')}",
+        f"may not be receiving WAL from {primary.name}: the WAL positions are not visible",
+        f"list every host, or {primary.granted('EXECUTE ON FUNCTION pg_current_wal_lsn()')}",
     )
 
 
@@ -356,7 +373,7 @@ def _against(primary: Seen) -> Iterator[Reason]:
         yield Reason(
             "archive",
             f"has archived nothing {last}: {archive['file']} fails",
-            "its log says why; until then all WAL stays on its disk, and fills it",
+            "check its log; until archiving works, WAL accumulates and fills the disk",
         )
 
 
@@ -371,7 +388,9 @@ def _unknown(primary: Seen, standbys: Sequence[Standby]) -> Iterator[Reason]:
         )
     if not standbys and (service := primary.facts.get("service")):
         yield Reason(
-            "service", f"may have a standby that {service} doesn't show to SQL", "its console says so; try a failover"
+            "service",
+            f"may have a standby that {service} doesn't show to SQL",
+            "check the service's console, and test a failover",
         )
 
 
@@ -379,25 +398,23 @@ def _problems(primaries: Sequence[Seen], standbys: Sequence[Standby]) -> Iterato
     names = " and ".join(one.name for one in primaries)
     if len(primaries) > 1:
         if rivals({one.name: one.identity for one in primaries if one.identity}):
-            todo = "stop the wrong one before clients write to it"
-            yield Reason("stopped", f"{names} are primaries, both of them", todo)
+            todo = "stop the wrong primary before clients write to it"
+            yield Reason("stopped", f"{names} are both primaries", todo)
         else:
-            yield Reason("cluster", f"{names} are primaries of different clusters", "ask about one at a time")
+            yield Reason("cluster", f"{names} are primaries of different clusters", "check one cluster at a time")
     elif not primaries:
-        yield Reason("stopped", "no primary answers", "name every host: host=pg1,pg2,pg3")
+        yield Reason("stopped", "no primary answers", "list every host: host=pg1,pg2,pg3")
     elif not standbys and not primaries[0].facts.get("service"):
         others = ", ".join(row["name"] for row in primaries[0].facts.get("fed", ()) if row["name"])
         feeds = f"; {others} can't take over" if others else ""
-        yield Reason(
-            "stopped", f"{names} has no standby: nobody could take over{feeds}", "name the hosts of its standbys"
-        )
+        yield Reason("stopped", f"{names} has no standby to fail over to{feeds}", "list the hosts of its standbys")
 
 
 def _unseen(seen: Sequence[Seen], standbys: Sequence[Standby]) -> list[str]:
     blind = [one for one in seen if one.identity and not one.monitor]
     names = " and ".join(one.name for one in blind)
-    told = [f"what {names} tell those with {MONITOR} only: {blind[0].granted()}"] if blind else []
+    told = [f"what {names} show only to members of {MONITOR}: {blind[0].granted()}"] if blind else []
     only = [one.name for one in standbys if not one.asked]
-    told += [f"{', '.join(only)} itself: only the primary was asked; name every host"] if only else []
+    told += [f"{', '.join(only)} itself: only the primary was queried; list every host"] if only else []
     files = any("wrong" in one.hidden for one in seen)
     return [*told, *([UNSEEN_FILES] if files else []), *UNSEEN]

@@ -115,7 +115,7 @@ class Rounds:
         if self.owed:
             hint = "then --heal runs; Ctrl-C runs it now, and ends the measurement"
         elif nodes and not self.options.heal:
-            hint = "'--heal COMMAND' brings back what the command takes away"
+            hint = "pass '--heal COMMAND' to undo the command's effect"
         said = False
 
         def missing() -> str:
@@ -130,7 +130,7 @@ class Rounds:
             if self.session.outages.since is not None or _now() - max(begin, self.session.failed_at) < STABLE_S:
                 return "writes fail"
             if self.session.stale():
-                return f"reads through {', '.join(self.session.stale())} are old, or fail"
+                return f"reads through {', '.join(self.session.stale())} are stale or fail"
             roles = sorted(self.session.servers.roles.values())
             if nodes and roles and roles != ["primary", *["standby"] * (len(roles) - 1)]:
                 return ", ".join(f"{name} is {role}" for name, role in self.session.servers.roles.items())

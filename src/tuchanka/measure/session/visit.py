@@ -20,24 +20,24 @@ OTHERS = 4
 BESIDE = {"23505", "3F000", "42P06", "XX000"}
 TRIES = 5
 
-ALSO_PRIMARY = "name every host, and target_session_attrs=read-write, or use --read-only"
+ALSO_PRIMARY = "list every host with target_session_attrs=read-write, or use --read-only"
 
 HINTS = {
-    "password": "check user and password; ~/.pgpass or PGPASSWORD keeps the password out of sight",
-    "no such host": "check the name",
-    "refused": "does PostgreSQL run there, and listen on that port?",
-    "no answer": "something there takes connections and says nothing, or nothing gets through",
-    "pg_hba.conf": "the server's pg_hba.conf decides who may connect from where",
+    "password": "check the user and password; keep the password in ~/.pgpass or PGPASSWORD",
+    "no such host": "check the host name",
+    "refused": "check that PostgreSQL is running and listens on that port",
+    "no answer": "the server hangs, or a firewall drops the packets; check both",
+    "pg_hba.conf": "add an entry for this client to the server's pg_hba.conf",
     "read-only": ALSO_PRIMARY,
-    "could not write": "is its disk full?",
+    "could not write": "check the server's free disk space",
     "does not exist": "check the connection string",
 }
 """What stands in an error → what to do about it."""
 STATES = {
-    "42501": "a DBA can make a table for you: see --table",
-    "42P01": "make it first: see --table in the manual",
-    "42703": "it lacks a column: see --table in the manual",
-    "53100": "nothing can be written there until there is room",
+    "42501": "have a DBA create a table for you: see --table",
+    "42P01": "create the table first: see --table in the manual",
+    "42703": "the table lacks a column: see --table in the manual",
+    "53100": "free disk space on the server",
     "25006": ALSO_PRIMARY,
 }
 """SQLSTATE → what to do about it."""
@@ -76,12 +76,14 @@ class Visit:
                 connection.close()
                 raise
         except Unreachable as error:
-            hint = next((hint for part, hint in HINTS.items() if part in error.what), "does psql connect with it?")
+            hint = next(
+                (hint for part, hint in HINTS.items() if part in error.what), "test the connection string with psql"
+            )
             raise MachineError(error.what, where=error.where, hint=hint) from None
         self.answers_in_s = _now() - begin
         if about.standby or about.read_only:
             connection.close()
-            what = "is a standby" if about.standby else "takes no writes (default_transaction_read_only)"
+            what = "is a standby" if about.standby else "is read-only (default_transaction_read_only)"
             raise MachineError(what, where=connection.place, hint=STATES["25006"])
         connection.server = self._made_on = about.server
         self.connections.known(connection, about)
@@ -109,9 +111,9 @@ class Visit:
         published = await self.do(guest.PUBLISHED)
         if published:
             raise MachineError(
-                f"publication {published[0][0]!r} has all tables: its subscribers would stop at a new one",
+                f"publication {published[0][0]!r} is FOR ALL TABLES: a new table would stop its subscribers",
                 where=self.target.place,
-                hint="name another database (dbname=postgres), or a table that they have, with --table",
+                hint="use another database (dbname=postgres), or pass --table with a table that the subscribers have",
             )
         for _ in range(TRIES):
             answer = await self._asked(self.table.make)
@@ -213,7 +215,7 @@ class Visit:
 
 def refused(answer: Answer, place: str) -> MachineError:
     """Return the error for something that a server didn't do."""
-    return MachineError(answer.error, where=place, hint=STATES.get(answer.state, "does it work with psql?"))
+    return MachineError(answer.error, where=place, hint=STATES.get(answer.state, "try the same account with psql"))
 
 
 def _now() -> float:

@@ -15,7 +15,7 @@ from tuchanka.ranges import length
 
 # What people read for an outcome that isn't good; programs read the other words.
 OUTCOMES = {"warned": "not waited for by a standby", **WORDS, "refused": "refused"}
-STANDING = "open connections don't show that new clients are refused: --reconnect 10 does"
+STANDING = "open connections can't show that new clients are refused; use --reconnect 10 for that"
 HEAD = "outage             length   refused  waiting  lost  unclear  primary (timeline)"
 
 
@@ -69,7 +69,7 @@ def measures(rate: float, table: str, about: About, *, own: bool) -> str:
 
 def in_use(name: str, who: str, statement: str) -> str:
     """Return that a table was left alone, and what to do if nobody needs it."""
-    return f"{name} may be in use by {who or 'an earlier release'}; once that has ended, this removes it: {statement}"
+    return f"{name} may be in use by {who or 'an earlier release'}; when that has ended, remove it with: {statement}"
 
 
 def still_there(table: Table, conninfo: str) -> str:
@@ -85,7 +85,7 @@ def work_still_there(table: str, conninfo: str) -> str:
 
 def _removable(what: str, conninfo: str, given: tuple[str, ...]) -> str:
     remedy = shlex.join(["tuchanka", "measure", conninfo, "--clean", *given])
-    return f"{what} is still there; this removes it: {remedy}"
+    return f"{what} was not removed; remove it with: {remedy}"
 
 
 def two_primaries(names: list[str]) -> str:
@@ -110,12 +110,15 @@ def not_healed(error: str) -> str:
 
 def still_broken(name: str, error: str) -> str:
     """Return, as the last word, that what the command did wasn't taken back."""
-    return f"NOT REPAIRED: what --run did is still there. --heal failed each time: {error}. Run it by hand: {name} …"
+    return (
+        f"NOT REPAIRED: the effect of --run remains, because --heal failed each time: {error}. Run it by hand: "
+        f"{name} …"
+    )
 
 
 def way_failed(name: str) -> str:
     """Return that the server was well in an outage."""
-    return f"  {name} answered as primary all along: the way to it failed, not the server"
+    return f"  {name} answered as primary throughout: the network path failed, not the server"
 
 
 WAITS = {"SyncRep": "for a synchronous standby: see synchronous_standby_names and pg_stat_replication"}
@@ -123,17 +126,17 @@ WAITS = {"SyncRep": "for a synchronous standby: see synchronous_standby_names an
 
 def let_wait(event: str) -> str:
     """Return that the server had the commits, and let them wait."""
-    return f"  the server had the commits, and let them wait {WAITS.get(event, f'({event})')}"
+    return f"  the server received the commits, which then waited {WAITS.get(event, f'({event})')}"
 
 
 def said_no(error: str) -> str:
     """Return that the server itself refused."""
-    return f"  the server itself said no: {error}"
+    return f"  the server refused the writes: {error}"
 
 
 def slower(rate: float, answers_in_s: float) -> str:
     """Return that the wanted rate can't be had."""
-    return f"a write takes {brief(answers_in_s)} there: {rate:.1f} a second are written"
+    return f"a write takes {brief(answers_in_s)}, so the rate is {rate:.1f} per second"
 
 
 def first(write: Write) -> str:

@@ -26,7 +26,7 @@ KEEPS = ("on", "remote_apply")
 ABOUT = """\
 SELECT current_setting('default_transaction_isolation'), current_setting('synchronous_standby_names'),
     current_setting('synchronous_commit'), (SELECT count(*) FROM pg_stat_replication)"""
-UNREAD = "not checked, for the lists could not be read at the end"
+UNREAD = "not checked, because the lists could not be read at the end"
 DROP_S = 12
 """Longer than a transaction keeps its locks whose client was cut off."""
 
@@ -61,9 +61,9 @@ async def ask(target: Target, statement: str, seconds: float = ANSWER_S) -> Rows
         with closing(await connect(target)) as connection:
             answer = await connection.ask(statement, Deadline(seconds))
     except Unreachable as error:
-        raise MachineError(error.what, where=error.where, hint="does psql connect with it?") from None
+        raise MachineError(error.what, where=error.where, hint="test the connection string with psql") from None
     if answer.rows is None:
-        raise MachineError(answer.error, where=target.place, hint="does it work with psql?")
+        raise MachineError(answer.error, where=target.place, hint="try the same account with psql")
     return answer.rows
 
 
@@ -155,7 +155,7 @@ def verdict(clients: Clients, promise: Promise, trial: int, instance: str) -> Tr
         lost=done.lost,
         misled=done.misled,
         anomalies=[_as_data(done.history, found) for found in done.found],
-        problem="" if clients.lists.lengths else "not checked, for no write was acknowledged",
+        problem="" if clients.lists.lengths else "not checked, because no write was acknowledged",
         on_standbys=done.standbys.reads,
         stale=done.standbys.stale,
         stale_s=round(done.standbys.stale_s, 3),

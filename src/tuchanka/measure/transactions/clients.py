@@ -71,7 +71,7 @@ class Record:
         try:
             self._file.write(json.dumps(line, separators=(",", ":")) + "\n")
         except OSError as error:
-            self.problem = f"not checked, for {self.path.name} could not be written ({error.strerror})"
+            self.problem = f"not checked, because {self.path.name} could not be written ({error.strerror})"
 
 
 class _Failed(Exception):

@@ -45,9 +45,12 @@ class Wanted:
         known = next((one for one in KINDS if one == kind), None)
         if known is None or not (rate.isdecimal() or not rate) or not 0 < int(rate[:9] or RATE) <= MOST_RATE:
             raise InputError(
-                f"{text!r} is no such work",
+                f"{text!r} is not a valid workload",
                 where="--workload",
-                hint=f"write {' or '.join(KINDS)}, with transactions a second after a colon, at most {MOST_RATE}",
+                hint=(
+                    f"use {' or '.join(KINDS)}, optionally followed by a colon and up to {MOST_RATE} "
+                    "transactions per second"
+                ),
             )
         return cls(known, int(rate or RATE), isolation_of(isolation or level) if isolation or level else None)
 
@@ -59,7 +62,7 @@ def wanted_by(workload: str | None, isolation: str | None) -> Wanted | None:
         InputError: they name no work.
     """
     if workload is None and isolation is not None:
-        raise InputError("is the level of a workload", where="--isolation", hint="add --workload append")
+        raise InputError("requires a workload", where="--isolation", hint="add --workload append")
     return None if workload is None else Wanted.of(workload, isolation)
 
 
@@ -74,7 +77,7 @@ def isolation_of(text: str) -> Isolation | Literal["all"]:
         return "all"
     found = next((one for one in ISOLATIONS if one == wanted), None)
     if found is None:
-        what = f"{text!r} is no isolation level of PostgreSQL's"
+        what = f"{text!r} is not a PostgreSQL isolation level"
         raise InputError(what, where="--isolation", hint=f"choose from: {', '.join(ISOLATIONS)}, all")
     return found
 

@@ -118,7 +118,9 @@ async def _interrupted(machine: Machine, kind: Kind, seconds: float) -> float:
 
 async def _without_storage(machine: Machine, seconds: float) -> float:
     if not isinstance(machine, DiskHang):
-        raise DeploymentError("its provider can't let a disk hang", where=machine.name, hint="choose another --kind")
+        raise DeploymentError(
+            "this provider can't make a disk hang", where=machine.name, hint="choose another --kind"
+        )
     began = await machine.hang_disk()
     try:
         await asyncio.sleep(max(0.0, began + seconds - time.monotonic()))
@@ -132,7 +134,7 @@ async def _primary(lab: Lab, cluster: Cluster, instance: Instance) -> str:
         return primary_of(await lab.stack_of(cluster).roles(lab, cluster, instance))
 
     # Under a load that takes all processors a node may be too busy for one look.
-    what, hint = f"a primary of {instance.name}", "'tuchanka status' shows why there is none"
+    what, hint = f"a primary of {instance.name}", "run 'tuchanka status' for the cause"
     return await wait_until(found, deadline_s=PRIMARY_S, what=what, hint=hint)
 
 

@@ -172,7 +172,7 @@ def plan_of(events: Sequence[Event], *, where: str) -> tuple[CampaignOptions, tu
     for event in events:
         if isinstance(event, CampaignPlanned):
             return from_event(event)
-    raise InputError("holds no plan to go on with", where=where, hint="start a new run")
+    raise InputError("contains no plan to resume", where=where, hint="start a new run")
 
 
 def undone(plan: Sequence[Planned], events: Sequence[Event]) -> tuple[Planned, ...]:
@@ -205,9 +205,9 @@ def check_clock(events: Sequence[Event], now: float, *, where: str) -> None:
     """
     if any(event.t > now + SAME_BOOT_S for event in events):
         raise InputError(
-            "was measured before this host was last restarted, so its times can't be continued",
+            "was recorded before this host's last reboot, so it can't be resumed",
             where=where,
-            hint="start a new run; 'tuchanka report' judges what is there",
+            hint="start a new run; 'tuchanka report' evaluates the recorded trials",
         )
 
 

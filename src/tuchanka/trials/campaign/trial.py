@@ -282,7 +282,11 @@ async def _service_returns(
         return stable(watches, now) and now - began >= quiet_s
 
     await wait_until(
-        back, deadline_s=SERVICE_S, interval_s=0.1, what="the service's return", why_not=lambda: missing(watches)
+        back,
+        deadline_s=SERVICE_S,
+        interval_s=0.1,
+        what="the recovery of the service",
+        why_not=lambda: missing(watches),
     )
     history.add(ServiceStable(time.monotonic(), number))
 

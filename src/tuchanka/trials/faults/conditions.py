@@ -42,7 +42,7 @@ def fenced_by_one_of_two_bmcs(cluster: Cluster) -> str:
 
 def fenced_by_watchdogs(cluster: Cluster) -> str:
     """Return why it doesn't matter to a cluster whether a watchdog fires."""
-    return "" if cluster.fencing.watchdog else f"{cluster.name} does not count on watchdogs"
+    return "" if cluster.fencing.watchdog else f"{cluster.name} does not use watchdogs"
 
 
 # For ``Fault.returns``: whether the service comes back before the healing

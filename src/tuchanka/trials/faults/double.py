@@ -29,7 +29,7 @@ async def lose_standby(target: Target, cluster: Cluster) -> tuple[str, str]:
     async def has_settled() -> bool:
         return await target.deployment.stack_of(cluster).is_lost(target.deployment, cluster, standby)
 
-    hint = "'tuchanka status' shows the whole"
+    hint = "run 'tuchanka status' for details"
     await wait_until(has_settled, deadline_s=LOST_S, interval_s=0.3, what=f"the end of {standby}", hint=hint)
     return standby, primary
 

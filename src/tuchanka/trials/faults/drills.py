@@ -56,14 +56,16 @@ def refuse_forbidden(topology: Topology, faults: Iterable[str], now: datetime) -
     """
     for name in faults:
         if name not in DRILLS:
-            raise InputError("is no fault for servers", where=name, hint=f"choose from: {', '.join(DRILLS)}")
+            raise InputError(
+                "this fault can't be injected on servers", where=name, hint=f"choose from: {', '.join(DRILLS)}"
+            )
         if name not in topology.drills.allow:
             raise InputError(
-                "isn't allowed on these servers", where=name, hint="add it to drills.allow, and apply that"
+                "isn't allowed on these servers", where=name, hint="add it to drills.allow, and run 'tuchanka apply'"
             )
     if not is_in_window(topology, now):
-        what = f"drills begin between {topology.drills.window} ({topology.timezone}) only"
-        raise InputError(what, where=f"{topology.source}: drills.window", hint="come back then")
+        what = f"drills may begin only during {topology.drills.window} ({topology.timezone})"
+        raise InputError(what, where=f"{topology.source}: drills.window", hint="repeat the command in that window")
 
 
 def is_in_window(topology: Topology, now: datetime) -> bool:

@@ -77,9 +77,9 @@ def fill(disk: str) -> Apply:
             blocks, block_size = (int(number) for number in size.stdout.split())
             if blocks * block_size == host.f_blocks * host.f_frsize:
                 raise DeploymentError(
-                    f"its {disk} disk has no limit of its own: filling it would fill this host's",
+                    f"its {disk} disk has no size limit: filling it would fill this host's disk",
                     where=machine.name,
-                    hint="make the lab again with 'tuchanka destroy' and 'tuchanka up'",
+                    hint="recreate the lab with 'tuchanka destroy' and 'tuchanka up'",
                 )
             await machine.run(["sh", "-c", _fill_script(f"{DISKS[disk]}/{FILLER}")], timeout=FILL_S)
             return time.monotonic()

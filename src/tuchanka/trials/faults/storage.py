@@ -181,9 +181,9 @@ async def corrupt(target: Target) -> float:
             status, text = await ask(machine, instance, READ, check=False)
             if status == 0 or "invalid page" not in text:
                 raise MachineError(
-                    f"{instance.name} reads a damaged table as if it were sound",
+                    f"{instance.name} read a damaged table without an error",
                     where=machine.name,
-                    hint="its data has no checksums: make the lab again",
+                    hint="its data has no checksums: recreate the lab",
                 )
     return min(moments)
 

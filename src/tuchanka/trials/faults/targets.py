@@ -73,7 +73,7 @@ def unfit(fault: Fault, topology: Topology, cluster: Cluster) -> str:
     if fault.scope == "witness" and not (cluster.witness and topology.witness):
         return f"{cluster.name} has no witness"
     if fault.stack not in {None, cluster.stack}:
-        return f"{cluster.stack.capitalize()} keeps {cluster.name}, not {str(fault.stack).capitalize()}"
+        return f"{cluster.name} runs on {cluster.stack.capitalize()}, not {str(fault.stack).capitalize()}"
     if service := registry.needed_by(fault.name, topology):
         return f"the topology has no {service}"
     return fault.unfit(cluster)
@@ -176,5 +176,5 @@ def make_target(
         if lab.made(machine)
     ]
     if not names:
-        raise DeploymentError("is not made yet", where=name, hint="make it with 'tuchanka up'")
+        raise DeploymentError("has not been created yet", where=name, hint="create it with 'tuchanka up'")
     return Target(lab, name, tuple(lab.machine(name) for name in names), cluster, instance, primary)

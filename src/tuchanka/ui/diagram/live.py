@@ -74,7 +74,11 @@ def _device(cluster: Cluster, node: Node, state: ClusterState) -> DeviceTag | No
         return tag
     if its.nodes:
         return replace(tag, note=f"asked by {', '.join(its.nodes)}")
-    return replace(tag, note="does not answer", tone="bad") if its.silent else replace(tag, note="asked by nobody")
+    return (
+        replace(tag, note="does not answer", tone="bad")
+        if its.silent
+        else replace(tag, note="not monitored by any node")
+    )
 
 
 def _condition(node: NodeState, *, watchdog: bool) -> tuple[str, Tone]:

@@ -12,7 +12,7 @@ MEANING: dict[Kind, str] = {
     "sync": "sync: a commit waits for this standby",
     "quorum": "quorum: a commit waits for enough of these",
     "potential": "potential: the next to be waited for",
-    "async": "async: a commit waits for nobody",
+    "async": "async: commits do not wait for a standby",
     "broken": "not streaming",
 }
 VIP_MEANING = {"primary": "VIP for writing", "standby": "VIP for reading"}

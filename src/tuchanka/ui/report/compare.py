@@ -62,9 +62,9 @@ def _beside(first: Mapping[Key, Group], other: Mapping[Key, Group]) -> Iterator[
         yield from ((kind, kind, kind) for kind in sorted({*first, *other}))
         return
     for fault, role in sorted({(one.fault, one.role) for one in (*first, *other)}):
-        nobody = Key("", fault, role)
-        befores = [one for one in sorted(first) if (one.fault, one.role) == (fault, role)] or [nobody]
-        afters = [one for one in sorted(other) if (one.fault, one.role) == (fault, role)] or [nobody]
+        absent = Key("", fault, role)
+        befores = [one for one in sorted(first) if (one.fault, one.role) == (fault, role)] or [absent]
+        afters = [one for one in sorted(other) if (one.fault, one.role) == (fault, role)] or [absent]
         for before, after in product(befores, afters):
             name = " and ".join(filter(None, (before.cluster, after.cluster)))
             yield Key(name, fault, role), before, after
@@ -92,7 +92,7 @@ def _meaning(first: Spread | None, second: Spread | None, interval: Interval | N
     if first.never or second.never:
         return f"writes never came back in {first.never} and {second.never} trials", ""
     if interval is None:
-        return f"not enough trials: {first.count} and {second.count}; it takes {ENOUGH} of each", ""
+        return f"not enough trials: {first.count} and {second.count}; each run needs {ENOUGH}", ""
     low, high = interval
     if low > 0:
         return f"slower, by {seconds(low)} to {seconds(high)}", "bad"

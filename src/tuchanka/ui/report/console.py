@@ -89,7 +89,9 @@ def outages_table(report: Report) -> RenderableType:
 
 def load_table(loads: Sequence[LoadRow]) -> RenderableType:
     """Return what clients got of the load."""
-    table = Table(title="Under load: acknowledged a second, and 99 of 100 answered within", title_justify="left")
+    table = Table(
+        title="Under load: acknowledged commits per second, and 99th percentile latency", title_justify="left"
+    )
     table.add_column("trials")
     for column in LOAD_HEAD:
         table.add_column(column, justify="right")

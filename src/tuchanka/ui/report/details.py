@@ -42,7 +42,7 @@ def details(verdict: Verdict) -> list[Figure]:
             "of these, lost",
             count(commits.lost),
             why_unknown_loss(verdict)
-            or (f"test writes {_ranges(verdict)}" if commits.lost else "each was found again"),
+            or (f"test writes {_ranges(verdict)}" if commits.lost else "all were found afterwards"),
             tone="bad" if commits.lost or commits.lost is None else "good",
         ),
         Figure(
@@ -59,13 +59,15 @@ def details(verdict: Verdict) -> list[Figure]:
         Figure(
             "Commits refused",
             count(commits.refused),
-            f"the server said no, or could not be reached; at once for {seconds(service.refused_s)}, "
-            f"while clients hung for {seconds(service.hanging_s)}",
+            (
+                f"the server refused or was unreachable; immediately for {seconds(service.refused_s)}, and after a "
+                f"wait for {seconds(service.hanging_s)}"
+            ),
         ),
         Figure(
             "Two primaries at once",
             never(safety.dual_primary_s),
-            why_no_dual(verdict) or "as the nodes themselves said",
+            why_no_dual(verdict) or "as reported by the nodes",
             tone="bad" if safety.dual_primary_s or safety.dual_primary_s is None else "good",
         ),
         Figure("Margin between the primaries", _margin(verdict), why_no_margin(verdict) or _margin_bounds(verdict)),
@@ -78,7 +80,7 @@ def details(verdict: Verdict) -> list[Figure]:
         Figure(
             "Redundancy gone",
             seconds(verdict.restoration.redundancy_s),
-            "until every standby streamed again, from the fault on",
+            "from the fault until every standby was streaming again",
         ),
         Figure(
             "Healthy again",
@@ -126,7 +128,7 @@ def _until(away_s: float | None) -> str:
 
 def _load(load: LoadFigures) -> list[Figure]:
     """Return what clients got of the load, and what became of its commits."""
-    within = "acknowledged a second, and 99 of 100 answered within"
+    within = "acknowledged commits per second, and 99th percentile latency"
     return [
         Figure("Load before the fault", load_in_short(load.before), within),
         Figure("Load during the fault", load_in_short(load.during), f"until the service was stable again; {within}"),
@@ -134,7 +136,7 @@ def _load(load: LoadFigures) -> list[Figure]:
         Figure(
             "Commits of the load, lost",
             f"{count(load.lost)} of {count(load.acknowledged)}",
-            "nobody counted what is there"
+            "the commits were not counted"
             if load.lost is None
             else f"{count(load.indeterminate)} unclear{_there(load.indeterminate_survived)}; "
             f"{count(load.refused)} refused",
@@ -146,7 +148,7 @@ def _load(load: LoadFigures) -> list[Figure]:
 def _fenced(one: Fencing) -> Figure:
     """Return who fenced whom, by what, how long that took and when it was asked for."""
     name = f"{one.target} fenced by {one.by}"
-    asked = f"by {one.how or 'nobody knows what'}, asked for {seconds(one.requested)} after the fault"
+    asked = f"by {one.how or 'an unknown method'}, requested {seconds(one.requested)} after the fault"
     words = f"{asked}; {one.words}" if one.words else asked
     if one.ended is None:
         return Figure(name, "never done", words, tone="bad")
@@ -161,7 +163,7 @@ def _ranges(verdict: Verdict) -> str:
 
 
 def _there(survived: int | None) -> str:
-    return "" if survived is None else f"; {survived} are there"
+    return "" if survived is None else f"; {survived} were committed"
 
 
 def against(verdict: Verdict | None) -> str:
@@ -186,7 +188,7 @@ def _margin(verdict: Verdict) -> str:
 
 
 def _margin_bounds(verdict: Verdict) -> str:
-    told = "old one last seen as primary, new one first"
+    told = "from the old primary's last sighting to the new primary's first"
     if verdict.safety.margin_least_s is None or verdict.safety.margin_most_s is None:
         return told
     return f"{told}; between {signed(verdict.safety.margin_least_s)} and {signed(verdict.safety.margin_most_s)}"
@@ -219,7 +221,7 @@ def key_figures(verdicts: Sequence[Verdict], totals: dict[str, Any]) -> list[Fig
         Figure(
             "two primaries at once",
             never(dual),
-            "the nodes were not asked in every trial" if dual is None else "as the nodes themselves said",
+            "the nodes were not asked in every trial" if dual is None else "as reported by the nodes",
             tone="good" if dual == 0 else "bad",
         ),
         Figure(

@@ -210,12 +210,15 @@ def _reads_away(verdict: Verdict) -> float | None:
 
 
 METRICS = (
-    Metric("writes_away_seconds", "How long no client could write; +Inf: to the end.", _writes_away, "seconds"),
-    Metric("reads_away_seconds", "The same for fresh reads through the standby VIPs.", _reads_away, "seconds"),
+    Metric("writes_away_seconds", "Write downtime; +Inf if writes never came back.", _writes_away, "seconds"),
+    Metric("reads_away_seconds", "Downtime of fresh reads through the standby VIPs.", _reads_away, "seconds"),
     Metric("commits_acknowledged", "Commits that were acknowledged.", lambda one: one.commits.acknowledged),
-    Metric("commits_lost", "Acknowledged commits that were gone afterwards.", lambda one: one.commits.lost),
+    Metric("commits_lost", "Acknowledged commits that were lost.", lambda one: one.commits.lost),
     Metric(
-        "repair_seconds", "From the restore's start to healthy.", lambda one: one.restoration.restored_s, "seconds"
+        "repair_seconds",
+        "Time from the start of the restore until the cluster was healthy.",
+        lambda one: one.restoration.restored_s,
+        "seconds",
     ),
     Metric("recovered", "1 if every promise was kept.", lambda one: float(one.recovered)),
 )
@@ -236,15 +239,15 @@ def _of_load(outcome: str) -> Callable[[Verdict], float | None]:
 PARTS = {"before": "before the fault", "during": "during the fault", "after": "while the cluster was repaired"}
 LOAD_METRICS = (
     *(
-        Metric(f"load_{part}_per_second", f"Transactions of the load acknowledged a second {when}.", _rate(part))
+        Metric(f"load_{part}_per_second", f"Acknowledged transactions of the load per second {when}.", _rate(part))
         for part, when in PARTS.items()
     ),
     *(
-        Metric(f"load_{part}_p99_seconds", f"99 of 100 were answered within this time {when}.", _p99(part), "seconds")
+        Metric(f"load_{part}_p99_seconds", f"99th percentile latency {when}.", _p99(part), "seconds")
         for part, when in PARTS.items()
     ),
     Metric("load_commits_acknowledged", "Commits of the load that were acknowledged.", _of_load("acknowledged")),
-    Metric("load_commits_lost", "Acknowledged commits of the load that were gone afterwards.", _of_load("lost")),
+    Metric("load_commits_lost", "Acknowledged commits of the load that were lost.", _of_load("lost")),
     Metric("load_commits_indeterminate", "Commits of the load without an answer.", _of_load("indeterminate")),
 )
 """Where a trial had a load."""

@@ -17,11 +17,11 @@ from tuchanka.ui.report.wording import NONE, clean, count, seconds
 
 HEAD = ("outage (UTC)", "what", "length", "refused", "waiting", "lost", "unclear", "primary before")
 MEANS: Mapping[str, str] = {
-    "length": "from when the first write was due that failed, until one was acknowledged",
-    "refused": "how long clients heard at once that nothing was to be had",
-    "waiting": "how long they were left waiting, also those who were served in the end",
-    "lost": "commits that had been acknowledged, and are gone",
-    "unclear": "commits whose answer never came: they are there, or not",
+    "length": "from the first failed write until the next acknowledged write",
+    "refused": "how long writes were refused immediately",
+    "waiting": "how long clients waited, including writes that succeeded in the end",
+    "lost": "acknowledged commits that are missing afterwards",
+    "unclear": "commits that got no answer, and may or may not have been applied",
 }
 """An outcome in a history, and what people read."""
 
@@ -62,7 +62,7 @@ def measured(report: Report) -> Measured:
         aways,
         (
             ("acknowledged", count(sum(one.acknowledged for one in commits))),
-            ("lost", "unknown: nobody could be asked" if lost is None else count(lost)),
+            ("lost", "unknown: no primary could be queried" if lost is None else count(lost)),
             ("unclear", count(sum(one.indeterminate for one in commits))),
             ("refused", count(sum(one.refused for one in commits))),
         ),

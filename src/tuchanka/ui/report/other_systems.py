@@ -61,7 +61,7 @@ def read(file: Path) -> tuple[OtherSystem, ...]:
     try:
         text = decoded(file.read_bytes())
     except OSError as error:
-        raise InputError(f"can't be read: {error.strerror}", where=where, hint="name a data file") from error
+        raise InputError(f"can't be read: {error.strerror}", where=where, hint="specify a data file") from error
     except UnicodeDecodeError as error:
         raise InputError("isn't UTF-8", where=where, hint="save it as UTF-8") from error
     return parse(text, where=where)

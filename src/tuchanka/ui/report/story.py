@@ -25,10 +25,10 @@ from tuchanka.ui.report.runs import ReportedTrial
 from tuchanka.ui.report.wording import clean, seconds
 
 SAID: Mapping[str, str] = {
-    MONITOR: "found that {instance} doesn't answer as it should",
-    TOKEN_LOST: "gave up a node that is silent",
+    MONITOR: "found that {instance} does not respond properly",
+    TOKEN_LOST: "declared a silent node lost",
     MEMBERSHIP: "formed a cluster with the nodes that answer",
-    VOTED: "may go on without it",
+    VOTED: "granted quorum without the lost node",
     FENCING_ASKED: "asked for {target} to be fenced: no standby is promoted before it has stopped",
     FENCING_DONE: "counts {target} as fenced",
     RECOVERED: "restarted {instance} in place",
@@ -41,9 +41,9 @@ SAID: Mapping[str, str] = {
 """Point → what the node did whose journal marks it."""
 
 WAITS: Mapping[str, str] = {
-    "detected": "until the others give the node up: the token's timeout, its lease, or the monitor's interval",
-    "quorum decided": "until it is decided who goes on: by votes, or by a new lease",
-    "fenced": "until the lost node has stopped: what its device needs, or the timeout of its watchdog",
+    "detected": "until the other nodes declare the node lost: the token timeout, the lease, or the monitor interval",
+    "quorum decided": "until the quorum or a new lease decides which nodes continue",
+    "fenced": "until the lost node has stopped: the fencing device's response time, or the watchdog timeout",
     "recovered": "until PostgreSQL has replayed its WAL and takes connections",
     "promoted": "for the election of a standby, and for PostgreSQL's promotion",
     "VIP up": "until the address is on the new primary",
@@ -112,7 +112,7 @@ def _happened(trial: ReportedTrial, injected: float) -> Iterator[Happening]:
     if verdict.service.outages:
         # Some faults are noticed late: until then, everything is served.
         began = since if recorded.started.planned else max(since, caused(recorded)[0].began)
-        yield Happening(began - injected, "clients", "could write no more")
+        yield Happening(began - injected, "clients", "could no longer write")
     for point, line in verdict.anatomy.told.items():
         if point in SAID:
             yield Happening(line.t - injected, line.node, SAID[point].format(**names), _quoted(line))
@@ -130,7 +130,7 @@ def _happened(trial: ReportedTrial, injected: float) -> Iterator[Happening]:
     for point, what in known.items():
         at = verdict.anatomy.points.get(point)
         if at is not None:
-            who, words = ("clients", what) if what else ("every standby", "streams again: another fault may come")
+            who, words = ("clients", what) if what else ("every standby", "streams again: redundancy is restored")
             yield Happening(since - injected + at, who, words)
     if recorded.healed is not None:
         yield Happening(recorded.healed - injected, verdict.subject.fault, "was healed")

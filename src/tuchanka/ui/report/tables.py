@@ -76,9 +76,9 @@ def _group_row(one: Group) -> GroupRow:
 
 LOAD_HEAD = ("before the fault", "during the fault", "during the repair", "acknowledged", "lost", "unclear")
 LOAD_NOTE = (
-    "Acknowledged transactions a second, and the time within which 99 of 100 were answered, from when they were due; "
-    "those that were due during the outage count, too. Of several trials the medians. "
-    "During the fault: until the service was stable again."
+    "Acknowledged transactions per second, and the 99th percentile latency, measured from when a transaction "
+    "was due; transactions due during the outage count too. For several trials, the medians. During the fault: "
+    "until the service was stable again."
 )
 
 
@@ -192,7 +192,7 @@ def fencing_line(one: Fencing) -> str:
 
 
 def _asked(one: Fencing) -> str:
-    return f"asked for {seconds(one.requested)} after the fault"
+    return f"requested {seconds(one.requested)} after the fault"
 
 
 def _fencing_rows(group: Group) -> list[FencingRow]:

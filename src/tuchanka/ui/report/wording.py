@@ -184,7 +184,7 @@ def why_unknown_loss(verdict: Verdict) -> str:
 
 def why_no_dual(verdict: Verdict) -> str:
     """Return why nothing is known about two primaries."""
-    return "" if verdict.safety.dual_primary_s is not None else "nobody asked the nodes for their roles"
+    return "" if verdict.safety.dual_primary_s is not None else "the nodes' roles were not probed"
 
 
 def why_not_restored(verdict: Verdict) -> str:

@@ -53,15 +53,17 @@ def read_place(listen: str, *, tls: bool, url: str) -> Place:
     except ValueError:
         address = None
     if address is None or port is None:
-        raise InputError("is no IP address with a port", where=listen, hint="write it like 127.0.0.1:8750")
+        raise InputError("is not an IP address with a port", where=listen, hint="use a value such as 127.0.0.1:8750")
     public = re.fullmatch(r"https://([^/]+)[\w/.~-]*", url)
     if url and not (public and split_authority(public[1])[0]):
-        raise InputError("is no address with TLS", where="--url", hint="write it like https://lab.example.org")
+        raise InputError("is not an https URL", where="--url", hint="use a value such as https://lab.example.org")
     if not address.is_loopback and not tls and not url:
-        hint = "give --certificate and --key, or with --url the address of a proxy that has TLS"
+        hint = "pass --certificate and --key, or --url with the address of a TLS proxy"
         raise InputError("the page and its token would cross the network in plain text", where=listen, hint=hint)
     if address.is_unspecified and not url:
-        raise InputError("is every address of this host", where=listen, hint="say with --url which one browsers use")
+        raise InputError(
+            "is every address of this host", where=listen, hint="pass --url with the address that browsers use"
+        )
     return Place(str(address), port, tls, url.rstrip("/"))
 
 
@@ -72,10 +74,10 @@ def refusal(place: Place, token: str, *, path: str, host: str, origin: str | Non
     """
     public = urlsplit(place.url)
     if split_authority(host)[0] not in {*LOOPBACK, place.host, public.hostname}:
-        return "This page isn't known by that host name: give 'tuchanka serve' its address with --url."
+        return "Unknown host name: pass this page's address to 'tuchanka serve' with --url."
     own = [f"{place.scheme}://{host}", *([f"https://{public.netloc.removesuffix(':443')}"] if place.url else [])]
     if origin is not None and origin.lower() not in map(str.lower, own):
-        return "This page doesn't answer other pages."
+        return "Cross-origin requests are not allowed."
     if not compare_digest(path[1:].partition("/")[0].encode(errors="replace"), token.encode()):
         return "The token in this address is wrong or missing: open the address that 'tuchanka serve' has printed."
     return ""

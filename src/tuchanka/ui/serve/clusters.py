@@ -75,7 +75,7 @@ class Watch:
     def __init__(
         self, deployment: Deployment, cluster: Cluster, past: Past, stuck_jobs: StuckJobs, on_news: Callable[[], None]
     ) -> None:
-        self.findings = Findings(cluster.name, "unknown", "the nodes are being asked")
+        self.findings = Findings(cluster.name, "unknown", "querying the nodes")
         self.looked: float | None = None
         self._cluster, self._past, self._stuck_jobs, self._on_news = cluster, past, stuck_jobs, on_news
         pattern = wanted_lines(deployment.stack_of(cluster).journal_rules)
@@ -124,7 +124,7 @@ class Watch:
             except UNREADABLE as error:
                 self._state = None
                 why = f"can't be read: {str(error) or type(error).__name__}"
-                self._show(Findings(self._cluster.name, "critical", why, "'tuchanka status' says more"))
+                self._show(Findings(self._cluster.name, "critical", why, "run 'tuchanka status' for details"))
             await asyncio.sleep(paced(REST_S))
             stirred = time.monotonic() - self._changed < paced(STIRRED_S)
             with suppress(TimeoutError):

@@ -102,7 +102,7 @@ def findings(
     }
     headline = wrong[0] if wrong else alarms[0].says if alarms else "healthy"
     remedies = [reason.todo for reasons in unready.values() for reason in reasons] + [alarm.todo for alarm in alarms]
-    remedies.append("'tuchanka status' shows more")
+    remedies.append("run 'tuchanka status' for details")
     level: Level = alarms[0].level if alarms else "warning" if wrong else "good"
     if level == "critical":
         remedies = [f"{alarms[0].says}: {alarms[0].todo}"]

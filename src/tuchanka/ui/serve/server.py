@@ -37,11 +37,13 @@ def read_token(file: Path | None) -> str:
         write_atomically(file, f"{new}\n", mode=0o600)
     content = file.read_bytes()
     if file.stat().st_mode & 0o077:
-        raise InputError("others may read or write it", where=str(file), hint="give it mode 600")
+        raise InputError(
+            "is readable or writable by other users", where=str(file), hint="run 'chmod 600' on the file"
+        )
     encoding, mark = encoding_of(content[:4])
     token = content[mark:].decode(encoding, "replace").strip()
     if not TOKEN.fullmatch(token):
-        hint = "name a file that isn't there, and one is made"
+        hint = "specify a file that does not exist, and tuchanka creates it"
         raise InputError("holds no token of 22 or more letters, digits, - and _", where=str(file), hint=hint)
     return token
 
@@ -60,7 +62,9 @@ def listen(place: Place, *, any_port: bool) -> socket.socket:
             return listen(replace(place, port=0), any_port=False)
         why = str(error.strerror).partition(" (")[0]
         where = f"{place.host}:{place.port}"
-        raise HostError(f"can't listen there: {why}", where=where, hint="name another with --listen") from error
+        raise HostError(
+            f"can't listen on this address: {why}", where=where, hint="choose another address with --listen"
+        ) from error
 
 
 class _Server(uvicorn.Server):
@@ -101,7 +105,7 @@ async def serve(
         try:
             config.load()
         except OSError as error:
-            hint = "--certificate and --key want files in PEM that belong together"
+            hint = "pass --certificate and --key a matching pair of PEM files"
             raise InputError(f"can't be used: {error.strerror}", where=str(certificate), hint=hint) from error
         server = _Server(config)
 

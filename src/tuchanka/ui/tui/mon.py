@@ -114,7 +114,7 @@ def _of_services(was: MachineHealth, now: MachineHealth) -> list[Change]:
     new = [line for line in now.problems if line not in was.problems]
     found += [Change(now.name, line.removeprefix(f"{now.name}: "), "bad") for line in new]
     if was.problems and not now.problems:
-        found.append(Change(now.name, "its services are well again", "good"))
+        found.append(Change(now.name, "its services have recovered", "good"))
     return found
 
 

@@ -95,7 +95,7 @@ def test_a_trial_says_what_transactions_saw():
     fine = isolated(TrialRecord(started, transactions=(judged,)))
     assert fine.outcome == "kept"
     assert (
-        "9 transactions at serializable: as promised (serializable); 2 acknowledged transactions are gone"
+        "9 transactions at serializable: as promised (serializable); 2 acknowledged transactions are lost"
         in fine.detail
     )
     assert isolated(TrialRecord(started, transactions=(replace(judged, anomalies=[anomaly]),))).outcome == "violated"

@@ -235,7 +235,7 @@ class LibvirtMachine(GuestMachine):
             await self.must_be_off()
             memory = layers.frozen(self.paths.disk)[-1] / domain.MEMORY
             if not memory.exists():
-                raise MachineError("has no memory in its latest snapshot", where=self.name)
+                raise MachineError("its latest snapshot has no memory state", where=self.name)
             # The description that was kept with the memory has the layers of that time.
             described = ("--xml", str(self._prepare()))
             await virsh(self.libvirt.socket, "restore", str(memory), *described, "--paused", seconds=MEMORY_S)

@@ -74,7 +74,7 @@ async def start_supervisor(lab: LabPaths, name: str, base: Path, limits: Limits,
     """
     if not base.is_dir():
         hint = "build it with 'tuchanka image', or load it with 'tuchanka image load FILE'"
-        raise ImageError("the image that the machines are made from isn't there", where=str(base.parent), hint=hint)
+        raise ImageError("the machines' image is missing", where=str(base.parent), hint=hint)
     paths, machine_disks = lab.machine(name), disks.disks(base, limits)
     paths.run.mkdir(parents=True, exist_ok=True, mode=0o700)
     whole, supervisors = f"{lab.group}/{name}", f"{lab.group}/supervisors/{name}"
@@ -271,7 +271,7 @@ class NspawnMachine(LabMachine, Executor):
         """Have the machine's systemd stop everything."""
         answer = await ask_supervisor(self.paths, "shut-down")
         if answer and "error" in answer:
-            hint = f"'tuchanka power-off {self.name}' cuts its power"
+            hint = f"run 'tuchanka power-off {self.name}' instead"
             raise MachineError(answer["error"], where=self.name, hint=hint)
         await self.wait_off(SHUTDOWN_S)
 

@@ -62,7 +62,7 @@ def findings(topology: Topology) -> tuple[Finding, ...]:
     ]
     what, instead = (
         f"this host has no {watchdog.FUSE}, so its machines have no watchdog",
-        "'modprobe fuse', or write 'automatic'",
+        "run 'modprobe fuse', or set 'automatic'",
     )
     lacking = () if watchdog.FUSE.exists() else needing
     return (

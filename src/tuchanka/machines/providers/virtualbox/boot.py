@@ -81,4 +81,4 @@ def _fill(file: Path, image: Path) -> None:
 
 
 def _mtools(*command: str, stdin: bytes = b"") -> None:
-    programs.run_now(command, stdin=stdin, seconds=MTOOLS_S, hint="is the package mtools installed?")
+    programs.run_now(command, stdin=stdin, seconds=MTOOLS_S, hint="check that the package mtools is installed")

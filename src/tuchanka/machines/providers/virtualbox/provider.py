@@ -146,10 +146,10 @@ def of_kvm(version: tuple[int, ...], *, loaded: bool, at_load: str) -> HostCheck
     if ok:
         return HostCheck("KVM beside VirtualBox", ok=True, found="not in the way", needed_for="the virtual machines")
     if wanted == "N":
-        found = "KVM has taken the processor's virtualization for itself"
+        found = "KVM has claimed the processor's virtualization extensions"
         remedy = f"echo options kvm enable_virt_at_load=0 | sudo tee {OPTION}; then restart this host"
     else:
-        found = "KVM is told to leave the processor's virtualization off, which this VirtualBox relies on"
+        found = "KVM is configured to leave the virtualization extensions off, but this VirtualBox needs them on"
         remedy = "remove 'enable_virt_at_load=0' from /etc/modprobe.d and the kernel's command line; then restart"
     return HostCheck("KVM beside VirtualBox", ok=False, found=found, needed_for="the virtual machines", remedy=remedy)
 

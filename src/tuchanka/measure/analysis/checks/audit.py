@@ -13,7 +13,7 @@ from tuchanka.measure.events.facts import FEW_FILES, CopyFacts, NodeFacts
 
 # The file that finds the limit passed, and the one that was written meanwhile.
 SLACK_BYTES = 2 * 16 << 20
-NOBODY = "nobody looked at the nodes after the trial"
+NOT_INSPECTED = "the nodes were not inspected after the trial"
 Nodes = Mapping[str, NodeFacts]
 # (instance, node → its copy)
 Copies = tuple[str, dict[str, CopyFacts]]
@@ -30,9 +30,9 @@ def _before(trial: TrialRecord) -> dict[str, NodeFacts]:
 def _unknown(nodes: Nodes, key: str) -> Iterator[str]:
     """Name the nodes that did not show a value, ``key`` being its name in ``NodeFacts``."""
     if not nodes:
-        yield NOBODY
+        yield NOT_INSPECTED
     yield from (
-        f"{node} did not show its {key.replace('_', ' ')}"
+        f"{node} did not report its {key.replace('_', ' ')}"
         for node, facts in nodes.items()
         if getattr(facts, key) is None
     )
@@ -49,7 +49,7 @@ def _copies(nodes: Nodes) -> Iterator[Copies]:
 def _silent(trial: TrialRecord, nodes: Nodes) -> Iterator[str]:
     """Name the copies that should have answered."""
     if not nodes:
-        yield NOBODY
+        yield NOT_INSPECTED
         return
     for watched in trial.watched:
         for node in watched.nodes:
@@ -122,9 +122,9 @@ def daemons(trial: TrialRecord) -> Judgement:
         if node in trial.hit or now is None:
             continue
         if was is None:
-            unknown.append(f"{node} did not show its daemons before the fault")
+            unknown.append(f"{node} did not report its daemons before the fault")
         elif before[node].boot != facts.boot:
-            found.append(f"{node} was restarted, and the fault did not hit it")
+            found.append(f"{node} was restarted although the fault did not hit it")
         else:
             found += [f"{name} on {node} is gone" for name in was if name not in now]
             # Its children come and go, some under its name; so does a command of that name (pacemakerd --features).
@@ -161,7 +161,7 @@ def rows(trial: TrialRecord) -> Judgement:
         for node, copy in copies.items():
             others = [other for other in copies if not copies[other].in_recovery and other != node]
             found += [
-                f"{name}: {copies[other].rows[0]} rows on {other}, {copy.rows[0]} on {node}, not the same"
+                f"{name} differs between copies: {copies[other].rows[0]} rows on {other}, {copy.rows[0]} on {node}"
                 for other in others
                 if copies[other].rows != copy.rows
             ]
@@ -266,7 +266,7 @@ def archive(trial: TrialRecord) -> Judgement:
                 found.append(f"{one.waiting} WAL segments of {name} still wait for the archive on {node}")
             found += [f"the archive of {name}: {gap}" for gap in one.gaps or ()]
         if primaries and all(one.gaps is None for one in primaries.values()):
-            unknown.append(f"the archive of {name} could not be asked")
+            unknown.append(f"the archive of {name} could not be queried")
     return judged(found, unknown, "; ".join(dict.fromkeys(seen)))
 
 
@@ -274,7 +274,7 @@ def _unarchived(nodes: Nodes) -> Iterator[str]:
     """Name the instances of which no primary has said how its archive is."""
     for name, copies in _copies(nodes):
         if not any(copy.archive is not None and not copy.in_recovery for copy in copies.values()):
-            yield f"no primary of {name} says how its archive is"
+            yield f"no primary of {name} reported the state of its archive"
 
 
 def unsettled(nodes: Nodes) -> bool:

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from itertools import pairwise
 
 from tuchanka.measure.analysis.checks import Judgement, judged
-from tuchanka.measure.analysis.checks.audit import NOBODY
+from tuchanka.measure.analysis.checks.audit import NOT_INSPECTED
 from tuchanka.measure.analysis.commits import Commits, commits, has, load_commits
 from tuchanka.measure.analysis.roles import MOVE_S, dual_primary_s, handovers, promoted, shared_s
 from tuchanka.measure.analysis.transactions.story import verdict_lines
@@ -25,7 +25,7 @@ def one_primary(trial: TrialRecord) -> Judgement:
     for one in trial.watched:
         dual = dual_primary_s(one.probes)
         if dual is None:
-            unknown.append(f"nobody asked the nodes for their roles of {one.instance}: two primaries would not show")
+            unknown.append(f"the roles in {one.instance} were not probed, so two primaries would have gone unnoticed")
         elif dual > 0:
             harm.append(f"two nodes accepted writes to {one.instance} at once for {dual:.3f} s")
     return judged(harm, unknown)
@@ -36,7 +36,7 @@ def margin(trial: TrialRecord) -> Judgement:
     harm, unknown, seen = [], [], []
     for one in trial.watched:
         if not one.probes or trial.injected is None:
-            unknown.append(f"nobody asked the nodes for their roles of {one.instance}")
+            unknown.append(f"the roles in {one.instance} were not probed")
         found = handovers(one.probes, trial.stops, trial.injected or 0.0)
         if any(over.least_s is None for over in found):
             found = handovers(one.probes, (*trial.stops, *_server_ends(trial, one.instance)), trial.injected or 0.0)
@@ -45,7 +45,7 @@ def margin(trial: TrialRecord) -> Judgement:
             if over.margin_s < 0:
                 harm.append(f"{words}: they overlapped by {-over.margin_s:.3f} s")
             elif over.least_s is None:
-                unknown.append(f"{words}: {over.old} fell silent, and nobody knows when it ended")
+                unknown.append(f"{words}: {over.old} stopped responding, and the time of its shutdown is unknown")
             else:
                 seen.append(f"{words}: {over.margin_s:.2f} s")
     return judged(harm, unknown, "; ".join(seen) or "the role did not move")
@@ -68,7 +68,7 @@ def vips(trial: TrialRecord) -> Judgement:
     harm, unknown = [], []
     for one in trial.watched:
         if not any(holder.nodes for holder in one.holders):
-            unknown.append(f"nobody asked who holds the VIPs of {one.instance}")
+            unknown.append(f"the VIPs of {one.instance} were not probed")
         shared = shared_s(one.holders)
         harm += [f"{vip} was on two nodes for {s:.2f} s" for vip, s in shared.items() if s > MOVE_S]
     return judged(harm, unknown)
@@ -100,7 +100,9 @@ def kept_in_place(trial: TrialRecord) -> Judgement:
             if found is None:
                 unknown.append(f"the commits of {of} were never counted: the loss is unknown")
             elif found.lost and not handovers(one.probes, trial.stops, trial.injected or 0.0):
-                harm.append(f"{len(found.lost)} acknowledged commits of {of} were lost, and its primary stayed")
+                harm.append(
+                    f"{len(found.lost)} acknowledged commits of {of} were lost although the primary did not change"
+                )
     return judged(harm, unknown)
 
 
@@ -111,7 +113,7 @@ def refused_is_gone(trial: TrialRecord) -> Judgement:
         if found is None:
             unknown.append(f"the commits of {of} were never counted: the loss is unknown")
         elif found.refused_found:
-            harm.append(f"{len(found.refused_found)} refused commits of {of} were found all the same")
+            harm.append(f"{len(found.refused_found)} refused commits of {of} were found in the database")
     return judged(harm, unknown)
 
 
@@ -120,13 +122,13 @@ def most_advanced(trial: TrialRecord) -> Judgement:
     harm, unknown = [], []
     for one in trial.watched:
         if not one.probes or trial.injected is None:
-            unknown.append(f"nobody asked the standbys of {one.instance} how much they had received")
+            unknown.append(f"the WAL positions of the standbys of {one.instance} were not probed")
         for over in handovers(one.probes, trial.stops, trial.injected or 0.0):
             made = promoted(one, over, trial.hit)
             if not made.known:
                 unknown.append(f"{over.new} was not asked for its WAL position before it was promoted")
             harm += [
-                f"{over.new} was promoted, and {node} had {more} bytes more of {one.instance}'s WAL"
+                f"{over.new} was promoted although {node} had {more} more bytes of {one.instance}'s WAL"
                 for node, more in made.behind.items()
             ]
     return judged(harm, unknown)
@@ -207,7 +209,7 @@ CLOCK_S = 0.2
 def fenced_has_stopped(trial: TrialRecord) -> Judgement:
     """Check that every node that counted as fenced between the fault and its healing had stopped by then."""
     if trial.fencings is None:
-        return judged([], ["what the journals say of fencing is not known"])
+        return judged([], ["the journals' fencing records are not available"])
     counted = tuple(_counted(trial, trial.fencings))
     harm, seen = [], []
     for one, at in counted:
@@ -252,9 +254,9 @@ def bystanders(trial: TrialRecord) -> Judgement:
 def _unlogged(trial: TrialRecord, nodes: set[str]) -> Iterator[str]:
     """Name those of the nodes whose stops nobody has logged."""
     if not trial.audits:
-        yield NOBODY
+        yield NOT_INSPECTED
     logged = {one.node for one in trial.audits if one.power_log}
-    yield from (f"nobody logs when {node} stops" for node in sorted(nodes - logged))
+    yield from (f"the stops of {node} are not logged" for node in sorted(nodes - logged))
 
 
 # A database that was to move.
@@ -277,7 +279,7 @@ def _moves(trial: TrialRecord, wanted: Callable[[DatabaseMoved], str]) -> Judgem
             harm.append(f"the database from {one.instance} to {one.target} is served by {one.serving}")
         harm += one.differences
         seen.append(f"{one.serving} serves, {one.rows} rows are equal; closed for {one.gap_s:.2f} s")
-    return judged(harm, [] if seen else ["the move did not come to its end"], "; ".join(seen))
+    return judged(harm, [] if seen else ["the move did not finish"], "; ".join(seen))
 
 
 # What an archive gave back.
@@ -305,14 +307,14 @@ def lost_log(trial: TrialRecord) -> Judgement:
     for watched in trial.watched:
         found = commits(watched)
         if found is None or not watched.copies_lost:
-            unknown.append(f"nobody counted what was lost of {watched.instance}")
+            unknown.append(f"the lost commits of {watched.instance} were not counted")
             continue
         loss = watched.copies_lost[0]
         ages = [loss.t - write.t for write in watched.writes if write.seq in found.lost]
         oldest = max(0.0, *ages) if ages else 0.0
         what = f"{len(ages)} commits of {watched.instance} were lost, the oldest {oldest:.0f} s before the last copy"
         if oldest > loss.archived_s + PUSH_S:
-            harm.append(f"{what}; the archive is to have them after {loss.archived_s:g} s")
+            harm.append(f"{what}; they should have been archived after {loss.archived_s:g} s")
         seen.append(what)
     return judged(harm, unknown, "; ".join(seen))
 

@@ -22,7 +22,7 @@ def watched(trial: TrialRecord) -> Judgement:
     """Check that the recorder recorded all the time."""
     blind = blind_s(trial)
     if blind is None or blind <= BLIND_S:
-        return judged([], [] if trial.writes else ["nobody wrote"])
+        return judged([], [] if trial.writes else ["no write was attempted"])
     return Judgement(
         "not checked", f"the recorder started no test write for {blind:.1f} s: what happened then is not known"
     )
@@ -34,7 +34,7 @@ def writes(trial: TrialRecord) -> Judgement:
     last = caused(trial)[-1:]
     if last and last[0].over is None:
         return Judgement("violated", "writes never came back")
-    unknown = [] if trial.writes else ["nobody wrote"]
+    unknown = [] if trial.writes else ["no write was attempted"]
     return judged(["no write was acknowledged at the end"] if away else [], unknown)
 
 
@@ -53,7 +53,7 @@ def stable(trial: TrialRecord) -> Judgement:
 def unhindered(trial: TrialRecord) -> Judgement:
     """Check that no write was refused, or had to wait, between the fault and its healing."""
     if trial.injected is None or not all(one.writes for one in trial.watched):
-        return judged([], ["nobody wrote"])
+        return judged([], ["no write was attempted"])
     begin, end = trial.injected, trial.end if trial.healed is None else trial.healed
     harm = []
     for one in trial.watched:
@@ -82,13 +82,13 @@ def alarms(trial: TrialRecord) -> Judgement:
     seen = trial.alarms
     for one in seen:
         if one.wrong and not one.alarms:
-            harm.append(f"nobody was told that {one.wrong[0]}")
+            harm.append(f"no alarm reported that {one.wrong[0]}")
         elif one.alarms and not one.wrong:
-            harm.append(f"{one.alarms[0]}, and nothing was wrong")
+            harm.append(f"{one.alarms[0]}, although nothing was wrong")
         elif one.alarms and trial.restore and one.t >= trial.restore.t:
             harm.append(f"{one.alarms[0]} was still on after the repair: {one.wrong[0]}")
     closed = trial.restore and any(one.t >= trial.restore.t for one in seen)
-    return judged(harm, [] if closed else ["nobody looked at the alarms after the repair"])
+    return judged(harm, [] if closed else ["the alarms were not checked after the repair"])
 
 
 def told(trial: TrialRecord) -> Judgement:
@@ -96,8 +96,8 @@ def told(trial: TrialRecord) -> Judgement:
     until = trial.restore.t if trial.restore else float("inf")
     during = [one for one in trial.alarms if (trial.injected or 0.0) <= one.t < until]
     if not during:
-        return Judgement("not checked", "nobody looked at the alarms while it lasted")
-    return Judgement("kept") if during[-1].alarms else Judgement("violated", "no alarm was on while it lasted")
+        return Judgement("not checked", "the alarms were not checked during the fault")
+    return Judgement("kept") if during[-1].alarms else Judgement("violated", "no alarm was on during the fault")
 
 
 def redundant(trial: TrialRecord) -> Judgement:

@@ -180,11 +180,11 @@ def _parts(where: str, operation: Any) -> tuple[Any, Hashable, Any]:
         raise InputError(
             "isn't an operation",
             where=where,
-            hint='it wants "type" (invoke, ok, fail or info), "process" and "value"',
+            hint='an operation requires "type" (invoke, ok, fail or info), "process" and "value"',
         )
     process = operation.get("process")
     if not isinstance(process, int | str):
-        raise InputError("the operation has no process", where=where, hint="a number for each session")
+        raise InputError("the operation has no process", where=where, hint="give each session a process number")
     return operation["type"], process, operation.get("value")
 
 
@@ -222,7 +222,9 @@ def _take_in(history: History, number: int, steps: list[Any], where: str) -> Non
             writers = history.writers.setdefault(key, {})
             if value in writers:
                 raise InputError(
-                    f"{value} is appended to list {key} a second time", where=where, hint="each element comes once"
+                    f"{value} is appended to list {key} a second time",
+                    where=where,
+                    hint="each element must be unique",
                 )
             writers[value] = number
             kept.append(Append(key, value))

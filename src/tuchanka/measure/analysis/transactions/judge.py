@@ -17,22 +17,22 @@ from tuchanka.measure.analysis.transactions.history import History
 from tuchanka.measure.analysis.transactions.reasons import shorten
 
 ANOMALIES = {
-    "two-primaries": "two primaries: the old one took commits after the new one had, and those of one are gone",
+    "two-primaries": "two primaries: the old and the new primary both accepted commits, and some of them are lost",
     "lost-append": "acknowledged commits are gone",
-    "wrong-total": "money has appeared or vanished: the accounts had another total",
-    "unwritten-element": "something was read that nobody wrote",
-    "duplicate-elements": "one write was done twice",
-    "G0": "dirty write: transactions overwrote each other, one here and the other there",
-    "G1a": "dirty read: a transaction saw what was then rolled back",
-    "G1b": "half a transaction was seen",
-    "G1c": "transactions saw each other's writes, so that none of them was first",
-    "incompatible-order": "two clients saw the same writes in orders that exclude each other",
+    "wrong-total": "wrong total: the sum of the account balances changed",
+    "unwritten-element": "a transaction read a value that was never written",
+    "duplicate-elements": "a write was applied twice",
+    "G0": "dirty write: transactions overwrote each other's writes in a cycle",
+    "G1a": "dirty read: a transaction saw a write that was later rolled back",
+    "G1b": "intermediate read: a transaction saw only part of another transaction",
+    "G1c": "circular information flow: transactions saw each other's writes",
+    "incompatible-order": "two clients saw the same writes in incompatible orders",
     "future-read": "a transaction saw its own write before it made it",
     "internal": "a transaction didn't see its own write, or a value that changed while it ran",
-    "lost-update": "lost update: two transactions changed the same value, and neither knew of the other",
+    "lost-update": "lost update: two transactions changed the same value without seeing each other's change",
     "G-single-item": "read skew: a transaction saw one of two changes that belong together, not the other",
     "G-nonadjacent-item": "long fork: two clients saw two writes in opposite orders",
-    "G2-item": "write skew: each transaction decided by what the other one was changing",
+    "G2-item": "write skew: each transaction acted on data that the other was changing",
 }
 """Name → what it is in the words of those who use the database; the worst first."""
 LATE = {

@@ -15,7 +15,7 @@ from tuchanka.measure.analysis.transactions.reasons import CYCLES, reasons
 from tuchanka.measure.events import TransactionsJudged
 
 COLUMNS = 78
-OUTCOMES = {"ok": "committed", "fail": "rolled back", "info": "nobody knows whether it committed"}
+OUTCOMES = {"ok": "committed", "fail": "rolled back", "info": "outcome unknown"}
 MOST_STEPS, MOST_ELEMENTS = 10, 6
 A_YEAR_S = 3e7  # more than that since 1970 is a time of day, less a time since the beginning
 WHY = {
@@ -166,8 +166,8 @@ def gone_line(found: TransactionsJudged) -> str:
     """Say what a failover took back; empty where it took nothing."""
     if not (found.lost or found.misled):
         return ""
-    lost = f"{found.lost:,} acknowledged transactions are gone, and {found.misled:,} had read of what is gone"
-    return lost if found.keeps_all or found.anomalies else f"{lost}, as it may be where replication is asynchronous"
+    lost = f"{found.lost:,} acknowledged transactions are lost, and {found.misled:,} had read lost data"
+    return lost if found.keeps_all or found.anomalies else f"{lost}, which is possible with asynchronous replication"
 
 
 def standbys_line(found: TransactionsJudged) -> str:

@@ -102,7 +102,7 @@ def addresses(trial: TrialRecord) -> list[tuple[str, list[Observation]]]:
 
 def _holders(nodes: list[str], known: Sequence[str]) -> tuple[str, str]:
     if not nodes:
-        return "nobody", "role unreachable"
+        return "no node", "role unreachable"
     if len(nodes) > 1:
         return f"{' and '.join(nodes)} at once", "role harm"
     return nodes[0], f"role h{known.index(nodes[0]) % 8 if nodes[0] in known else 7}"
@@ -116,7 +116,7 @@ def streams(trial: TrialRecord) -> list[tuple[str, list[Observation]]]:
 
 def _streaming(standbys: dict[str, str]) -> tuple[str, str]:
     names = [name for name, state in sorted(standbys.items()) if state.startswith("streaming")]
-    return (", ".join(names), "role fresh") if names else ("nobody", "role unreachable")
+    return (", ".join(names), "role fresh") if names else ("no node", "role unreachable")
 
 
 def lanes(over: Chart, found: Iterable[tuple[str, list[Observation]]], y: float) -> tuple[list[Markup], float]:

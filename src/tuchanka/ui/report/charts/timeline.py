@@ -316,7 +316,7 @@ def throughput(over: Chart, load: Sequence[LoadServed], y: float) -> Markup:
     return group(
         (
             element("text", "load", x=8, y=y + 11, class_="lane"),
-            element("text", "acknowledged a second", x=8, y=y + 26, class_="axis"),
+            element("text", "commits per second", x=8, y=y + 26, class_="axis"),
             element("line", x1=LEFT, x2=RIGHT, y1=y, y2=y, class_="grid"),
             element("text", f"{most:.0f}", x=LEFT - 6, y=y + 4, class_="axis end"),
             *steps,
