@@ -80,7 +80,7 @@ def test_debug_shows_it_live(tmp_path: Path, capsys: pytest.CaptureFixture[str])
 async def test_what_fails_says_why_in_the_words_of_the_program():
     with pytest.raises(HostError, match="sh failed: no room; see 'tuchanka doctor'"):
         await programs.run(["sh", "-c", "echo no room >&2; exit 1"], seconds=60)
-    with pytest.raises(HostError, match="there is no nothing-of-that-name; see"):
+    with pytest.raises(HostError, match="nothing-of-that-name was not found; see"):
         await programs.run(["nothing-of-that-name"], seconds=60)
     with pytest.raises(DeadlineExceeded, match="sleep had not ended after 0"):
         await programs.run(["sleep", "60"], seconds=0.1)

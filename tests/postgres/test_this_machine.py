@@ -16,7 +16,7 @@ def test_this_machine_runs_commands_and_says_how_they_ended():
     with pytest.raises(CommandFailed, match=r"^here: 'false' ended with status 1"):
         asyncio.run(machine.run(["false"]))
     assert asyncio.run(machine.run(["false"], check=False)).status == 1
-    with pytest.raises(TuchankaError, match="'sleep 60' had not ended after"):
+    with pytest.raises(TuchankaError, match="'sleep 60' did not finish within"):
         asyncio.run(machine.run(["sleep", "60"], timeout=0.05))
     with pytest.raises(TuchankaError, match="can't be run"):
         asyncio.run(machine.run(["/nonexistent"]))

@@ -211,7 +211,7 @@ def test_what_can_not_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
         "missing.toml": "can't be read (No such file or directory)",
         "latin.toml/x": "can't be read (Not a directory)",
         "loop.toml": "can't be read",
-        ".": "is a folder",
+        ".": "is a directory",
         "pipe.toml": "is not a regular file",
         "big.toml": "is bigger than 1 MiB",
         "latin.toml": "line 2: isn't UTF-8; save it as UTF-8",

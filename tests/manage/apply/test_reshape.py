@@ -87,12 +87,12 @@ def test_what_would_cost_the_service_is_refused(was: Topology, now: Topology, wo
 
 
 def test_nothing_goes_unasked():
-    with pytest.raises(DeploymentError, match="n3 would go; --prune"):
+    with pytest.raises(DeploymentError, match="n3 would be removed; pass --prune"):
         steps_between(topology("123"), topology("12"), prune=False)
 
 
 def test_an_instance_whose_data_may_be_aside_is_not_made_anew():
-    with pytest.raises(DeploymentError, match="the removal of y has begun"):
+    with pytest.raises(DeploymentError, match="the removal of y has already begun"):
         steps_between(topology("12", "xy"), topology("12", "xy"), topology("12"))
 
 

@@ -35,15 +35,15 @@ def test_schedules_that_pg_cron_runs(schedule: str) -> None:
 @pytest.mark.parametrize(
     ("schedule", "words"),
     [
-        ("0 25 * * *", "'25' is no hour; write 0 to 23"),
-        ("60 * * * *", "'60' is no minute; write 0 to 59"),
+        ("0 25 * * *", "'25' is not a valid hour; use 0 to 23"),
+        ("60 * * * *", "'60' is not a valid minute; use 0 to 59"),
         ("0 0 0 * *", "'0' is not a valid day; use 1 to 31"),
-        ("0 0 * 13 *", "'13' is no month"),
-        ("0 0 * * 8", "'8' is no weekday"),
-        ("0 0 * * Montag", "'Montag' is no weekday"),
-        ("0/20 * * * *", "'0/20' is no minute"),
-        ("*/0 * * * *", "'*/0' is no minute"),
-        ("0 22-6 * * *", "the range '22-6' ends before it begins; write 22-23,0-6"),
+        ("0 0 * 13 *", "'13' is not a valid month"),
+        ("0 0 * * 8", "'8' is not a valid weekday"),
+        ("0 0 * * Montag", "'Montag' is not a valid weekday"),
+        ("0/20 * * * *", "'0/20' is not a valid minute"),
+        ("*/0 * * * *", "'*/0' is not a valid minute"),
+        ("0 22-6 * * *", "the range '22-6' ends before it begins; use 22-23,0-6"),
         ("0 0 30 2 *", "there is no such day"),
         ("0 seconds", "the job would run continuously"),
     ],
@@ -54,7 +54,7 @@ def test_schedules_that_never_come(schedule: str, words: str) -> None:
 
 
 def test_what_an_older_version_does_not_know() -> None:
-    assert "knows no seconds" in said("30 seconds", 15)[0]
-    assert "knows no last day" in said("0 0 $ * *", 15)[0]
+    assert "does not support seconds" in said("30 seconds", 15)[0]
+    assert "does not support last day" in said("0 0 $ * *", 15)[0]
     assert said("* * * * *", 15) == []
     assert "interprets schedules in UTC" in said("* * * * *", 15, "Europe/Moscow")[0]

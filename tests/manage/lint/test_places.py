@@ -21,8 +21,8 @@ def test_time_zones_that_are_there(name: str):
 @pytest.mark.parametrize(
     ("name", "instead"),
     [
-        ("UTC+3", 'write "Etc/GMT-3"'),
-        ("GMT-05", 'write "Etc/GMT+5"'),
+        ("UTC+3", 'use "Etc/GMT-3"'),
+        ("GMT-05", 'use "Etc/GMT+5"'),
         ("Europe/Moskow", "did you mean Europe/Moscow?"),
         ("europe/moscow", "did you mean Europe/Moscow?"),
         ("Moscow", "did you mean Europe/Moscow?"),
@@ -50,12 +50,12 @@ def test_locales_that_are_there(name: str):
 @pytest.mark.parametrize(
     ("name", "instead"),
     [
-        ("ru_RU.utf8", 'write "ru_RU.UTF-8"'),
-        ("en_US", 'write "en_US.UTF-8"'),
-        ("ru_RU.KOI8-R", 'write "ru_RU.UTF-8"'),
-        ("de_DE@euro", 'write "de_DE.UTF-8"'),
+        ("ru_RU.utf8", 'use "ru_RU.UTF-8"'),
+        ("en_US", 'use "en_US.UTF-8"'),
+        ("ru_RU.KOI8-R", 'use "ru_RU.UTF-8"'),
+        ("de_DE@euro", 'use "de_DE.UTF-8"'),
         ("xx_XX.UTF-8", 'use a locale such as "en_US.UTF-8" or "C.UTF-8"'),
-        ("en_DE.UTF-8", 'write "en_'),
+        ("en_DE.UTF-8", 'use "en_'),
     ],
 )
 def test_locales_that_are_not(name: str, instead: str):

@@ -232,8 +232,8 @@ def test_no_search_meets_a_size_limit():
 @pytest.mark.parametrize(
     ("status", "said", "why"),
     [
-        (255, "ldap_sasl_bind(SIMPLE): Can't contact LDAP server (-1)", "can't be asked: .*Can't contact"),
-        (4, "Size limit exceeded (4)", "can't be asked: Size limit exceeded"),
+        (255, "ldap_sasl_bind(SIMPLE): Can't contact LDAP server (-1)", "can't be queried: .*Can't contact"),
+        (4, "Size limit exceeded (4)", "can't be queried: Size limit exceeded"),
     ],
 )
 def test_a_directory_that_refuses_changes_nothing(status: int, said: str, why: str):

@@ -17,7 +17,7 @@ PRIMARY = {"in_recovery": False, "system": "7", "timeline": 2, "lsn": "0/9000000
         (1, "0/5000400", "7", "of WAL after 0/5000000"),
         (2, "0/A000000", "7", "of WAL after 0/9000000"),
         (3, "0/6000000", "7", "it is on timeline 3"),
-        (2, "0/1000000", "8", "holds the database system 8"),
+        (2, "0/1000000", "8", "has the system identifier 8"),
     ],
 )
 def test_a_standby_is_ahead_where_its_wal_is_no_part_of_the_primarys(

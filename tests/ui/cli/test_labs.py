@@ -216,7 +216,7 @@ def made(tuchanka: Tuchanka, fake: FakeProvider, lab: Path, template: Template) 
         (["rollback", "nosuch", "--yes"], "no snapshot called"),
         (["snapshot", "two words"], "no name for a snapshot"),
         (["snapshot", "setup"], "already"),
-        (["power-on", "tuchanka4a"], "not made"),
+        (["power-on", "tuchanka4a"], "not been created"),
     ],
 )
 def test_names_that_do_not_exist(made: Made, command: list[str], words: str):
@@ -427,7 +427,7 @@ def test_destroying_no_lab_says_so(tuchanka: Tuchanka, fake: FakeProvider, lab: 
 
 @pytest.mark.usefixtures("fake")
 def test_what_an_error_suggests_is_about_the_same_lab(tuchanka: Tuchanka, lab: Path):
-    tuchanka("status").refused(3, f"make it with 'tuchanka up --lab {lab}'")
+    tuchanka("status").refused(3, f"create it with 'tuchanka up --lab {lab}'")
 
 
 @pytest.mark.parametrize(

@@ -287,7 +287,7 @@ def test_a_topology_that_is_not_there(tuchanka: Tuchanka, tmp_path: Path, comman
     outcome = tuchanka(command, "--topology", tmp_path / "missing.toml")
     if command != "status":  # that asks for root first
         outcome.refused(2, "missing.toml", "can't be read")
-        tuchanka(command, "--topology", tmp_path).refused(2, str(tmp_path), "folder")
+        tuchanka(command, "--topology", tmp_path).refused(2, str(tmp_path), "directory")
     assert everything(tmp_path) == {}
 
 
