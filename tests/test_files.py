@@ -74,7 +74,12 @@ def test_a_pipe_that_says_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.parametrize(
     ("name", "what"),
-    [("", "is a directory"), ("absent", "No such file"), ("a\0", "not a valid file name"), ("/dev/zero", "not a regular file")],
+    [
+        ("", "is a directory"),
+        ("absent", "No such file"),
+        ("a\0", "not a valid file name"),
+        ("/dev/zero", "not a regular file"),
+    ],
 )
 def test_what_is_no_text(name: str, what: str, tmp_path: Path):
     with pytest.raises(InputError, match=what):

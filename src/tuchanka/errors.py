@@ -37,7 +37,7 @@ SAYS_WHY = re.compile(r"\b(error|fatal|panic):", re.IGNORECASE)
 def in_words(argv: Sequence[str]) -> str:
     """Name a command's program and what it was told to do, such as ``pg_ctl start`` or ``systemctl stop pacemaker``.
 
-    Options stay away, with their values: half a connection string tells nobody anything. A shell's script goes by
+    Options and their values are omitted: a partial connection string would only confuse. A shell's script goes by
     the name that it was given (``sh -c SCRIPT NAME``, ``sh -s NAME``).
     """
     words = list(dropwhile(lambda word: word == "env" or "=" in word, argv)) or list(argv)

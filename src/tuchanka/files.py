@@ -26,9 +26,9 @@ class File:
 # What a file itself marks is heeded: a byte-order mark, UTF-16, the line ends of Windows. Nothing is guessed.
 
 LARGEST_BYTES = 2**20
-"""Nobody types more; what is bigger (a disk, a log) was named by mistake."""
+"""The size limit of a hand-written file; a larger file (a disk, a log) was specified by mistake."""
 PIPE_S, OPEN_S, LOOK_S = 30, 1, 1
-"""How long who writes to a pipe may say nothing, and how long nobody may be there, in seconds."""
+"""The seconds that a pipe's writer may stay silent, and the seconds that a pipe may have no writer."""
 MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),  # begins like the next one
@@ -61,7 +61,7 @@ def read_text(path: Path, *, hint: str) -> str:
     """Return the text in the file, or what comes through the pipe; ``hint`` says what to do where there is none.
 
     Raises:
-        InputError: it can't be read, is no text, or is longer than anybody types.
+        InputError: it can't be read, is not text, or exceeds ``LARGEST_BYTES``.
     """
     return as_text(read_bytes(path, hint=hint), path)
 
@@ -84,7 +84,7 @@ def read_bytes(path: Path, *, hint: str) -> bytes:
     """Return what is in the file or comes through the pipe; see ``read_text``.
 
     Raises:
-        InputError: it can't be read, or is longer than anybody types.
+        InputError: it can't be read, or exceeds ``LARGEST_BYTES``.
     """
     name = printable(str(path))
     try:
@@ -104,7 +104,7 @@ def read_bytes(path: Path, *, hint: str) -> bytes:
 
 def _content(path: Path) -> bytes | None:
     """Return what is there, at least a byte more than fits; ``None`` where it is no file, nor a pipe that speaks."""
-    # Opening a pipe that nobody writes to would wait without end.
+    # Opening a pipe without a writer would block indefinitely.
     with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
         kind = os.fstat(file.fileno()).st_mode
         if stat.S_ISDIR(kind):
@@ -115,7 +115,7 @@ def _content(path: Path) -> bytes | None:
 
 
 def _through_pipe(pipe: int) -> bytes | None:
-    """Return what is written until the last writer has closed the pipe; ``None`` where nobody writes.
+    """Return what is written until the last writer has closed the pipe; ``None`` if there is no writer.
 
     Raises:
         TimeoutError: who writes says nothing for ``PIPE_S``.
@@ -127,7 +127,7 @@ def _through_pipe(pipe: int) -> bytes | None:
         ready.poll(1000 * LOOK_S)
         try:
             some = os.read(pipe, 2**16)
-        except BlockingIOError:  # somebody has it open
+        except BlockingIOError:  # a writer has the pipe open
             waited += LOOK_S
             if waited > PIPE_S:
                 raise TimeoutError(0, f"no data arrived through the pipe for {PIPE_S} s") from None

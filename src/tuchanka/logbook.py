@@ -44,7 +44,7 @@ def without_secrets(text: str, hidden: Iterable[str] = ()) -> str:
 
 
 def shorten(text: str) -> str:
-    """Return the text without its middle, where it is longer than anybody reads. Pure."""
+    """Return the text without its middle, if the text is too long for the log. Pure."""
     if len(text) <= LONGEST:
         return text
     half = LONGEST // 2

@@ -26,7 +26,7 @@ Reaction = Literal[
 ``failover``: the node falls silent. ``failover without device``: so does what would switch it off.
 ``self-fence``: nothing feeds its watchdog any more. ``failed stop``: it answers
 and can do nothing, not even stop what it has; ``stuck stop``: because its storage hangs. ``move``: the primary can't
-write. ``crash``, ``hang``: the server is dead, or answers nobody. ``controller``: what acts for the cluster manager
+write. ``crash``, ``hang``: the server is dead, or doesn't answer. ``controller``: what acts for the cluster manager
 on the node; ``daemon``: another part of the cluster manager; ``supervisor``: what looks after these.
 ``unnoticed``: no client notices.
 """
@@ -76,7 +76,7 @@ class TimingSheet:
 
     ``shown`` has the values for people, under the stack's ``word`` for one of them; ``values`` has them for programs.
     ``predicted`` maps faults to reactions, ``stock`` does so without our helpers, where the stack has any.
-    ``margins`` says in sentences what ``figures`` has in seconds. ``no_failover`` maps a node to why nobody takes
+    ``margins`` says in sentences what ``figures`` has in seconds. ``no_failover`` maps a node to why no node takes
     over after its loss; the predictions are for the others.
     """
 

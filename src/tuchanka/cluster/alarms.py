@@ -1,4 +1,4 @@
-"""What monitoring is told of a cluster, and when somebody should look. Pure.
+"""The metrics of a cluster, and the alarms that are defined on them. Pure.
 
 Each alarm is defined once, for ``tuchanka alarms`` and for Prometheus. A failover is over in seconds, and is no
 alarm. What it leaves, a node that has to be restored, is one alarm, and not one for each thing that the node had.

@@ -232,7 +232,7 @@ class Watchdog(Protocol):
     """Has a hardware watchdog, or something that acts as one."""
 
     async def watchdog(self) -> WatchdogState:
-        """Say whether it would reset the machine if nobody fed it."""
+        """Say whether the watchdog would reset the machine if it weren't fed."""
 
 
 @runtime_checkable
@@ -357,7 +357,7 @@ class Panic(Protocol):
 class OwnClock(Protocol):
     """Has a clock of its own, which can be set apart from the other machines'.
 
-    Nobody corrects it until ``correct_clock``, or until the machine boots again.
+    The clock stays wrong until ``correct_clock``, or until the machine boots again.
     """
 
     async def step_clock(self, seconds: float) -> float:

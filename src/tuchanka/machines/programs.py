@@ -15,7 +15,7 @@ from tuchanka.machines.base import Completed
 
 HERE = "this host"
 DOCTOR = "see 'tuchanka doctor'"
-# A program that ends just as it is killed is reaped twice by asyncio, which warns of a status that nobody asks for.
+# A program that ends just as it is killed is reaped twice by asyncio, which warns of an unused status.
 logging.getLogger("asyncio").addFilter(lambda record: "will report returncode 255" not in str(record.msg))
 
 

@@ -1,4 +1,4 @@
-"""What a server says where it ends, does not start, or lets nobody in: its own words, from a log. Pure."""
+"""Finds in a server's log why it stopped, did not start, or refuses connections. Pure."""
 
 import re
 from dataclasses import dataclass

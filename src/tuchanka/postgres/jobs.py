@@ -59,7 +59,7 @@ class JobStatus:
     """One job in the last 24 hours. ``last`` is how the latest run ended, ``words`` what the latest failure said.
 
     ``missed`` are the times at which it was due and didn't begin; ``stuck`` says that its latest run is one of those,
-    or failed, or that nobody can tell: ``problem`` says why.
+    or failed, or that its state is unknown: ``problem`` says why.
     """
 
     instance: str
@@ -126,7 +126,7 @@ def _time(seconds: float, now: datetime) -> datetime:
 
 
 def stuck(jobs: Iterable[JobStatus]) -> int:
-    """Return how many jobs somebody has to look at."""
+    """Return how many jobs need attention."""
     return sum(job.stuck for job in jobs)
 
 

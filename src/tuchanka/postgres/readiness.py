@@ -55,9 +55,9 @@ Kind = Literal[
 ]
 # Replay that is so late makes a promotion wait, and readers see old data: long after any busy minute.
 LATE_S = 15.0
-# A query that holds up replay for less is nothing that somebody should look at.
+# A query that holds up replay for a shorter time is not reported.
 HOLDS_S = 10.0
-# So much is kept for a slot without a client before anybody has to look, where nothing limits it.
+# So much is kept for a slot without a client before it is reported, where nothing limits it.
 MUCH_WAL = 1 << 30
 COPY_SLOT = "copy_on_"
 """How the names of the slots begin that keep the WAL for another node's copy (``wal_slots.pl``)."""
@@ -146,7 +146,7 @@ OF_SERVER = {
    where replay.backend_type = 'startup' and pg_is_in_recovery())""",
     "slots": SLOTS,
 }
-"""Fact → the SQL that tells it, to anybody or to ``pg_monitor``; ``FACTS`` is all of it at once."""
+"""Fact → the SQL that tells it, to any role or to ``pg_monitor``; ``FACTS`` is all of it at once."""
 # A value that waits for a restart "could not be applied" either, and is right all the same. After a crash a server
 # reads its WAL from the last checkpoint on: a file of that may have been deleted by hand while it runs. The server
 # deletes what it doesn't need any more, so the files are listed first, and the checkpoint is looked up after that.
@@ -397,7 +397,7 @@ def _lost(slot: Mapping[str, Any]) -> Reason:
 
 
 def of_closed(primary: Facts | None) -> Reason:
-    """Return why a standby that streams lets nobody in; its ``primary`` knows what it waits for."""
+    """Return why a standby that streams refuses connections; its ``primary`` knows what it waits for."""
     writes = primary.writes if primary else None
     whose = f", probably that of {writes['user']}, pid {writes['pid']}, since {writes['since']} UTC" if writes else ""
     return Reason(

@@ -18,7 +18,7 @@ from tuchanka.sizes import size
 TRIAL_S = 60.0
 TRIAL_DIRECTORY = Path(__file__).with_name("trial_directory.sh").read_text(encoding="utf-8")
 # Arguments: PostgreSQL's programs, the folder of the configuration, and the name of the trial. The
-# server is reached by nobody, gives nothing to an archive, and takes as little memory as it can.
+# server accepts no connections, gives nothing to an archive, and takes as little memory as it can.
 SCRIPT = """\
 trial=$(make_trial_directory "$1" "$3") && set -- "$1" "$2" "$trial" || exit 0
 trap 'remove_trial_directory "$1" "$3"' EXIT
@@ -32,7 +32,7 @@ exit 1
 """
 # The server reads its settings, the libraries and the certificates, says how much memory it wants, and ends before it
 # opens anything. It is started as the last time, so Patroni's options count, too. It gets the files beside the data,
-# and locks a folder of its own, so it disturbs nobody. Arguments: PostgreSQL's programs and the data directory.
+# and locks a folder of its own, so it disturbs no other server. Arguments: PostgreSQL's programs and the data directory.
 # Source: PostgreSQL, "postgres", the option -C; "Linux Huge Pages", of shared_memory_size.
 GLANCE = """\
 umask 077; folder=$(mktemp -d) || exit 0

@@ -83,7 +83,7 @@ class Service:
         return {}
 
     def hba(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> tuple[str, ...]:
-        """Return lines of pg_hba.conf: they come before those that let in standbys and everybody by password."""
+        """Return lines of pg_hba.conf: they come before those that let in standbys and all clients by password."""
         del topology, cluster, instance, node
         return ()
 

@@ -1,4 +1,4 @@
-"""What a stack offers for clusters that somebody else has made: the module ``reader`` of its room, if it has one."""
+"""The interface for reading clusters that tuchanka did not create: a stack's optional module ``reader``."""
 
 from collections.abc import Sequence
 from importlib import import_module

@@ -1,4 +1,4 @@
-"""What only servers have: names and paths of a cluster that somebody else has made, and drills. No I/O."""
+"""What only servers have: names and paths of a cluster that tuchanka did not create, and drills. No I/O."""
 
 from dataclasses import dataclass
 from typing import Annotated

@@ -299,7 +299,7 @@ class Instance:
 class Cluster:
     """Machines whose instances one stack keeps available; ``fencing`` is for Pacemaker, ``patroni`` for Patroni.
 
-    ``start_on_boot``: nobody has to start it when its nodes have booted. ``reset_factor``: its timeouts allow for
+    ``start_on_boot``: the cluster starts when its nodes have booted. ``reset_factor``: its timeouts allow for
     watchdogs that reset a node after this multiple of their timeout.
     """
 
@@ -498,7 +498,7 @@ class Topology:
 
     @property
     def adopted(self) -> bool:
-        """Whether somebody else has made its clusters, which are only read."""
+        """Whether its clusters were created without tuchanka, which then only monitors them."""
         return self.on_servers and self.network == ANYWHERE
 
     def cluster(self, name: str) -> Cluster:

@@ -218,7 +218,9 @@ def test_a_record_that_can_not_be_read_is_one_line(folder: StateFolder):
     lab, _ = new_lab(folder)
     for text in ("", "[]", '{"a": 1}'):
         folder.record_file.write_text(text)
-        with pytest.raises(DeploymentError, match=r"stages\.json: the record of stages can't be read; remove the file"):
+        with pytest.raises(
+            DeploymentError, match=r"stages\.json: the record of stages can't be read; remove the file"
+        ):
             lab.made("tuchanka2a")
 
 

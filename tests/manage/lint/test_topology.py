@@ -77,7 +77,12 @@ def changed(old: str, new: str) -> dict[str, str]:
             "clusters.tuchanka2.witness",
             "error: 2 nodes without a quorum device",
         ),
-        ('site = "dc3"', 'site = "dc2"', "witness.site", "warning: dc2 also has nodes of tuchanka1, tuchanka2, tuchanka4"),
+        (
+            'site = "dc3"',
+            'site = "dc2"',
+            "witness.site",
+            "warning: dc2 also has nodes of tuchanka1, tuchanka2, tuchanka4",
+        ),
         ('site = "dc3"', 'site = "dc2"', "clusters.tuchanka2.nodes", "warning: the loss of site dc2 takes at least"),
         (
             "port = 5434",
@@ -98,7 +103,12 @@ def changed(old: str, new: str) -> dict[str, str]:
             "warning: after the loss of site dc1 or dc2 too few",
         ),
         ("count = 1", "count = 3", KROGAN4 + ".synchronous.count", "error: requires every standby (3)"),
-        ("count = 1", "count = 4", KROGAN4 + ".synchronous.count", "error: requires 4 standbys, but there can be at most 3"),
+        (
+            "count = 1",
+            "count = 4",
+            KROGAN4 + ".synchronous.count",
+            "error: requires 4 standbys, but there can be at most 3",
+        ),
         (
             'method = "FIRST"',
             'method = "ANY"',

@@ -273,7 +273,7 @@ class Stack(Protocol):
         """Return what has a node give all that it runs to others, and waits for that.
 
         Raises:
-            SwitchoverRefused: nobody could take over what it has.
+            SwitchoverRefused: no other node could take over the node's resources.
             DeploymentError: the cluster runs nowhere.
         """
 

@@ -126,7 +126,7 @@ class StateFolder:
 
     @property
     def profile_was(self) -> dict[str, int] | None:
-        """The timeouts that the lab's timing profile had when it was made; ``None`` where nobody kept them."""
+        """The timeouts that the lab's timing profile had when it was made; ``None`` if they weren't recorded."""
         try:
             return {str(name): int(value) for name, value in json.loads(self.marker.read_text())["profile"].items()}
         except (OSError, ValueError, KeyError, TypeError, AttributeError):
@@ -162,7 +162,7 @@ class StateFolder:
             InputError: the folder holds something else.
         """
         if not self.exists:
-            if provider != SERVERS:  # nobody chooses that folder
+            if provider != SERVERS:  # the user doesn't choose that folder
                 self.must_be_a_lab()
             self.path.mkdir(parents=True, exist_ok=True, mode=0o700 if provider == SERVERS else 0o755)
             kept = {"version": VERSION, "founded": time.time(), "provider": provider, "profile": profile}
@@ -303,7 +303,7 @@ def lock_file(folder: Path) -> Path:
 # move
 #
 # Snapshots that were taken before keep the copy that was right for them. The machines go on with the image that they
-# were made from, although nobody asks for all that is in it any more.
+# were made from, although not all of its packages are still needed.
 
 
 def version_key(cluster: str, instance: str) -> str:

@@ -18,5 +18,5 @@ class Silent:
     """Shows nothing."""
 
     def step(self, stage: str, node: str = "") -> AbstractContextManager[Note]:
-        """Do nothing but hand out a note that nobody reads."""
+        """Yield a function that discards the step's notes."""
         return nullcontext(lambda _: None)

@@ -9,7 +9,7 @@ from tuchanka.topology.types import AnyMachine, Topology
 ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload --quiet"
 """The shell's way to have units start on boot.
 
-Without the variable it would look after init scripts, too, which nobody reads: that takes ten times as long.
+Without the variable it would also maintain the unused init scripts: that takes ten times as long.
 """
 CHRONY = PATHS.chrony
 CHRONY_UNIT = "/etc/systemd/system/chrony.service.d/tuchanka.conf"

@@ -14,7 +14,7 @@ from tuchanka.cluster.alarms import ALARMS, HELP, Alarm, Figure, Judged, judged
 from tuchanka.errors import TuchankaError
 
 UNREADABLE = (TuchankaError, OSError, ValueError, LookupError, TypeError, AttributeError, ParseError)
-"""What comes of a cluster that can't be asked, or that says what nobody has heard before."""
+"""The exceptions raised when a cluster can't be queried, or its answer can't be parsed."""
 
 
 class Told(Collector):

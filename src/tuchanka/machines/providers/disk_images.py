@@ -176,7 +176,7 @@ def _remove_halves(file: Path) -> None:
 async def _make_disk(file: Path, content: Path, size: int) -> None:
     _remove_halves(file)
     half = file.with_name(f"{file.name}.{os.getpid()}")
-    # No blocks are kept for root alone, so that df tells everybody the truth.
+    # No blocks are kept for root alone, so that df shows the same for all users.
     options: Sequence[str] = (
         *("-q", "-F", "-m", "0", "-J", f"size={JOURNAL_MIB}"),
         *("-E", "assume_storage_prezeroed=1,root_owner=0:0", "-d", str(content)),

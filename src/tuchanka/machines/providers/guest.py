@@ -94,7 +94,7 @@ IPv6AcceptRA=no
 # have files open, notice nothing but what the new table does. Sources: dmsetup(8), and the kernel's documentation of
 # dm-flakey, dm-delay and sysrq.
 
-# The command must have ended before there is nobody left to say so.
+# The command must have ended before the panic cuts the connection.
 PANIC_IN_S = 0.2
 PANIC = f"(sleep {PANIC_IN_S}; echo c > /proc/sysrq-trigger) < /dev/null > /dev/null 2>&1 &"
 # What is under way goes on with the new table; a flush, or a lock of the file system, could wait for a hung disk.

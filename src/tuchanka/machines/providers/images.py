@@ -116,7 +116,7 @@ async def _build(recipe: Recipe, folder: Path, note: Callable[[str], None]) -> N
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
-        # A kernel's package would make an initrd, which nobody needs: see ``disk_images``.
+        # A kernel's package would make an initrd, which isn't needed: see ``disk_images``.
         env={**os.environ, "LC_ALL": "C.UTF-8", "INITRD": "No"},
     )
     try:
@@ -191,7 +191,7 @@ TAR_S = 1800.0
 BLOCK = 512
 RECORD = 20 * BLOCK
 RECORDS = 1000  # between two reports of how far it is
-# File capabilities are such attributes: without them nobody but root could ping.
+# File capabilities are such attributes: without them only root could ping.
 AS_IT_IS = ("--force-local", "--numeric-owner", "--xattrs", "--xattrs-include=*")
 COMPRESSORS = {b"\x28\xb5\x2f\xfd": "zstd", b"\x1f\x8b": "gzip"}
 """How a compressed file begins → the program that reads it."""

@@ -38,7 +38,7 @@ def public(line: str) -> str:
 
 
 def file_differences(wanted: Wanted, observed: Observed) -> Iterator[Difference]:
-    """Yield what differs in a machine's files; tuchanka's own programs together, unless somebody has changed one."""
+    """Yield what differs in a machine's files; tuchanka's own programs together, unless one was changed by hand."""
     programs: list[Difference] = []
     for path in wanted.usages:
         difference = _of_file(wanted, observed, path) or _unread(wanted, observed, path)

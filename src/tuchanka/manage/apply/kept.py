@@ -95,7 +95,7 @@ async def delete(deployment: Lab | Servers, found: Found, progress: Progress) ->
     """Delete it, copies with their tablespaces.
 
     Raises:
-        DeploymentError: somebody has started a server on one.
+        DeploymentError: a server is running in one of the directories.
     """
     nodes = _nodes(deployment)
     for kept in found.copies:

@@ -14,7 +14,7 @@ Origin = Literal["topology", "version", "pending", "first aid", "hand", "given",
 
 ``version``: another version of tuchanka wrote it. ``pending``: the files are right, and the server runs with
 something else. ``given``: a secret was changed by hand, or in the file that the topology names for it.
-``unknown``: by hand, or by a version that kept no record. ``adopted``: nobody knows what was
+``unknown``: by hand, or by a version that kept no record. ``adopted``: there is no record of what was
 applied last.
 """
 
@@ -47,7 +47,7 @@ class Difference:
 
     @property
     def by_hand(self) -> bool:
-        """Whether it may be somebody's work."""
+        """Whether an administrator may have made this difference."""
         return self.origin in {"hand", "given", "unknown"}
 
 

@@ -77,7 +77,7 @@ async def activate(machine: Node, topology: Topology, paths: Iterable[str], *, t
 async def reset_and_reload(machine: Node, instance: Instance, resets: Iterable[tuple[str, str]]) -> None:
     """Take parameters (file, name) out of the server's own files, and have it read all anew.
 
-    A file that somebody has included stays as it is: ours doesn't include it any more.
+    A file that an administrator has included stays as it is: ours doesn't include it any more.
     """
     statements = []
     for file, name in resets:

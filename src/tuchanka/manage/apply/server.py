@@ -63,7 +63,7 @@ class Setting:
         return self._word(first) == self._word(second)
 
     def runs_with(self, wanted: str | None) -> bool:
-        """Say whether the server has this value, or, for ``None``, one that nobody has configured."""
+        """Say whether the server has this value, or, for ``None``, the default value."""
         if self.source in PERSONAL:
             return True
         if wanted is None:

@@ -29,7 +29,7 @@ def witness_stands_apart(topology: Topology) -> Iterator[Remark]:
 
 
 def fencing_holds(topology: Topology) -> Iterator[Remark]:
-    """A BMC fails with its node's site; two nodes alone can't have watchdogs; a BMC that nobody asks is said."""
+    """A BMC fails with its node's site; two nodes alone can't have watchdogs; an unused BMC is reported."""
     for cluster in topology.clusters:
         key = f"clusters.{cluster.name}.fencing.levels"
         if cluster.fencing.device and not cluster.fencing.watchdog:

@@ -150,7 +150,7 @@ def locale_is_there(topology: Topology) -> Iterator[Remark]:
 
 
 def _near(word: str, known: frozenset[str]) -> str:
-    """Return the name that somebody meant, whatever the case of its letters; empty where there is none."""
+    """Return the name that the user probably meant, whatever the case of its letters; empty where there is none."""
     names = {name.lower(): name for name in sorted(known)}
     return next((names[one] for one in get_close_matches(word.lower(), names, n=1, cutoff=0.75)), "")
 

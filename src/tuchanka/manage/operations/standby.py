@@ -14,7 +14,7 @@ async def put_in_standby(deployment: Deployment, cluster: Cluster, node: str, pr
     """Have a node give all that it runs to others, and wait until they serve it.
 
     Raises:
-        SwitchoverRefused: nobody could take over what it has; nothing was changed.
+        SwitchoverRefused: no other node could take over the node's resources; nothing was changed.
     """
     work = await deployment.stack_of(cluster).put_in_standby(deployment, cluster, node)
     with progress.step("standby", node) as note:

@@ -27,7 +27,7 @@ class Commits:
 
 
 def commits(watched: Watched) -> Commits | None:
-    """Compare what was acknowledged with what was found; None where nobody counted."""
+    """Compare what was acknowledged with what was found; None if the commits weren't counted."""
     if not watched.counted:
         return None
     count = watched.counted[-1]
@@ -113,7 +113,7 @@ def load_figures(trial: TrialRecord) -> LoadFigures | None:
 
 
 def load_commits(watched: Watched) -> Commits | None:
-    """Compare what the load's clients were told with what was found; None where nobody counted."""
+    """Compare what the load's clients were told with what was found; None if the commits weren't counted."""
     if watched.load_counted is None:
         return None
     there = numbers_in(watched.load_counted.ranges)

@@ -200,7 +200,7 @@ def longest_without(ours: list[Read], good: Callable[[Read], bool]) -> float | N
 def longest_gap(beats: list[tuple[float, float]], begin: float, end: float) -> float:
     """Return the longest time between ``begin`` and ``end`` without a beat: there the recorder was blind.
 
-    ``beats`` are from when to when somebody beat; a single one is a moment.
+    ``beats`` are the periods in which beats were sent; a single beat is a moment.
     """
     longest, seen = 0.0, begin
     for first, last in sorted(beats):

@@ -30,7 +30,7 @@ def primary_spans(probes: tuple[RoleProbe, ...], node: str) -> tuple[Span, ...]:
 
 
 def dual_primary_s(probes: tuple[RoleProbe, ...]) -> float | None:
-    """Return for how many seconds two nodes or more were primary at once; None where nobody was asked.
+    """Return for how many seconds two nodes or more were primary at once; None if no role was probed.
 
     It errs on the side of alarm: the whole of each span counts.
     """
@@ -55,7 +55,7 @@ class Handover:
 
     ``margin_s`` is the best estimate of the seconds from the last moment when the old primary could accept a write
     to the first when the new one did; below 0 they overlapped. It lies between ``least_s`` and ``most_s``;
-    ``least_s`` is None where nobody knows when the old primary ended: it fell silent, and no one saw it stop.
+    ``least_s`` is None if the old primary's end is unknown: it fell silent, and no stop was recorded.
     ``since`` is when the old one last said that it was primary, ``at`` when the new one first did.
     """
 
@@ -84,7 +84,7 @@ def _handover(
     probes: tuple[RoleProbe, ...], stops: tuple[MachineStopped, ...], old: tuple[str, float], new: tuple[str, float]
 ) -> Handover:
     (before, since), (after, at) = old, new
-    # That it is no primary (any more), it says itself, or its kernel by letting nobody in.
+    # That it is no primary (any more), it says itself, or its kernel by refusing connections.
     latest: float | None
     no = [one for one in probes if one.node == before and one.due > since and (one.closed or one.role == "standby")]
     if no and no[0].t <= at:

@@ -78,7 +78,7 @@ class TrialRecord:
     first, because harm counts wherever it is done.
 
     Times are seconds of CLOCK_MONOTONIC; None where it didn't come to that. ``end`` is infinite where the trial
-    didn't end. ``fencings`` are what the journals tell, None as long as nobody has read them for that.
+    didn't end. ``fencings`` are what the journals tell, None until the journals have been read.
     """
 
     started: TrialStarted

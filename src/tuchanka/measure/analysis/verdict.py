@@ -77,7 +77,7 @@ class ServiceFigures:
 
 @dataclass(frozen=True, slots=True)
 class CommitFigures:
-    """The commits of the trial's instance by their outcome, and what became of them (None: nobody counted)."""
+    """The commits of the trial's instance by their outcome, and what became of them (None: not counted)."""
 
     acknowledged: int
     lost: int | None

@@ -82,7 +82,7 @@ Rows = Sequence[Sequence[str | None]]
 
 
 class Unreachable(Exception):
-    """No connection could be made; ``closed``: because somebody there said so, ``by_server``: a server."""
+    """No connection could be made; ``closed``: because the peer refused it, ``by_server``: a server."""
 
     def __init__(self, where: str, what: str, *, closed: bool = False, by_server: bool = False) -> None:
         super().__init__(f"{where}: {what}"[:WORDS])
@@ -138,7 +138,7 @@ def _look_up(attempt: Attempt) -> list[str]:
 
 
 def _on_thread(work: Callable[[], Any]) -> asyncio.Future[Any]:
-    """Do the work on a thread that nobody waits for at the program's end."""
+    """Do the work on a daemon thread, which doesn't delay the program's exit."""
     loop = asyncio.get_running_loop()
     future: asyncio.Future[Any] = loop.create_future()
 
@@ -149,14 +149,14 @@ def _on_thread(work: Callable[[], Any]) -> asyncio.Future[Any]:
             future.set_result(result)
         else:
             future.set_exception(error)
-            future.exception()  # nobody may wait for it any more
+            future.exception()  # the caller may have stopped waiting
 
     def run() -> None:
         try:
             outcome: tuple[Any, BaseException | None] = (work(), None)
         except (OSError, UnicodeError) as error:
             outcome = (None, error)
-        with suppress(RuntimeError):  # the loop has ended: nobody waits any more
+        with suppress(RuntimeError):  # the loop has ended, so the result isn't needed
             loop.call_soon_threadsafe(settle, *outcome)
 
     threading.Thread(target=run, name="look-up", daemon=True).start()
@@ -248,7 +248,7 @@ class Connection:
         return Answer(None, sent, said_no=rolled_back(state or ""), error=(error or "")[:WORDS], state=state or "")
 
     def alive(self) -> bool:
-        """Whether nobody has ended it since its last answer; unasked, a server says only that it ends."""
+        """Whether the connection is still open since its last answer; unasked, a server says only that it ends."""
         if not self.usable:
             return False
         unread = select.poll()
@@ -256,7 +256,7 @@ class Connection:
         return not unread.poll(0)
 
     def farewell(self) -> str:
-        """Return what was said when somebody ended it."""
+        """Return the message with which the connection was closed."""
         with suppress(OperationalError):
             self.pg.consume_input()
             self.pg.is_busy()  # reads what has come

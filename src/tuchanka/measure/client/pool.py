@@ -17,7 +17,7 @@ from tuchanka.measure.client.target import Target
 # So many commits may be unanswered on one server. Each that hangs holds a process there, which only the server can
 # end: more of them could take the last connection from those whose database it is.
 UNANSWERED = 8
-# A connection that nobody has needed for so long is closed, and an attempt may take so long to say who answered.
+# A connection that has been idle for so long is closed, and an attempt may take so long to say who answered.
 IDLE_S, ABOUT_S = 5.0, 5.0
 # The time between two beats, at the usual rate.
 PACE_S = 0.1
@@ -39,10 +39,10 @@ class Pool:
     _failed: float = field(default=-1.0, init=False)
 
     async def take(self, deadline: Deadline, *, new: bool = False) -> Connection:
-        """Return a connection that nobody else uses, in time; a ``new`` one where that is what matters.
+        """Return an idle connection, in time; a ``new`` one where that is what matters.
 
         Raises:
-            Unreachable: there was none; who was asked said no, or nobody answered.
+            Unreachable: the server refused the connection, or didn't answer.
         """
         if not new and (connection := self._take_idle()):
             return connection
@@ -60,7 +60,7 @@ class Pool:
         raise Unreachable(self.target.place, "no new connection within the deadline")
 
     def broken(self) -> str:
-        """Return why the connection that would serve next can't, where somebody has ended it; close all such."""
+        """Return why the connection that would serve next can't, if the peer has closed it; close all such."""
         if not self._idle or self._idle[-1].alive():
             return ""
         why = self._idle[-1].farewell()
@@ -95,7 +95,7 @@ class Pool:
         return False
 
     async def close(self) -> None:
-        """Give every connection up without waiting for anybody."""
+        """Close every connection without waiting for the server."""
         for connection in [*self._idle, *self._busy]:
             connection.close()
         self._idle.clear()
@@ -159,10 +159,10 @@ class Connections(Pool):
     _leads_to: str = ""
 
     async def take(self, deadline: Deadline, *, new: bool = False) -> Connection:
-        """Return a connection that nobody else uses, in time; a ``new`` one where that is what matters.
+        """Return an idle connection, in time; a ``new`` one where that is what matters.
 
         Raises:
-            Unreachable: there was none; who was asked said no, or nobody answered.
+            Unreachable: the server refused the connection, or didn't answer.
         """
         if new:
             return await super().take(deadline, new=True)
@@ -241,7 +241,7 @@ class Connections(Pool):
             self._idle.pop().close()
 
     async def close(self) -> None:
-        """Give every connection up without waiting for anybody."""
+        """Close every connection without waiting for the server."""
         tasks = [*self._opening, *self._hanging.values()]
         for task in tasks:
             task.cancel()

@@ -191,7 +191,7 @@ class RoleProbe(Event):
     """Whether a node accepted writes, by a direct query between ``due`` and ``t``.
 
     ``lsn`` is the log position in bytes that it had (a primary: written, a standby: received); None where it didn't
-    say. ``closed``: it is unreachable because its kernel or server answered that nobody is let in now.
+    say. ``closed``: it is unreachable because its kernel or server refuses connections.
     """
 
     kind: ClassVar[str] = "role-probe"

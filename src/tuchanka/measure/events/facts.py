@@ -28,7 +28,7 @@ class ArchiveFacts:
 
     ``limit_bytes``: what may wait before it is dropped; ``None``: nothing is ever dropped. ``most_bytes``: the most
     that waited when something was dropped since the trial began (0: nothing was). ``notes``: what the keeper did
-    about gaps since then. ``gaps``: what keeps the archive from being whole, in words; ``None``: nobody asked.
+    about gaps since then. ``gaps``: what keeps the archive from being whole, in words; ``None``: not checked.
     """
 
     waiting: int

@@ -62,7 +62,7 @@ program that wanted it) and ``result``. ``RESETS``: the line's node resets itsel
 SAID = frozenset({WANTED, REQUESTED, TOLD, SURE, ENDED, RESETS, ANEW})
 SELF = "its own watchdog"
 NOBODY = frozenset({"", "unknown node"})
-"""What the end of a fencing says of who did it where nobody did."""
+"""How the journal names the fencing node if no node did the fencing."""
 WELL = re.compile(r"OK(?! \((?!Done|complete))|assumed complete")
 """How a good result begins. The words in brackets say whether the agent ran, not whether it succeeded."""
 
@@ -113,7 +113,7 @@ class Fencing:
 
     @property
     def itself(self) -> bool:
-        """Whether the node reset itself, because no other could: nobody relied on it."""
+        """Whether the node reset itself, because no other could: no node relied on the reset."""
         return self.by == self.target
 
 

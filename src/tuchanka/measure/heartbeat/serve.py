@@ -27,7 +27,7 @@ class Lines:
     """Writes lines to a descriptor in order, each as soon as it can; never blocks the caller."""
 
     def __init__(self, descriptor: int, broken: Callable[[], None]) -> None:
-        """``broken`` is called, on the writing thread, once when nobody reads any more."""
+        """``broken`` is called, on the writing thread, once when the reader has gone."""
         self._descriptor = descriptor
         self._broken = broken
         self._queue: queue.SimpleQueue[str | None] = queue.SimpleQueue()
@@ -39,7 +39,7 @@ class Lines:
         self._queue.put(line)
 
     def close(self, timeout_s: float) -> bool:
-        """Wait at most ``timeout_s`` until all is written; return whether it was (or nobody reads any more)."""
+        """Wait at most ``timeout_s`` until all is written; return whether it was (or the reader has gone)."""
         self._queue.put(None)
         self._thread.join(timeout_s)
         return not self._thread.is_alive()

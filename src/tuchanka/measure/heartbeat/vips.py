@@ -1,10 +1,10 @@
-"""Who holds the VIPs: everybody on the lab's network is asked twice a second, by ARP.
+"""Who holds the VIPs: every machine on the lab's network is asked twice a second, by ARP.
 
 A node answers for an address as long as its kernel has it, whatever Pacemaker believes; two answers to one request
 are two holders. Where this can't be asked (no right to raw sockets, no Ethernet) nothing is said, and the checker
 says that nothing was.
 
-Source: RFC 826; RFC 5227 for the request without a sender's address, which changes nobody's table.
+Source: RFC 826; RFC 5227 for the request without a sender's address, which changes no ARP cache.
 """
 
 import asyncio
@@ -38,12 +38,12 @@ class Arp:
 
     @property
     def gratuitous(self) -> bool:
-        """Whether somebody tells all others, unasked, where an address is."""
+        """Whether this is a gratuitous ARP announcement."""
         return self.address == self.about
 
 
 def arp_request(hardware: bytes, address: str) -> bytes:
-    """Return the frame that asks everybody who has ``address``; ``hardware`` is the asker's."""
+    """Return the frame that broadcasts the question who has ``address``; ``hardware`` is the asker's."""
     body = _BODY.pack(*_ETHERNET_IPV4, REQUEST, hardware, b"\x00" * 4, NOBODY, socket.inet_aton(address))
     return _HEADER.pack(BROADCAST, hardware, ETHERTYPE) + body
 
@@ -83,7 +83,7 @@ async def watch_vips(instances: Sequence[InstanceConfig], emit: Callable[[Event]
             while True:
                 round_.begin(loop.time())
                 for address in round_.addresses:
-                    with contextlib.suppress(OSError):  # the network is gone, or busy: nobody answers, then
+                    with contextlib.suppress(OSError):  # the network is gone, or busy: no machine answers then
                         packets.send(arp_request(hardware, address))
                 await asyncio.sleep(ASK_EVERY_S)
                 round_.end()

@@ -52,7 +52,7 @@ class Tally:
 
 
 PART_S = 0.5
-# Before a transaction that failed is tried again: a refusal comes at once, and a busy loop helps nobody.
+# Before a transaction that failed is tried again: a refusal comes at once, and a busy loop would waste CPU time.
 PAUSE_S = 0.2
 DELTA = 5_000
 

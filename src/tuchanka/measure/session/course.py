@@ -20,7 +20,7 @@ MOMENT_S = 0.001
 
 @dataclass(frozen=True, slots=True)
 class Over:
-    """An outage that has ended, what clients met, and how many commits nobody heard of."""
+    """An outage that has ended, what clients met, and how many commits got no answer."""
 
     outage: Outage
     waits: Waits

@@ -76,7 +76,7 @@ class Seen:
     """What one server told. ``error`` is why it told nothing, ``refused`` whether a server said so.
 
     ``address`` is where it was reached, ``apart`` whether its name has more of them.
-    ``facts`` has what it told, ``hidden`` what it didn't, with who may see that (empty: nobody, in this version or
+    ``facts`` has what it told, ``hidden`` what it didn't, with who may see that (empty: no role, in this version or
     service). ``marked`` is how far a primary's WAL was when it was looked at (``EVERYTHING`` came before), and
     ``written`` how far it was at the end; ``xid`` is the transaction that it committed for us.
     ``several``: its answers came from more than one server.

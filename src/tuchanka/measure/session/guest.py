@@ -1,4 +1,4 @@
-"""The one small table that a measurement has in somebody's database, and every statement about it. Pure.
+"""The one small table that a measurement has in the user's database, and every statement about it. Pure.
 
 A row is a closed range of beats that were committed. Each beat inserts a range of one; old ones are folded together,
 so that the table stays small however long it is written to, and still says of each beat whether it is there.
@@ -21,7 +21,7 @@ _NAME = re.compile(r'(?:"[^"]+"|[^\s".;]+)(?:\.(?:"[^"]+"|[^\s".;]+))?')
 # What is taken away needs no standby's word, which may not come.
 LOCAL = "SET LOCAL synchronous_commit TO local; "
 
-# What a node is asked; the second is for where nobody may look at the WAL.
+# What a node is asked; the second is for servers that hide their WAL position.
 ROLE = role_query(server=SERVER), role_query(server=SERVER, position="NULL")
 # Asked where nothing may be written: an answer to this is as good as there can be.
 ANSWERS = "SELECT 0, NULL WHERE NOT pg_is_in_recovery()"
@@ -32,7 +32,7 @@ ANSWERS_ANYWHERE = "SELECT 0, NULL"
 class Table:
     """The table of one run. ``own``: we made it, and take it away whole; else our rows only.
 
-    ``owner`` says whose it is. Where the schema belongs to somebody else, an account has one of its own.
+    ``owner`` says whose it is. Where the schema belongs to another role, an account has one of its own.
     """
 
     name: str

@@ -26,7 +26,7 @@ def is_gone(who: str) -> bool:
         os.kill(int(found[1]), 0)
     except ProcessLookupError:
         return True
-    except PermissionError:  # it belongs to somebody else
+    except PermissionError:  # the process belongs to another user
         return False
     return False
 

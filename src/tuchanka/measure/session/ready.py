@@ -1,4 +1,4 @@
-"""Whether each standby would take over now, by what the servers told: ready, not ready, or nobody can tell. Pure.
+"""Whether each standby would take over now, by what the servers told: ready, not ready, or unknown. Pure.
 
 A standby is ready if what its primary writes gets to it and is replayed, and nothing is known that would keep it from
 serving as a primary. What couldn't be seen is said, with the grant that shows it.
@@ -35,7 +35,7 @@ UNSEEN_FILES = "whether a server would start again: errors in its files are show
 class Standby:
     """One standby: ``reasons`` say why it would not take over, ``behind`` is how many bytes of the WAL it lacks.
 
-    ``unknown`` is what nobody can tell from here. ``sync`` is how the primary waits for it. ``asked``: it was asked
+    ``unknown`` is what SQL can't determine. ``sync`` is how the primary waits for it. ``asked``: it was asked
     itself; else only its primary was.
     """
 
@@ -52,7 +52,7 @@ class Readiness:
     """All of it: the primaries (there should be one), their standbys, and what can't be seen from outside.
 
     ``problems`` are those of the whole, ``primary_reasons`` what is wrong with the only primary, ``primary_unknown``
-    what nobody can tell of it. ``also`` has the other names of a server.
+    what SQL can't determine. ``also`` has the other names of a server.
     """
 
     primaries: tuple[str, ...]

@@ -24,7 +24,7 @@ class Rounds:
     """The rounds that a session's options name.
 
     From the moment in which ``--run`` begins, ``--heal`` is ``owed`` until it has done its work, whatever happens:
-    somebody has had ``enough``, writes stay away, a command fails. It is measured until writes are back; the end of
+    the user has had ``enough``, writes stay away, a command fails. It is measured until writes are back; the end of
     the session ends that, but never ``--heal``.
     """
 
@@ -38,7 +38,7 @@ class Rounds:
         self._healing: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
-        """Do the rounds, end them where somebody wants that, and take back what was done."""
+        """Do the rounds, end them when the user asks for that, and take back what was done."""
         try:
             await self._until(self._rounds(), self.enough, self.session.stop)
         finally:

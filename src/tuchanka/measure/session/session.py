@@ -246,7 +246,7 @@ class Session:
         return self.servers.known.get(self._told)
 
     async def count(self) -> int | None:
-        """Count the commits that are there; return how many more are gone than before, None where nobody knows."""
+        """Count the commits that are there; return how many more are gone than before, None if that is unknown."""
         if self.options.read_only:
             return None
         up_to = self.outages.settled
@@ -346,7 +346,7 @@ def _streams(options: MeasureOptions, visit: Visit, servers: Servers) -> list[St
 
 
 async def _unless(hurried: asyncio.Event, work: Coroutine[Any, Any, T]) -> T | None:
-    """Return what comes of it, or None where somebody doesn't want to wait for it."""
+    """Return what comes of it, or None if the user doesn't want to wait."""
     task, hurry = asyncio.create_task(work), asyncio.create_task(hurried.wait())
     await asyncio.wait({task, hurry}, return_when=asyncio.FIRST_COMPLETED)
     hurry.cancel()

@@ -27,7 +27,7 @@ OF_READS = {"reads": "fresh reads resume", "reads stay": "no row that a client h
 class Trials:
     """Splits the time into trials without a gap, so that each beat belongs to one: an outage ends a trial.
 
-    ``fault`` is what an outage is called, empty where nobody said.
+    ``fault`` is what an outage is called, empty if the user gave no name.
     """
 
     name: str

@@ -10,7 +10,7 @@ from tuchanka.measure.client.target import Target
 from tuchanka.measure.session import guest, owner, words
 from tuchanka.measure.session.guest import Table
 
-# The writer's connections: those of every beat under way while nobody answers, and those that hang.
+# The writer's connections: those of every beat under way while no server answers, and those that hang.
 WRITERS = 16
 FIRST_S = 5.0
 AGAIN_S, GIVE_UP_S = 0.3, 1.0
@@ -65,7 +65,7 @@ class Visit:
         """Connect for the first time, patiently, and return who answered.
 
         Raises:
-            MachineError: nobody did, or it can't be written to.
+            MachineError: no server answered, or the server is read-only.
         """
         try:
             connection = await connect(self.target)

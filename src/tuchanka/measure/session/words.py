@@ -68,7 +68,7 @@ def measures(rate: float, table: str, about: About, *, own: bool) -> str:
 
 
 def in_use(name: str, who: str, statement: str) -> str:
-    """Return that a table was left alone, and what to do if nobody needs it."""
+    """Return that a table was left alone, and how to remove it."""
     return f"{name} may be in use by {who or 'an earlier release'}; when that has ended, remove it with: {statement}"
 
 

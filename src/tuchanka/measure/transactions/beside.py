@@ -1,4 +1,4 @@
-"""Transactions beside a measurement: their tables in somebody's database, and the verdict on what they saw."""
+"""Transactions beside a measurement: their tables in the user's database, and the verdict on what they saw."""
 
 import asyncio
 import re

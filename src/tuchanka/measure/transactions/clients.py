@@ -124,7 +124,7 @@ class Session:
         record.end(outcome, process, steps, self.server, total)
         if outcome == "ok":
             self.shared.lists.commit(steps)
-        if outcome == "info":  # who doesn't know its last outcome goes on as somebody else
+        if outcome == "info":  # a client with an unknown outcome continues as a new process
             self.process = next(self.shared.processes)
         if self.connection is not None and not self.connection.usable:
             self.close()

@@ -89,7 +89,7 @@ LONGEST = 100
 OPENING = 100
 """What each of a bank's first accounts has."""
 MOST = 1_000_000
-"""Transactions after which the work ends: what more there is, nobody could judge."""
+"""Transactions after which the work ends: a longer history would be too large to check."""
 
 
 @dataclass

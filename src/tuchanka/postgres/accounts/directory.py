@@ -122,7 +122,7 @@ DISABLED = 2
 class Membership:
     """What a directory says of the groups that count here.
 
-    ``people`` maps everybody in them who isn't locked to those groups. ``locked`` are the others, ``missing`` the
+    ``people`` maps each member who isn't locked to those groups. ``locked`` are the others, ``missing`` the
     groups that it doesn't have.
     """
 
@@ -178,7 +178,7 @@ def membership(
 def _locked(person: Entry, for_good: Mapping[Name, bool]) -> bool:
     """Say whether an account is locked, as OpenLDAP, FreeIPA and Active Directory put it.
 
-    ``for_good`` maps password policies to whether a lock lasts until somebody lifts it. One that ends by itself is
+    ``for_good`` maps password policies to whether a lock lasts until it is lifted by hand. One that ends by itself is
     the directory's answer to wrong passwords: it takes none meanwhile, and here nothing changes.
     """
     since = person.get("pwdaccountlockedtime", ("",))[0]

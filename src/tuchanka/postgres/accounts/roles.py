@@ -13,7 +13,7 @@ from tuchanka.quoting import identifier, literal
 from tuchanka.services.accounts.names import PEOPLE
 
 MOST_OUT = 3
-"""People who may lose their login at once without anybody being asked: more look like a mistake in the directory."""
+"""People who may lose their login at once without confirmation: more look like a mistake in the directory."""
 ROLE_BYTES = 63
 RESERVED = ("public", "none")
 """PostgreSQL refuses these names, and those that begin with ``pg_``."""
@@ -47,7 +47,7 @@ def changes(
 ) -> tuple[Change, ...]:
     """Return what makes the roles as the directory wants them.
 
-    ``people`` maps everybody there who isn't locked to groups of the directory, ``groups`` those to roles of
+    ``people`` maps each person who isn't locked to groups of the directory, ``groups`` those to roles of
     PostgreSQL. People who are in none of those get no role.
     """
     known = {role.name: role for role in roles}
@@ -66,9 +66,9 @@ def changes(
 def without_asking(
     found: Sequence[Change], told: Membership, roles: Iterable[Role]
 ) -> tuple[tuple[Change, ...], tuple[str, ...]]:
-    """Return the changes that need nobody's consent, and why the others do: a line for each reason.
+    """Return the changes that need no confirmation, and why the others do: a line for each reason.
 
-    Who is in a group that the directory doesn't show isn't known: so nobody loses anything, but those whose account
+    Who is in a group that the directory doesn't show isn't known: so nothing is revoked, except from those whose account
     is locked. If many lose their login at once, or all, these people keep what they have.
     """
     made, why = tuple(found), []

@@ -59,7 +59,7 @@ async def sync(
     """Make the roles as the directory wants them, or with ``dry_run`` only say what that takes.
 
     Returns the changes, and why some are not among them that would take something from people; none of those is left
-    out if somebody has ``agreed``.
+    out if the user has ``agreed``.
 
     Raises:
         TuchankaError: the directory or the server can't be asked, and nothing is changed; or a statement failed, and

@@ -139,7 +139,7 @@ class DirectoryService(Service):
         return ("slapd", "ldap-utils")
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
-        """Return the names of the passwords of the nodes, and of everybody there."""
+        """Return the names of the passwords of the nodes, and of all people in the directory."""
         return (READER, *map(person_secret, topology.accounts.people))
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:

@@ -121,7 +121,7 @@ LOOK_PROGRAM = "/usr/lib/tuchanka/look"
 
 
 class ZabbixAgents(Service):
-    """The agents: they answer nobody but the server, who has the lab's key."""
+    """The agents: they answer only the server, which has the lab's key."""
 
     name = "zabbix agents"
     on_machines = False

@@ -43,7 +43,7 @@ select json_build_object(
 # A server that starts, stops or recovers says so, and isn't meant.
 REFUSAL = re.compile(r"(?:FATAL|ERROR): ++(?!the database system is )(.+)|(no password supplied)")
 
-# What a standby says that replays, and waits for the end of a transaction of its primary before it lets anybody in.
+# What a standby says that replays, and waits for the end of a transaction of its primary before it accepts clients.
 NOT_YET = "the database system is not yet accepting connections"
 REPLAYS = re.compile(r"startup +recovering ([0-9A-F]{24})")
 # What is shown beside a refusal where the standby streams all the same.
@@ -52,7 +52,7 @@ STREAMS = "streams"
 Answer: TypeAlias = Mapping[str, Any]
 """What a server said; where it gave no connection only ``refused``, why not in its own words, and ``receives``.
 
-``closed``: a standby that streams, and lets nobody in yet.
+``closed``: a standby that streams, but accepts no connections yet.
 """
 
 
@@ -135,7 +135,7 @@ def copies(
     writable = (answer for answer in known.values() if not answer["in_recovery"])
     source = known.get(primary or "") or next(writable, {})
     standbys = {cluster.node_names.get(name, name): seen for name, seen in source.get("standbys", {}).items()}
-    # A primary that lets nobody in says nothing of its standbys, so they speak for themselves.
+    # A primary that refuses connections says nothing of its standbys, so they speak for themselves.
     refuses = not source and any("refused" in answer for answer in answers.values())
     found = {}
     for node in instance.nodes:

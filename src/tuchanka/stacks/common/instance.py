@@ -74,7 +74,7 @@ def password_files(deployment: Deployment, node: str) -> dict[str, File]:
 async def set_passwords(deployment: Deployment, instance: Instance, primary: str) -> None:
     """Give our roles the deployment's passwords; that waits for no standby, which may need them.
 
-    Those of the nodes stay where somebody has changed their files by hand.
+    Those of the nodes stay if their files were changed by hand.
     """
     secrets, machine = deployment.secrets(), deployment.machine(primary)
     roles = {heartbeat.USER: secrets.services[heartbeat.PASSWORD]}

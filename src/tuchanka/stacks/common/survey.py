@@ -1,4 +1,4 @@
-"""What is asked of servers whose cluster somebody else has made, whatever its stack, and what comes of it. Pure."""
+"""The questions to the servers of an existing cluster of any stack, and the reading of their answers. Pure."""
 
 import json
 import re

@@ -1,6 +1,6 @@
 """From a machine's clocks to ours: by boot, and by samples of both.
 
-A machine's wall clock may be wrong, and may be set in the middle of a trial; nobody sets its monotonic clock, which
+A machine's wall clock may be wrong, and may be set in the middle of a trial; nothing sets its monotonic clock, which
 begins anew with every boot. So the time of a journal's entry is its boot and that boot's monotonic time, and samples
 of the same boot say what that is on our clock. That clock, too, runs faster or slower where the kernel is told so
 (adjtimex(2)), and stops where the machine does: a fault of that kind has samples of its own, between which it is one
@@ -99,7 +99,7 @@ def is_shared(one: ClocksCompared) -> bool:
 
 
 def wall_at(one: ClocksCompared, moment: float) -> float:
-    """Return what the machine's wall clock read at a moment of our clock, had nobody set it."""
+    """Return what the machine's wall clock read at a moment of our clock, had it not been set."""
     return one.wall - (one.t - moment)
 
 
@@ -158,7 +158,7 @@ def _ahead(one: ClocksCompared) -> float:
 
 
 def _steady(stamps: Iterable[Stamp], samples: Iterable[ClocksCompared]) -> set[str]:
-    """Return the boots in which nobody has set the wall clock, as far as can be seen."""
+    """Return the boots in which the wall clock was never set, as far as can be seen."""
     offsets: dict[str, list[float]] = {}
     seen: list[Stamp | ClocksCompared] = [*stamps, *samples]
     for one in seen:

@@ -57,7 +57,7 @@ async def read_journal(
 
 def in_our_time(node: str, text: str, samples: Sequence[ClocksCompared]) -> list[Journal]:
     """Return what is of interest of ``journalctl --output=json`` (systemd.journal-fields(7)). Pure."""
-    # All entries say whether somebody has set the clock.
+    # All entries say whether the clock was set.
     entries = [entry for entry in map(_parse, text.splitlines()) if entry]
     moments = clocks.translate([_stamp(entry) for entry in entries], samples)
     return [
@@ -214,7 +214,7 @@ async def _look_at_log(
         await asyncio.sleep(LOG_EVERY_S)
 
 
-# Whether somebody on duty would hear of a fault, and when it is over.
+# Whether an alarm reports the fault, and whether the alarm ends afterwards.
 
 RAISED_S = 30.0
 CLOSED_S = 60.0

@@ -64,7 +64,7 @@ HOLD_S = 10.0
 HEAL_S = 600.0
 REPAIR_S = 600.0
 # Without an outage nothing says that the cluster has reacted, so it is watched for as long as a reaction would take:
-# as predicted, or where nobody should notice anything as long as a fencing.
+# as predicted, or where clients should notice nothing as long as a fencing.
 QUIET_MARGIN_S = 3.0
 # Afterwards, to see that the restored node disturbs nothing.
 AFTERMATH_S = 2.0
@@ -75,7 +75,7 @@ class Trial:
     """What is to be tried: a fault on a target in a healthy cluster, watched through all of its instances.
 
     The verdict is about ``instance``; ``target_role`` is its role on the target. ``failover`` is predicted for a
-    power loss of the primary: for so long a fault is watched that nobody should notice. ``load`` is what the instance
+    power loss of the primary: for so long a fault is watched that clients should not notice. ``load`` is what the instance
     has to serve beside the heartbeat, ``workload`` the transactions that are judged.
     """
 
@@ -201,7 +201,7 @@ async def _break_and_repair(
                 if returned:
                     try:
                         await _count(deployment, trial, trial.instance, history, config.run, watches)
-                    except DeadlineExceeded as error:  # open sessions are served, and nobody else
+                    except DeadlineExceeded as error:  # only open sessions are served
                         state.problems.append(f"new clients got no connection while it lasted: {error}")
                 if OwnClock in trial.fault.needs:
                     await _compare_clocks(trial.target.machines, state)

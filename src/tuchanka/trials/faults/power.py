@@ -94,7 +94,7 @@ async def reboot_in_turn(target: Target) -> float:
 
 
 def starts_itself(target: Target) -> bool:
-    """Say whether nobody has to start the cluster."""
+    """Say whether the cluster starts by itself."""
     return target.cluster is not None and (
         target.cluster.start_on_boot or target.cluster.traits.always_starts_on_boot
     )

@@ -99,7 +99,7 @@ PROGRAMS = (
         proves="that a node whose Pacemaker has no configuration any more is given up, frozen or dead",
         stack="pacemaker",
     ),
-    # The other daemons: pacemakerd looks after them, and nobody else should notice.
+    # The other daemons: pacemakerd looks after them, and clients should notice nothing.
     *(
         Program(
             f"pacemaker-{name}",

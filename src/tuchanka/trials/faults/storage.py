@@ -92,7 +92,7 @@ async def heal(target: Target) -> None:
             try:
                 primary = await primary_machine(target, machine, instance)
             except DeploymentError:
-                continue  # nobody can read the table either
+                continue  # the table can't be read either
             await ask(primary, instance, DROP_TABLE)
 
     await together(*(on_machine(machine) for machine in target.machines))
@@ -137,7 +137,7 @@ async def slow_disk(target: Target) -> float:
     return min(await together(*(machine.slow_disk(DELAY_MS) for machine in failing_disks(target))))
 
 
-# A table of a hundred pages or so, which nobody else needs.
+# A table of a hundred pages or so, used only by this fault.
 MAKE_TABLE = """\
 CREATE EXTENSION IF NOT EXISTS pg_buffercache;
 CREATE TABLE IF NOT EXISTS tuchanka_damaged AS

@@ -17,7 +17,7 @@ LINE, VIP = 18.0, 25.0
 NARROWEST = 200.0
 MOST_PROBLEMS = 4
 
-# Widths in DejaVu Sans, the widest of the usual fonts, in thousandths of the font size: nobody knows the reader's.
+# Widths in DejaVu Sans, the widest of the usual fonts, in thousandths of the font size: the reader's is unknown.
 _NARROW = dict.fromkeys("iljI.,:;'|![]()/ ft-·", 400)
 _WIDE = dict.fromkeys("mwMW@%", 960)
 

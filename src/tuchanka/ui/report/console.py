@@ -30,7 +30,7 @@ COLUMNS = (
 )
 
 
-# More trials than this are shown by their kind: nobody reads a hundred rows.
+# More trials than this are shown by their kind: a hundred rows would be unreadable.
 FEW = 10
 
 
@@ -151,7 +151,7 @@ def differences_table(report: Report) -> RenderableType:
 
 
 def has_phases(verdict: Verdict) -> bool:
-    """Say whether the cluster's reaction had any phase: it has none where writes went on and nobody was fenced."""
+    """Say whether the cluster's reaction had any phase: it has none where writes went on and no node was fenced."""
     return bool(verdict.fencing) or any(found is not None for found in verdict.anatomy.seconds.values())
 
 

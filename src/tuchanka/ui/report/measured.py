@@ -1,6 +1,6 @@
-"""What ``tuchanka measure`` saw of somebody's PostgreSQL: its outages, in the words that the terminal had. Pure.
+"""What ``tuchanka measure`` saw of the user's PostgreSQL: its outages, in the words that the terminal had. Pure.
 
-Nobody planned trials there, and no journal tells of phases. So the page shows each outage, and what clients met.
+There are no planned trials, and no journal tells of phases. So the page shows each outage, and what clients met.
 """
 
 from collections.abc import Iterator, Mapping

@@ -141,7 +141,7 @@ def ground(run: Run) -> list[str]:
     host = f"host with {started.cores} cores"
     if started.memory_bytes:
         host += f" and {started.memory_bytes / 2**30:.0f} GiB"
-    # Of what was measured by its connection string alone, nobody knows them.
+    # They are unknown for a server that was measured by its connection string alone.
     deployment = [f"timing profile {started.profile}", f"machines by {started.provider}"] if started.provider else []
     facts = [run.name, run.began, *deployment, host]
     return [clean(one) for one in facts if one] + [clean(f"{name} {is_}") for name, is_ in started.versions.items()]

@@ -1,6 +1,6 @@
 """The newest of each part of the page, for any number of viewers.
 
-Nothing is queued: a viewer that is slow, or comes back, gets what there is now. A part is made when somebody looks.
+Nothing is queued: a viewer that is slow, or comes back, gets what there is now. A part is made on request.
 """
 
 import asyncio

@@ -22,7 +22,7 @@ PROGRAM = ("nice", sys.executable, "-P", "-c", "from tuchanka.cli.entry import m
 
 
 class Comparisons:
-    """Keeps the last ones in a folder that is nobody else's."""
+    """Keeps the last ones in a private directory."""
 
     def __init__(self, scratch: Path) -> None:
         self._scratch, self._numbers = scratch, itertools.count()

@@ -88,7 +88,7 @@ class Course:
 
     @property
     def measures(self) -> bool:
-        """Whether it is ``tuchanka measure``: nobody plans trials there, and commits are counted at the end."""
+        """Whether it is ``tuchanka measure``: it has no planned trials, and commits are counted at the end."""
         return self.started is not None and not self.started.provider
 
     @property

@@ -116,7 +116,7 @@ def findings(
         headline=headline,
         todo="" if level == "good" else next(filter(_COMMAND.search, remedies), ""),
         state=state,
-        # Where nobody tells of the roles, every server would be drawn as stopped.
+        # If the roles are unknown, every server would be drawn as stopped.
         picture=None if unknown else seen(topology, cluster, state, wrong, when=""),
         alarms=tuple(alarms),
         problems=wrong,
@@ -136,7 +136,7 @@ def _unready(state: ClusterState, instance: InstanceState, copy: Copy) -> tuple[
     if not state.node(copy.node).stack_running:
         return reasons[:1]
     if copy.role == "standby" and not _is_served(instance):
-        # It can't stream now. Nobody is to be told to restore the copy that is about to take over.
+        # It can't stream now. Don't suggest restoring the copy that is about to take over.
         return (WAITS, *(reason for reason in reasons if reason in copy.found))
     return reasons
 

@@ -24,7 +24,7 @@ SILENT_S = 0.75
 GRACE_S = 0.05
 # A connection to a machine that was reset never says that it is dead.
 GIVE_UP_S = 10.0
-# To ask for the power costs next to nothing; a login that fails is a line in somebody's log.
+# To ask for the power costs next to nothing; a login that fails is a line in the server's log.
 FIRST_RETRY_S, WHILE_OFF_S, LAST_RETRY_S = 0.1, 1.0, 15.0
 END_S = 2.0
 

@@ -143,7 +143,7 @@ Lines = list[list[Segment]]
 class Pane:
     """A part of the screen: ``first`` is the line of its content that is shown at its top.
 
-    A pane that ``follows`` shows the end of its content, until somebody scrolls it away from there.
+    A pane that ``follows`` shows the end of its content, until the user scrolls it away from there.
     """
 
     first: int = 0

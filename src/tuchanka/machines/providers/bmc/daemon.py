@@ -45,7 +45,7 @@ PORT = 623
 
 
 def configuration(machine: str, address: str, password: str, socket: Path) -> str:
-    """Return the file for ``-c``: one user, who has a password and may do everything, and nobody else."""
+    """Return the file for ``-c``: a single user, with a password and all privileges."""
     identity = hashlib.md5(f"{machine} {address}".encode(), usedforsecurity=False).hexdigest()
     chassis = shlex.join(["perl", str(CHASSIS), str(socket), machine])
     return f"""\

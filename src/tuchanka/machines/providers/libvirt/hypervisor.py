@@ -265,7 +265,7 @@ async def listen(lab: LabPaths, paths: LibvirtPaths) -> None:
 
 
 async def runs(paths: LibvirtPaths) -> bool:
-    """Say whether somebody answers at the socket."""
+    """Say whether a daemon listens on the socket."""
     try:
         _, writer = await asyncio.open_unix_connection(paths.socket)
     except (FileNotFoundError, ConnectionRefusedError):

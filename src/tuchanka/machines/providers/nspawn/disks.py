@@ -70,7 +70,7 @@ def make(disk: Disk, folder: Path, seed: Mapping[str, File] | None = None) -> No
     file = folder / disk.file
     with file.open("wb") as sparse:
         sparse.truncate(disk.size)
-    # No blocks are kept for root alone, so that df tells everybody the truth.
+    # No blocks are kept for root alone, so that df shows the same for all users.
     options = ["-q", "-m", "0", "-J", f"size={JOURNAL_MIB}", "-E", "assume_storage_prezeroed=1", "-d", str(born_with)]
     _run(["mkfs.ext4", *options, str(file)], MKFS_S)
     shutil.rmtree(born_with)

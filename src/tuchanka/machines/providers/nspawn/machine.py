@@ -211,7 +211,7 @@ class NspawnMachine(LabMachine, Executor):
             raise not_ended(self.name, argv, timeout) from error
         finally:
             if not ended:
-                # Its children hold the pipes, too, and would keep working on something nobody waits for.
+                # Its children hold the pipes, too, and would keep working after the caller has gone.
                 await asyncio.shield(cgroups.kill(group))
                 await asyncio.wait([talk])  # a loop that ends has cancelled that, too
                 if any(said := await process.communicate() if talk.cancelled() else talk.result()):

@@ -266,12 +266,12 @@ class Supervisor:
             elif self.nspawn:
                 self.nspawn.kill()
         self.release_disk()  # what waits for it can't end before
-        # Nor can PID 1, while a command from outside has a frozen parent. The link is down: nobody hears of it.
+        # Nor can PID 1, while a command from outside has a frozen parent. The link is down: other machines see nothing.
         self.freezer.thaw()
         return moment
 
     def watchdog_expired(self, silence_s: float) -> None:
-        """Reset the machine: nobody fed the watchdog."""
+        """Reset the machine, because its watchdog wasn't fed."""
         self.record("watchdog expired", silence_s=silence_s)
         self.resetting = asyncio.create_task(self.cut_power("watchdog"))
 

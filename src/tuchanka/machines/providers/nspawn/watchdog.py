@@ -4,7 +4,7 @@ The rules are those of the kernel's watchdog API (Documentation/watchdog/watchdo
 as the last one before a close ends it, and a silence of the timeout fires it.
 
 sbd is content with a FIFO. Patroni sets the timeout by ioctl, so it gets a file system of one file, which passes
-ioctls on (FUSE). The few messages of it are here: a library would be a dependency of everybody.
+ioctls on (FUSE). The few messages of it are here: a library would be a dependency for all users.
 """
 
 import asyncio

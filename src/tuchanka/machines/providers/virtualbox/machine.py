@@ -51,7 +51,7 @@ def door(port: int) -> str:
 
 
 def free_port() -> int:
-    """Return a port of this host that nobody listens on."""
+    """Return a free port of this host."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port: int = probe.getsockname()[1]
@@ -115,7 +115,7 @@ async def make_template(
     machines = lab.folder / "machines"
     folder = machines / image
     folder.mkdir(parents=True, exist_ok=True)
-    machines.chmod(0o700)  # the disks have passwords and keys on them, and VirtualBox lets everybody read its files
+    machines.chmod(0o700)  # the disks have passwords and keys on them, and VirtualBox makes its files world-readable
     if await info(name):  # a killed command has left it half made
         await manage("unregistervm", name, "--delete")
     await manage(

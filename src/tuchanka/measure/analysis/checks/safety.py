@@ -52,7 +52,7 @@ def margin(trial: TrialRecord) -> Judgement:
 
 
 def _server_ends(trial: TrialRecord, instance: str) -> Iterator[MachineStopped]:
-    """Yield when a server ended by its own words: a node that nobody could ask may have stopped it in time.
+    """Yield when a server ended by its own words: an unreachable node may have stopped it in time.
 
     When it begins to shut down no client is left; standbys that are cut off may keep it from its end for a while.
     """
@@ -252,7 +252,7 @@ def bystanders(trial: TrialRecord) -> Judgement:
 
 
 def _unlogged(trial: TrialRecord, nodes: set[str]) -> Iterator[str]:
-    """Name those of the nodes whose stops nobody has logged."""
+    """Name the nodes whose stops were not logged."""
     if not trial.audits:
         yield NOT_INSPECTED
     logged = {one.node for one in trial.audits if one.power_log}

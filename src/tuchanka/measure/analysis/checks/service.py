@@ -59,7 +59,7 @@ def unhindered(trial: TrialRecord) -> Judgement:
     for one in trial.watched:
         ours = [write for write in one.writes if begin <= write.due < end]
         bad = sum(1 for write in ours if write.outcome != "acknowledged")
-        # What the recorder itself sent late didn't wait for anybody.
+        # What the recorder itself sent late wasn't delayed by the cluster.
         late = [write.t - write.sent for write in ours if write.t - write.sent >= HANGING_S]
         if bad:
             harm.append(f"{bad} writes of {one.instance} were not acknowledged")
@@ -77,7 +77,7 @@ def healthy(trial: TrialRecord) -> Judgement:
 
 
 def alarms(trial: TrialRecord) -> Judgement:
-    """Find harm that nobody was told of, and alarms about nothing, or that stay on after the repair."""
+    """Find problems without an alarm, false alarms, and alarms that stay on after the repair."""
     harm: list[str] = []
     seen = trial.alarms
     for one in seen:

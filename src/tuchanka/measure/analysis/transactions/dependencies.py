@@ -1,6 +1,6 @@
 """Which transaction comes before which, as the lists tell, and what is wrong without looking at any order. Pure.
 
-The longest read of a list is the order of its elements; what nobody read comes after all of them, in any order.
+The longest read of a list is the order of its elements; unread elements come after all of them, in any order.
 """
 
 from array import array
@@ -64,7 +64,7 @@ class Dependencies:
 
 
 class _Unread:
-    """Those who appended what nobody read: each edge to all of them is one to a chain of places."""
+    """The transactions that appended unread elements: each edge to all of them is one to a chain of places."""
 
     def __init__(self, graph: Dependencies, writers: Iterable[int]) -> None:
         self.graph = graph
@@ -133,7 +133,7 @@ class Orders:
         """Put a reader between the writer whose element it saw last, and the one whose element it didn't see."""
         places = self.places.get(read.key)
         if places is None:
-            return  # nobody wrote to that list
+            return  # that list was never written
         if read.length:
             writer = self.writer(read.key, read.last)
             if writer is not None:

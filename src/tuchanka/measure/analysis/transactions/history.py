@@ -16,7 +16,7 @@ from typing import Any, Literal, NamedTuple, TypeGuard
 from tuchanka.errors import InputError
 
 Outcome = Literal["ok", "fail", "info"]
-"""Committed, not committed, nobody knows."""
+"""Committed, not committed, or unknown."""
 
 STANDBY = "(standby)"
 """How the ``server`` of a transaction ends that a standby has served; that of a primary ends in its timeline."""

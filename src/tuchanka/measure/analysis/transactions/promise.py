@@ -94,7 +94,7 @@ def _standbys(history: History, stale: dict[int, int]) -> Standbys:
 
 
 def _undone(history: History, key: Hashable, element: Hashable) -> bool:
-    """Whether that was never committed: no failover took it back, and nobody may ever have seen it."""
+    """Whether that was never committed: no failover took it back, and no transaction may ever have seen it."""
     writer = history.writers.get(key, {}).get(element)
     return writer is None or history.transactions[writer].outcome == "fail"
 

@@ -1,1 +1,1 @@
-"""A cluster that somebody else has made, read from its configuration. Pure."""
+"""A cluster that tuchanka did not create, read from its configuration. Pure."""

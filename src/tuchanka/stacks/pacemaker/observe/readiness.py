@@ -119,7 +119,7 @@ def _of_instance(cluster: Cluster, one: Instance, node: str) -> dict[str, str]:
 
 
 def _units(one: Instance) -> str:
-    """Return the shell command that shows what systemd would start: Debian's units, if somebody has enabled them."""
+    """Return the shell command that shows what systemd would start: Debian's units, if they are enabled."""
     name = one.paths.config.rpartition("/")[2]
     own, all_of_them = f"*.wants/postgresql@{one.paths.version}-{name}.service", "*.wants/postgresql.service"
     automatic = f"grep -q ^auto {one.paths.config}/start.conf"
@@ -145,7 +145,7 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
 
 
 def _refusals(shown: Mapping[str, str], instance: str) -> dict[str, str]:
-    """Return node → why its server let nobody in; one that starts or stops says so, and isn't meant."""
+    """Return node → why its server refused the login; one that starts or stops says so, and isn't meant."""
     begin = f"login {instance} "
     said = {
         heading.removeprefix(begin): why_not_in(text) for heading, text in shown.items() if heading.startswith(begin)

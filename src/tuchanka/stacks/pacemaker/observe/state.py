@@ -55,7 +55,7 @@ class PacemakerCopy(Copy):
 
     @property
     def unelectable(self) -> Reason | None:
-        """A loss of the primary before its next monitor would find nobody to promote."""
+        """A loss of the primary before its next monitor would find no standby to promote."""
         if (self.score or 0) < 0 and self.state == "streaming" and (self.lag_bytes or 0) >= MIB:
             return OVER_MAX_LAG
         return NO_SCORE if (self.score or 0) <= 0 and not self.data_status.startswith("STREAMING") else None

@@ -31,8 +31,8 @@ def plan(state: ClusterState, cluster: Cluster, node: str) -> FencingPlan:
     """Return how the node would be fenced. Pure.
 
     Raises:
-        DeploymentError: the cluster doesn't run, or has no quorum: it fences nobody.
-        SwitchoverRefused: nobody could take over what the node has.
+        DeploymentError: the cluster doesn't run, or has no quorum, so it can't fence.
+        SwitchoverRefused: no other node could take over the node's resources.
     """
     others = [peer.name for peer in state.nodes if peer.name != node and peer.stack_running and peer.online]
     if not others:

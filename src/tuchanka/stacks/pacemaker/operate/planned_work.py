@@ -57,7 +57,7 @@ async def plan_absence(deployment: Deployment, cluster: Cluster, node: str) -> A
     """Return how the node goes into standby and out of the cluster, and back.
 
     Raises:
-        SwitchoverRefused: nobody could take over what it has.
+        SwitchoverRefused: no other node could take over the node's resources.
     """
     before = await control.contact_for_standby(deployment, cluster, node)
 

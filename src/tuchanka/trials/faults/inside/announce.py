@@ -1,4 +1,4 @@
-"""Says by ARP to everybody, three times within a second, that addresses are this machine's: ``announce.py ADDRESS…``.
+"""Broadcasts by ARP, three times within a second, that addresses are this machine's: ``announce.py ADDRESS…``.
 
 Of an address that it hasn't it says nothing. Each time it is a request and an answer (RFC 5227, section 3).
 """

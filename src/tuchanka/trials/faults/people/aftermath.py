@@ -47,7 +47,7 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
 
     Raises:
         DeploymentError: there is no primary.
-        DeadlineExceeded: nobody takes over.
+        DeadlineExceeded: no standby takes over.
     """
     old = primary_of(await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance))
     if old is None:

@@ -1,6 +1,6 @@
 """What administrators, jobs and clients do to a cluster that works: alone, or before its primary is lost.
 
-Each is a few shell scripts on the nodes of an instance, and one that takes them back; nobody's machine breaks.
+Each is a few shell scripts on the nodes of an instance, and one that takes them back; no machine breaks.
 """
 
 from collections.abc import Sequence
@@ -37,7 +37,7 @@ class Mistake:
     """Something that people do: ``steps`` are scripts, each for the nodes of a role, in order.
 
     ``undo`` is run on every node that is on, and safe where nothing is left. ``alone`` says what should happen then,
-    ``then_primary`` what should if the primary is lost after it (empty: that isn't tried). ``blocks``: nobody can
+    ``then_primary`` what should if the primary is lost after it (empty: that isn't tried). ``blocks``: no standby can
     take over before it is taken back. ``stale``: until then the standby's readers see old data, or none. ``halts``:
     until then no commit ends. ``told``: an alarm has to be on while it lasts. ``switches``: a switchover follows.
     ``outlasts``: the lost primary is restored before it is taken back. ``stack`` is the one whose commands the
@@ -201,7 +201,7 @@ RAISE = """\
 sql -c 'alter system set max_connections = 150'
 pcs resource restart "$instance-clone" --wait=100
 """
-# A primary that had more can be followed by nobody who has less, so the others get as much.
+# A standby needs at least the primary's value, so the other nodes get the same.
 RAISE_THERE = """\
 settings="$data/postgresql.auto.conf"
 grep -q "^max_connections = '150'" "$settings" && exit
@@ -297,7 +297,7 @@ END
 """
 
 
-# Settings, logins and passwords that somebody changes on a running cluster
+# Settings, logins and passwords that an administrator changes on a running cluster
 
 TYPO = """\
 edit pg_hba.conf

@@ -1,6 +1,6 @@
 """What else a takeover needs than the standby's data, taken away: names, and shared memory.
 
-Nobody misses it while the primary is there, so each is tried with the loss of the primary after it.
+The change has no effect while the primary is there, so each is tried with the loss of the primary after it.
 """
 
 from tuchanka.trials.faults.people.mistakes import Mistake, faults_of

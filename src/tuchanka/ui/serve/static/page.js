@@ -49,7 +49,7 @@ function showLoss() {
   document.title = "No connection";
 }
 
-// A tab that nobody sees lets go: a browser has only six connections for one server.
+// A hidden tab disconnects: a browser has only six connections for one server.
 function connect() {
   source?.close();
   tried = Date.now();
