@@ -34,7 +34,7 @@ def lines(tables: str, machine: str, path: str) -> list[str]:
 @pytest.mark.parametrize(
     ("base", "tables", "says"),
     [
-        (SERVERS, f'{IN_DIRECTORY}endpoint = "s3"', "names two stores"),
+        (SERVERS, f'{IN_DIRECTORY}endpoint = "s3"', "specifies two stores"),
         (SERVERS, f'{IN_DIRECTORY}bucket = "abc"', "archive.bucket: belongs to an S3 service"),
         (SERVERS, '[archive]\ndirectory = "/backup"', "archive.passphrase_file: this key is missing"),
         (SERVERS, f'{ARCHIVE}directory = "backup"', "isn't an absolute path"),

@@ -32,7 +32,7 @@ exit 1
 """
 # The server reads its settings, the libraries and the certificates, says how much memory it wants, and ends before it
 # opens anything. It is started as the last time, so Patroni's options count, too. It gets the files beside the data,
-# and locks a folder of its own, so it disturbs no other server. Arguments: PostgreSQL's programs and the data directory.
+# and locks a folder of its own, so it is harmless. Arguments: PostgreSQL's programs and the data directory.
 # Source: PostgreSQL, "postgres", the option -C; "Linux Huge Pages", of shared_memory_size.
 GLANCE = """\
 umask 077; folder=$(mktemp -d) || exit 0

@@ -51,7 +51,7 @@ def read_archive_directory(value: object) -> str:
     if len(path) > LONGEST or "{" in path or not PATH.fullmatch(f"{path}/name"):
         raise ValueError("isn't an absolute path in letters, digits and _.@+-", example)
     if OF_THE_SYSTEM.fullmatch(f"{path}/"):
-        raise ValueError("is a directory of the system", example)
+        raise ValueError("is a system directory", example)
     return path
 
 

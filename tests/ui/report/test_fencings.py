@@ -81,7 +81,7 @@ def test_a_trial_names_each_fencing_in_seconds_after_the_fault() -> None:
         ),
         (
             Fencing(OLD, NEW, "", 2.0, None, well=False),
-            f"{OLD} was to be fenced by {NEW}, asked for 2.0 s after the fault, and never was",
+            f"{OLD} was to be fenced by {NEW}, requested 2.0 s after the fault, and never was",
         ),
         (Fencing("a\x1b[31m", NEW, "", 2.0, 4.0, well=True), f"a�[31m fenced by {NEW}, 2.0 s after the request"),
     ],

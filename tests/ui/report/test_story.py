@@ -43,7 +43,7 @@ def test_clients_that_are_served_for_a_while_after_the_fault_are_not_said_to_wai
         early = write.due < INJECTED + 3
         return replace(write, outcome="acknowledged", t=write.due + 0.01, error="") if early else write
 
-    (stopped,) = [one.at for one in told(change(power_loss(), Write, served)).happened if "no more" in one.what]
+    (stopped,) = [one.at for one in told(change(power_loss(), Write, served)).happened if "no longer" in one.what]
     assert 3 <= stopped <= 3.2
 
 

@@ -110,7 +110,9 @@ class AptState:
         write_atomically(self.root / "apt.conf", CONFIG.format(root=self.root, architecture=architecture))
 
     async def _apt(self, *words: str) -> str:
-        hint = f"can this host reach a Debian mirror, and is 'apt-get check' content on {self.root.name}?"
+        hint = (
+            f"check that this host can reach a Debian mirror, and that 'apt-get check' succeeds on {self.root.name}"
+        )
         config = {"APT_CONFIG": f"{self.root}/apt.conf"}
         done = await programs.run([*DIES_WITH_US, *words], seconds=FETCH_S, env=config, check=False, hint=hint)
         if done.status:
@@ -175,8 +177,11 @@ class Apt:
         shown = await server.run(["sh", "-c", LACKING, "apt-cache", *wanted], timeout=FETCH_S)
         found = dict(line.split(" ", 1) for line in shown.stdout.splitlines())
         if absent := [choices.replace("|", " or ") for choices, name in found.items() if not name]:
-            hint = "see 'apt-get update' there; other versions of PostgreSQL and its tools are at apt.postgresql.org"
-            raise DeploymentError(f"its apt has no {absent[0]}", where=server.name, hint=hint)
+            hint = (
+                "run 'apt-get update' on that server; other versions of PostgreSQL and its tools are at "
+                "apt.postgresql.org"
+            )
+            raise DeploymentError(f"no apt repository offers {absent[0]}", where=server.name, hint=hint)
         return tuple(found.values())
 
     async def install(self, server: Node, packages: Sequence[str]) -> None:

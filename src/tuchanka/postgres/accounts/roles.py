@@ -68,7 +68,7 @@ def without_asking(
 ) -> tuple[tuple[Change, ...], tuple[str, ...]]:
     """Return the changes that need no confirmation, and why the others do: a line for each reason.
 
-    Who is in a group that the directory doesn't show isn't known: so nothing is revoked, except from those whose account
+    The members of a group that is missing are unknown, so nothing is revoked, except from those whose account
     is locked. If many lose their login at once, or all, these people keep what they have.
     """
     made, why = tuple(found), []

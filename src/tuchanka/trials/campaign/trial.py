@@ -75,7 +75,7 @@ class Trial:
     """What is to be tried: a fault on a target in a healthy cluster, watched through all of its instances.
 
     The verdict is about ``instance``; ``target_role`` is its role on the target. ``failover`` is predicted for a
-    power loss of the primary: for so long a fault is watched that clients should not notice. ``load`` is what the instance
+    power loss of the primary: a fault without an outage is watched for that long. ``load`` is what the instance
     has to serve beside the heartbeat, ``workload`` the transactions that are judged.
     """
 

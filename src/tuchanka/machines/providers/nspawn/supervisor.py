@@ -266,7 +266,7 @@ class Supervisor:
             elif self.nspawn:
                 self.nspawn.kill()
         self.release_disk()  # what waits for it can't end before
-        # Nor can PID 1, while a command from outside has a frozen parent. The link is down: other machines see nothing.
+        # Nor can PID 1, while a command from outside has a frozen parent. The link is down: no peer notices.
         self.freezer.thaw()
         return moment
 
