@@ -102,7 +102,7 @@ def test_a_node_keeps_its_number():
     rest += 'primary_vip = { name = "x", address = "10.0.0.120" }'
     with pytest.raises(DeploymentError, match="set number = 2 for that node"):
         steps_between(topology("123"), parse(HEAD + nodes % "" + rest, "my.toml"))
-    with pytest.raises(TopologyError, match="n2 has the number 1, too"):
+    with pytest.raises(TopologyError, match="n2 also has the number 1"):
         parse(HEAD + nodes % ", number = 1" + rest, "my.toml")
 
 

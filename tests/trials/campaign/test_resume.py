@@ -76,7 +76,7 @@ def test_the_time_between_two_sessions_is_not_used_up():
 
 def test_a_run_of_before_the_last_boot_is_not_continued():
     check_clock([Clock(100.0, 0.0)], 99.0, where="x")
-    with pytest.raises(InputError, match="restarted"):
+    with pytest.raises(InputError, match="last reboot"):
         check_clock([Clock(10_000.0, 0.0)], 99.0, where="x")
 
 
