@@ -191,3 +191,31 @@ def test_an_instance_goes_back_again_and_again(archived: Archived) -> None:
     step("six")
     archived.back(five)
     assert (archived.sql(steps), archived.sql(size)) == ("one four five", before)
+
+
+def test_an_interrupted_restore_goes_on_without_fetching_the_backup_again(archived: Archived) -> None:
+    node, paths = archived.node, archived.instance.paths
+    archived.sql("create table resumed as select 1 as n")
+    target = archived.now()
+    archived.sql("insert into resumed values (2)")
+    notes: list[str] = []
+
+    async def interrupt_and_repeat() -> None:
+        await push_all(node, servers.NODE, "v17", PORT)
+        await pg_ctl.stop(node, paths)
+
+        def cancel_at_replay(text: str) -> None:
+            if text == "replaying the WAL":
+                first.cancel()
+
+        first = asyncio.create_task(restore.refill(node, paths, PORT, target, cancel_at_replay))
+        await asyncio.wait([first])
+        assert first.cancelled()
+        await restore.refill(node, paths, PORT, target, notes.append)
+        await servers.start(archived.lab, archived.instance, settings=ARCHIVED)
+
+    asyncio.run(interrupt_and_repeat())
+    archived.sql("select pg_promote()")
+    assert not [note for note in notes if note.startswith("copying the backup")]
+    assert archived.sql("select n from resumed") == "1"
+    assert "tuchanka" not in asyncio.run(node.run(["ls", paths.data])).stdout

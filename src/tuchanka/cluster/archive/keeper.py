@@ -20,7 +20,7 @@ from tuchanka.cluster.archive.pgbackrest import Backup, Info, Kind, Unavailable
 from tuchanka.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.instance_paths import PG_SOCKETS as SOCKETS
 from tuchanka.machines.base import Runner
-from tuchanka.postgres.long_work import run_long
+from tuchanka.postgres.long_work import psql_long, run_long
 from tuchanka.postgres.psql import NOT_CONNECTED, psql
 from tuchanka.postgres.this_machine import ThisMachine
 from tuchanka.postgres.wal import Segment, parse_segment, segment_name
@@ -139,7 +139,7 @@ async def keep(machine: Runner, kept: KeptInstance) -> None:
     _tell(kept.instance, window)
     if wanted is not None:
         _note(f"{kept.instance}: a {wanted.kind} backup is due: {wanted.why}")
-        await psql(machine, kept.port, pgbackrest.BEFORE)
+        await psql_long(machine, kept.port, pgbackrest.BEFORE, what="the checkpoint")
         await _back_up(machine, kept.instance, wanted.kind)
         _tell(kept.instance, "")
 

@@ -14,6 +14,7 @@ from tuchanka.errors import DeadlineExceeded, DeploymentError
 from tuchanka.files import printable
 from tuchanka.machines.base import Node
 from tuchanka.manage.operations.reboot import BOOT_ID, wait_for_boot
+from tuchanka.postgres.long_work import run_long
 
 DEVICE = "/dev/watchdog"
 REPORT = "/var/lib/tuchanka-watchdog-report"
@@ -72,7 +73,7 @@ async def measure(server: Node, timeout_s: int, note: Note) -> Measurement:
         raise DeploymentError(
             f"{device.holders[0]} holds {DEVICE}", where=server.name, hint="stop that process first"
         )
-    await server.run(["sync"], timeout=SYNC_S)
+    await run_long(server, ["sync"], what="sync")
     boot = (await server.run(["cat", BOOT_ID])).stdout
     note(f"{device.identity} is armed for {timeout_s} s")
     output, errors = await _arm(server, timeout_s)
