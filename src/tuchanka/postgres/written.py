@@ -3,6 +3,7 @@
 import re
 from dataclasses import dataclass, replace
 from datetime import datetime
+from pathlib import Path
 
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Runner
@@ -14,35 +15,7 @@ BRIEF_S = 10.0
 # A stop's checkpoint is followed by no commit before the server has been started again. It is so long, at most, with
 # what is written beside it: no commit fits in between.
 STOPPED_BYTES = 200
-FIRST_OF_USERS = 16384
-# Rows are counted where a transaction commits; those of the catalogues aren't.
-COUNT = f"""
-{{
-    at = index($0, "desc: "); if (!at) next
-    said = substr($0, at + 6); split(said, word, " "); did = word[1]; sub(/[+].*/, "", did)
-    match($0, /tx: *[0-9]+/); tx = substr($0, RSTART + 3, RLENGTH - 3) + 0
-}}
-did == "CHECKPOINT_SHUTDOWN" {{ stopped = 1 }}
-/rmgr: Heap/ && did ~ /^(INSERT|MULTI_INSERT|UPDATE|HOT_UPDATE|DELETE)$/ && match($0, /rel [0-9]+.[0-9]+.[0-9]+/) {{
-    split(substr($0, RSTART + 4, RLENGTH - 4), rel, "/")
-    number = 1
-    if (did == "MULTI_INSERT" && match(said, /[0-9]+/)) number = substr(said, RSTART, RLENGTH)
-    if (rel[3] + 0 >= {FIRST_OF_USERS}) rows[tx] += number
-}}
-did ~ /^COMMIT/ && match(said, /[0-9]+-[0-9]+-[0-9]+ [0-9:.]+/) {{
-    time = substr(said, RSTART, RLENGTH)
-    changed += rows[tx]; delete rows[tx]
-    if (match(said, /subxacts:[ 0-9]+/)) {{
-        number = split(substr(said, RSTART + 9, RLENGTH - 9), sub_tx, " ")
-        for (i = 1; i <= number; i++) changed += rows[sub_tx[i] + 0]
-    }}
-    commits++; if (stopped) {{ again++; if (!restarted) restarted = time }}
-    if (!first) first = time
-    if (time > since && !after) after = time
-    last = time
-}}
-END {{ printf "%d|%d|%d|%s|%s|%s\\n", commits, changed, again, restarted, after, last }}
-"""
+COUNT = Path(__file__).with_name("written.awk").read_text(encoding="utf-8")
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ import contextlib
 import json
 import re
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, TypeAlias
 
 from tuchanka.postgres import work_state
@@ -13,6 +13,7 @@ from tuchanka.postgres.discarded_wal import HISTORY
 from tuchanka.postgres.identity import STOP_IT, describe_other_server, other_server_command
 from tuchanka.postgres.pg_ctl import runs
 from tuchanka.postgres.psql import AS_POSTGRES, command
+from tuchanka.postgres.work_state import WorkState
 from tuchanka.sections import limited
 from tuchanka.sizes import size
 from tuchanka.topology.types import Cluster, Instance
@@ -35,6 +36,9 @@ select json_build_object(
  'lsn', case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end,
  'waiting', (select count(*) from pg_ls_archive_statusdir() where name like '%.ready')
     * (select setting::bigint from pg_settings where name = 'wal_segment_size'),
+ 'base_backups', (select json_agg(json_build_object('address', host(client_addr), 'done', backup_streamed,
+    'total', backup_total, 'elapsed', extract(epoch from now() - backend_start)::int))
+    from pg_stat_progress_basebackup join pg_stat_activity using (pid)),
  'standbys', (select coalesce(json_object_agg(application_name, json_build_object(
     'state', state, 'sync_state', sync_state, 'late', extract(epoch from replay_lag),
     'lag', case when pg_is_in_recovery() then null else pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn) end
@@ -161,6 +165,20 @@ def copies(
             "diverged": describe_divergence(answer, source),
         }
     return found
+
+
+def find_base_backups(answers: Iterable[Mapping[str, Answer]], address: str) -> tuple[WorkState, ...]:
+    """Return the base backups that servers are sending to this address; ``answers`` has those of each node."""
+    return tuple(
+        work_state.make_state(
+            {"kind": "copy", "instance": instance, "rate": str(backup["done"] // max(backup["elapsed"], 1))}
+            | {key: str(backup[key] or 0) for key in ("done", "total", "elapsed")}
+        )
+        for of_node in answers
+        for instance, answer in of_node.items()
+        for backup in answer.get("base_backups") or ()
+        if backup["address"] == address
+    )
 
 
 def describe_divergence(standby: Answer, primary: Answer) -> str:
