@@ -12,6 +12,7 @@ from typing import Any
 
 import hypothesis
 from hypothesis import HealthCheck, Phase, Verbosity
+from hypothesis import strategies as st
 from hypothesis.errors import Flaky
 from hypothesis.internal.conjecture import engine
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
@@ -27,11 +28,16 @@ EPISODES = 6
 
 @dataclass(frozen=True)
 class Room:
-    """Where he acts: how an episode begins, what he does there, and what has to hold after each step."""
+    """Where he acts: how an episode begins, what he does there, and what has to hold after each step.
+
+    Hypothesis draws only some kinds of steps in each episode. Where a search has time for few episodes, ``mixed``
+    draws from all kinds.
+    """
 
     begin: Callable[[], AbstractContextManager[Any]]
     steps: Mapping[str, steps.Step]
     judge: Callable[[Any, str], None]
+    mixed: bool = False
 
 
 @dataclass
@@ -106,9 +112,13 @@ class Administrator(RuleBasedStateMachine):
         self.stack.close()
 
 
-def machine(chosen: Mapping[str, steps.Step]) -> type[Administrator]:
-    """Return the administrator with a rule for each step."""
-    rules = {name: rule(**steps.arguments(function))(_method(name)) for name, function in chosen.items()}
+def machine(room: Room) -> type[Administrator]:
+    """Return the administrator with a rule for each step, or with one rule for all."""
+    drawn = {name: steps.arguments(function) for name, function in room.steps.items()}
+    rules = {name: rule(**arguments)(_method(name)) for name, arguments in drawn.items()}
+    if room.mixed:
+        any_step = st.one_of([st.tuples(st.just(name), st.fixed_dictionaries(drawn[name])) for name in drawn])
+        rules = {"do_any": rule(step=any_step)(lambda self, step: self.do(step[0], **step[1]))}
     return type("RandomAdministrator", (Administrator,), rules)
 
 
@@ -137,7 +147,7 @@ def search(
     """
     found = Search(time.monotonic() + seconds, note, each, most)
     engine.MAX_SHRINKING_SECONDS = int(shrink_s)
-    made = machine(room.steps)
+    made = machine(room)
     chosen = hypothesis.settings(
         database=None,
         deadline=None,

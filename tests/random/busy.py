@@ -104,6 +104,6 @@ def room(folder: Path, topology: Path = TOPOLOGY, without: Collection[str] = ())
     lab = RealLab(folder)
     chosen = {name: step for name, step in load("tests.random.busy_steps").items() if name not in without}
     try:
-        yield Room(lambda: episode(lab, topology), chosen, judge)
+        yield Room(lambda: episode(lab, topology), chosen, judge, mixed=True)
     finally:
         lab.run("destroy", "--yes", status=None, seconds=UP_S)
