@@ -35,7 +35,7 @@ MORE = {
     "clusters.CLUSTER.instances.INSTANCE.failback": "cluster.md#home-and-failback",
     "clusters.CLUSTER.instances.INSTANCE.extensions": "../how-to/jobs.md",
     "clusters.CLUSTER.instances.INSTANCE.jobs": "../how-to/jobs.md",
-    "clusters.CLUSTER.instances.INSTANCE.accept": "#settings-that-weaken-what-is-promised",
+    "clusters.CLUSTER.instances.INSTANCE.accept": "#settings-that-weaken-durability",
 }
 SCHEMA = schema()
 UNITS = {"GiB": 2**30, "d": 86400, "h": 3600, "m": 60, "s": 1}
