@@ -85,6 +85,11 @@ END $$
 FILE = "SELECT right(pg_walfile_name(pg_current_wal_insert_lsn()), 16)"
 CHUNKS = "SELECT 4 + ceil(pg_size_bytes(current_setting('wal_keep_size')) / 16777216.0)::int"
 OLDEST = "SELECT min(right(name, 16)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'"
+# Dropping the standby's slot stands for the much longer absence after which the slot would pass its bound.
+DROP_SLOT = """
+SELECT CASE WHEN active THEN pg_terminate_backend(active_pid)::text ELSE pg_drop_replication_slot(slot_name)::text END
+FROM pg_replication_slots WHERE slot_type = 'physical' AND slot_name IN ('{slot}', 'copy_on_{slot}')
+"""
 # The first checkpoint still needs the WAL since the one before.
 CHECKPOINT = "CHECKPOINT"
 GONE_S = 180.0
@@ -95,11 +100,11 @@ async def stay_away(target: Target) -> float:
     went = await power_off(target)
     for machine in target.machines:
         for instance, _ in copies(target, machine):
-            await outrun(await primary_machine(target, machine, instance), instance)
+            await outrun(await primary_machine(target, machine, instance), instance, machine.name)
     return went
 
 
-async def outrun(primary: Machine, instance: Instance) -> None:
+async def outrun(primary: Machine, instance: Instance, standby: str) -> None:
     """Write WAL until the primary hasn't the file any more that it writes now."""
     _, file = await ask(primary, instance, FILE)
     _, chunks = await ask(primary, instance, CHUNKS)
@@ -107,6 +112,7 @@ async def outrun(primary: Machine, instance: Instance) -> None:
         await ask(primary, instance, WRITE)
 
     async def is_gone() -> bool:
+        await ask(primary, instance, DROP_SLOT.format(slot=standby.replace("-", "_")))
         await ask(primary, instance, CHECKPOINT)
         return (await ask(primary, instance, OLDEST))[1] > file
 
