@@ -4,7 +4,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.manage.apply.wanted import settings_in
+from tuchanka.manage.apply.wanted import parse_settings
 from tuchanka.postgres.log_files import find_problem
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
@@ -16,7 +16,7 @@ def topology(settings: str) -> Topology:
 
 def rendered(settings: str) -> dict[str, str]:
     servers = topology(settings)
-    return settings_in(machine_files(servers, "pg1"), servers.clusters[0].instances[0])
+    return parse_settings(machine_files(servers, "pg1"), servers.clusters[0].instances[0])
 
 
 def test_the_collector_overwrites_a_file_for_each_weekday_outside_of_the_data_directory() -> None:

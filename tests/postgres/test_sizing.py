@@ -9,8 +9,8 @@ from tests.conftest import ROOT
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.disk_sizes import RECORD, parse_hardware, record_sizes, with_recorded_sizes
 from tuchanka.manage.apply.model import Plan
-from tuchanka.manage.apply.wanted import settings_in
-from tuchanka.manage.apply.words import plan_lines
+from tuchanka.manage.apply.wanted import parse_settings
+from tuchanka.manage.apply.words import describe_plan
 from tuchanka.postgres.sizing import GB, SLOT_BOUND, Disk, Hardware, Sizing, size_instance
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
@@ -27,7 +27,7 @@ def derive(*nodes: Hardware, topology: Topology = PLAIN, is_new: bool = True) ->
 
 
 def rendered(topology: Topology) -> dict[str, str]:
-    return settings_in(machine_files(topology, "pg1"), topology.clusters[0].instances[0])
+    return parse_settings(machine_files(topology, "pg1"), topology.clusters[0].instances[0])
 
 
 def test_a_server_for_one_instance() -> None:
@@ -67,7 +67,7 @@ def test_the_topology_wins() -> None:
 def test_an_existing_instance_gets_suggestions_that_leave_the_plan_empty() -> None:
     plan = Plan(sizings=(derive(LARGE, is_new=False),))
     assert plan.empty
-    assert '    shared_buffers = "16GB"  # now 64MB' in plan_lines(plan, PLAIN)
+    assert '    shared_buffers = "16GB"  # now 64MB' in describe_plan(plan, PLAIN)
 
 
 def test_nothing_is_suggested_until_the_hardware_has_changed_much() -> None:

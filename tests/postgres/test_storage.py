@@ -21,7 +21,7 @@ from tuchanka.machines.providers.machine import Executor
 from tuchanka.manage.apply import copies, kept
 from tuchanka.manage.apply.node import write_files
 from tuchanka.manage.apply.trial import try_configuration
-from tuchanka.manage.apply.wanted import wanted_on
+from tuchanka.manage.apply.wanted import render_wanted
 from tuchanka.manage.install.machines import finish
 from tuchanka.postgres import data_files, pg_ctl, replicator, storage
 from tuchanka.postgres.psql import AS_POSTGRES
@@ -117,7 +117,7 @@ def test_a_link_in_place_of_the_configuration_gives_postgres_nothing(node: Names
 
 
 def test_what_is_rendered_into_the_directories_of_postgres_is_its_own() -> None:
-    files = wanted_on("pg1", topology(), (), {}).files
+    files = render_wanted("pg1", topology(), (), {}).files
     assert {file.owner for path, file in files.items() if directories.belongs_to_postgres(path)} == {"postgres"}
 
 
@@ -243,8 +243,8 @@ def test_a_copy_that_was_set_aside_is_found_and_deleted_without_a_topology(
 ) -> None:
     asyncio.run(storage.make_parents(node, NAMED))
     make_data(node, paths.data, NAMED.wal, "0123456789")
-    asyncio.run(copies.set_aside(node, paths, 7))
-    (found,) = asyncio.run(kept.find_on(node))
+    asyncio.run(copies.set_data_aside(node, paths, 7))
+    (found,) = asyncio.run(kept.find_kept_copies(node))
     assert (found.paths, found.folder) == (paths, f"{paths.data}.kept-7")
     asyncio.run(data_files.set_aside(node, found.paths, found.change, "drop-old"))
     assert node.sh("find /srv /var/lib/postgresql -name 'shop*'") == ""
@@ -259,7 +259,7 @@ def test_a_server_is_found_through_a_link_above_its_data(node: Namespace) -> Non
 def try_settings(node: Namespace, keys: str) -> None:
     servers = topology(keys)
     instance = servers.clusters[0].instances[0]
-    files = wanted_on("pg1", servers, (), {}).files
+    files = render_wanted("pg1", servers, (), {}).files
     node.sh(f"mkdir -p {instance.paths.data}", "postgres")
     asyncio.run(try_configuration(node, instance, files))
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.real.servers import NODE, Container, Servers
 from tuchanka.cluster.contract import stack
-from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment import folder
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
@@ -35,10 +35,12 @@ class Place(Servers):
         return ClusterState(cluster.name, (), QuorumState(True, 1, 1, None, 1), tuple(found), (), NODE, None, False)
 
     async def copy(self, instance: Instance) -> Copy:
-        role = (await self.roles(None, None, instance))[NODE]  # type: ignore[arg-type]
+        role = (await self.read_roles(None, None, instance))[NODE]  # type: ignore[arg-type]
         return Copy(NODE, role, role == "standby", None, None, None, None, None)
 
-    async def start_from(self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+    async def start_from_archive(
+        self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+    ) -> None:
         """Do what a cluster does: stop, fill, start as a standby, promote."""
         for one in refills:
             instance = cluster.instance(one.instance)

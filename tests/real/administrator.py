@@ -35,7 +35,7 @@ def obey(lab: Servers, file: Path, verb: str, *words: str) -> None:
     elif verb == "renew":
         renewal.renew(lab, renewal.Renewable.PASSWORDS)
     elif verb == "change":
-        changes.keep(lab.path, changes.begin(lab.path, words, text), changes.DONE)
+        changes.record_outcome(lab.path, changes.begin_change(lab.path, words, text), changes.DONE)
         keep_topology(lab.folder, text, ())
     elif verb == "run":
         run(lab.machine(words[0]).run(words[1:], timeout=600))

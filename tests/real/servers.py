@@ -131,7 +131,7 @@ class Servers:
         assert name == NODE
         return self.node
 
-    async def roles(self, lab: Lab, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
+    async def read_roles(self, lab: Lab, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         answer = await psql(self.node, instance.port, "select pg_is_in_recovery();\n", check=False)
         return {NODE: {"f\n": "primary", "t\n": "standby"}.get(answer.stdout, "stopped")}
 

@@ -12,12 +12,12 @@ from tests.real.servers import NODE, ask, instances, servers, stop
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.record import REPLACED
 from tuchanka.errors import InputError
-from tuchanka.manage.apply.adopted import adopted_differences
+from tuchanka.manage.apply.adopted import compare_adopted_settings
 from tuchanka.manage.apply.node import reset_and_reload, write_files
-from tuchanka.manage.apply.observe import observe
-from tuchanka.manage.apply.plan import machine_differences
+from tuchanka.manage.apply.observe import observe_machine
+from tuchanka.manage.apply.plan import compare_machine
 from tuchanka.manage.apply.trial import try_configuration
-from tuchanka.manage.apply.wanted import settings_file, wanted_on
+from tuchanka.manage.apply.wanted import render_wanted, settings_file
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.recover import recover
 
@@ -58,8 +58,8 @@ async def configure(lab: Lab, *, restart: bool) -> None:
 
 
 async def settings_that_differ(lab: Lab) -> dict[str, tuple[str, ...]]:
-    wanted = wanted_on(NODE, lab.topology, (lab.topology,), {})
-    found = machine_differences(lab.topology, wanted, await observe(lab.machine(NODE), wanted, instances(lab)))
+    wanted = render_wanted(NODE, lab.topology, (lab.topology,), {})
+    found = compare_machine(lab.topology, wanted, await observe_machine(lab.machine(NODE), wanted, instances(lab)))
     return {each.subject: (each.origin, each.consequence, *each.lines) for each in found if each.kind == "setting"}
 
 
@@ -83,9 +83,11 @@ def test_alter_system_and_a_value_that_no_file_has_are_named(plain: Lab):
     }
     assert asyncio.run(settings_that_differ(plain)) == expected
 
-    server = asyncio.run(observe(node, wanted_on(NODE, plain.topology, (), {}), [instance])).servers[instance.name]
+    server = asyncio.run(observe_machine(node, render_wanted(NODE, plain.topology, (), {}), [instance])).servers[
+        instance.name
+    ]
     theirs = replace(instance, settings={"shared_buffers": "65536kB", "max_connections": "100"})
-    adopted = {found.subject: found.lines for found in adopted_differences(theirs, {NODE: server})}
+    adopted = {found.subject: found.lines for found in compare_adopted_settings(theirs, {NODE: server})}
     assert {name: adopted[name] for name in expected} == {name: words[2:] for name, words in expected.items()}
     assert not adopted.keys() & {"shared_buffers", "port", "log_checkpoints"}
 
@@ -102,7 +104,7 @@ def test_alter_system_and_a_value_that_no_file_has_are_named(plain: Lab):
 )
 def test_files_that_no_server_starts_with_are_refused_in_its_words(plain: Lab, keys: dict[str, Any], words: str):
     lab = having(plain, **keys)
-    files = wanted_on(NODE, lab.topology, (), {}).files
+    files = render_wanted(NODE, lab.topology, (), {}).files
     with pytest.raises(InputError, match=words):
         asyncio.run(try_configuration(lab.machine(NODE), instances(lab)[0], files))
 

@@ -8,7 +8,7 @@ from tuchanka.cluster.deployment.hold import _voters_of
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.errors import TopologyError
 from tuchanka.manage.apply.archive_place import find_version_conflicts
-from tuchanka.manage.apply.scope import obstacles
+from tuchanka.manage.apply.scope import find_refused_keys
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.lint.instances import archive_is_of_use
 from tuchanka.services import registry
@@ -101,10 +101,10 @@ def test_faults_of_the_store_hit_a_repository_host():
 
 @pytest.mark.parametrize("tables", [ON_HOST, IN_DIRECTORY])
 def test_apply_adds_an_archive_and_changes_its_pushes_but_not_its_place(tables: str):
-    assert obstacles(topology(""), topology(tables)) == []
-    assert obstacles(topology(tables), topology(f"{tables}asynchronous = true\nprocesses = 4")) == []
+    assert find_refused_keys(topology(""), topology(tables)) == []
+    assert find_refused_keys(topology(tables), topology(f"{tables}asynchronous = true\nprocesses = 4")) == []
     moved = topology(tables.replace('directory = "/backup/"', "") + 'directory = "/elsewhere"')
-    assert [key for key, _ in obstacles(topology(tables), moved)] == ["archive.directory"]
+    assert [key for key, _ in find_refused_keys(topology(tables), moved)] == ["archive.directory"]
 
 
 def test_each_node_needs_the_version_of_the_repository_host():

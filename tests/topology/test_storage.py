@@ -8,8 +8,8 @@ import pytest
 from tests.conftest import ROOT
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.errors import InputError, TopologyError
-from tuchanka.manage.apply.scope import obstacles
-from tuchanka.manage.apply.wanted import usage_of
+from tuchanka.manage.apply.scope import find_refused_keys
+from tuchanka.manage.apply.wanted import find_impact
 from tuchanka.manage.upgrade.new_version import refuse_shared_directories
 from tuchanka.stacks.pacemaker.restore.node_command import SETTINGS
 from tuchanka.stacks.pacemaker.restore.node_state import read_settings
@@ -56,7 +56,7 @@ def test_the_stack_starts_after_the_mounts(text: str, unit: str) -> None:
     servers = topology(BOTH, text)
     path = f"/etc/systemd/system/{unit}.d/10-storage-shop.conf"
     assert "RequiresMountsFor=/srv/data/17/shop /srv/wal/17/shop\n" in machine_files(servers, "pg1")[path].content
-    assert usage_of(servers, "pg1", path).activation == "systemctl daemon-reload"
+    assert find_impact(servers, "pg1", path).activation == "systemctl daemon-reload"
     assert not any("/var/lib/postgresql/17/" in file.content for file in machine_files(servers, "pg1").values())
 
 
@@ -72,7 +72,7 @@ def test_an_upgrade_needs_a_directory_for_each_version_and_says_how_to_get_one()
     with pytest.raises(InputError) as refused:
         refuse_shared_directories(fixed, replace(shop(fixed), postgresql=18))
     advised = topology(refused.value.hint.removeprefix("set ").partition(", and run")[0])
-    assert obstacles(fixed, advised) == []
+    assert find_refused_keys(fixed, advised) == []
     for servers, data in ((advised, "/srv/pg/shop-18"), (topology(BOTH), "/srv/data/18/shop")):
         upgraded = replace(shop(servers), postgresql=18)
         refuse_shared_directories(servers, upgraded)
@@ -80,13 +80,13 @@ def test_an_upgrade_needs_a_directory_for_each_version_and_says_how_to_get_one()
 
 
 def test_apply_moves_no_data() -> None:
-    assert [key.rpartition(".")[2] for key, _ in obstacles(topology(""), topology(BOTH))] == [
+    assert [key.rpartition(".")[2] for key, _ in find_refused_keys(topology(""), topology(BOTH))] == [
         *("data_directory", "wal_directory")
     ]
 
 
 def test_the_size_of_the_data_disk_changes_in_place_on_servers_and_has_a_limit_in_labs() -> None:
     sized = topology("", SERVERS.replace("[network]", 'machine.data_disk = "40TiB"\n[network]'))
-    assert obstacles(topology(""), sized) == []
+    assert find_refused_keys(topology(""), sized) == []
     with pytest.raises(TopologyError, match=r"machine\.data_disk: is too big"):
         parse(default_text().replace('data_disk = "2GiB"', 'data_disk = "2TiB"'), "lab.toml")

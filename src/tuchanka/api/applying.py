@@ -14,13 +14,13 @@ from tuchanka.cluster.deployment.disk_sizes import record_sizes
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.watchdogs import factors_of, record_applied, record_begun
-from tuchanka.manage.apply.apply import Outcome, apply_topology, settle
-from tuchanka.manage.apply.changes import successor, unfinished, unfinished_topologies
-from tuchanka.manage.apply.course import course_of
+from tuchanka.manage.apply.apply import Outcome, apply_topology, settle_earlier_change
+from tuchanka.manage.apply.changes import inherit_timing, read_unfinished_changes, read_unfinished_topologies
 from tuchanka.manage.apply.model import Difference
-from tuchanka.manage.apply.rehearsal import rehearse
-from tuchanka.manage.apply.steps import Work, decide
-from tuchanka.manage.apply.watchdogs import Survey, measure_server, survey
+from tuchanka.manage.apply.rehearsal import rehearse_work
+from tuchanka.manage.apply.steps import Work, decide_steps
+from tuchanka.manage.apply.transition import make_transition
+from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_watchdogs
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.manage.operations.outage import Gap
 from tuchanka.topology.types import Topology
@@ -77,9 +77,9 @@ def apply_changes(call: Call, options: ApplyOptions, reviewer: Reviewer) -> Appl
         topology.cluster(name)  # refuses an unknown name
     prepare_change(call, topology)
     with lock_servers(call) if topology.on_servers else lock_lab(call) as deployment:
-        change = _Change(call, reviewer, deployment, successor(deployment, topology), text)
+        change = _Change(call, reviewer, deployment, inherit_timing(deployment, topology), text)
         with call.frontend.show_progress() as progress:
-            run(settle(deployment, progress, only_wait=options.dry_run))
+            run(settle_earlier_change(deployment, progress, only_wait=options.dry_run))
         found, work, outcome = change.apply_once(options)
         if outcome and found.is_postponed and not options.renew:
             *_, last = replace(change, deployment=deployment.at(found.topology)).apply_once(options)
@@ -103,7 +103,7 @@ class _Change:
         deployment, frontend = self.deployment, self.call.frontend
         found, work = self._review_plan(options)
         with frontend.show_progress() as progress:
-            run(rehearse(course_of(deployment, found.topology), found.plan, work, progress))
+            run(rehearse_work(make_transition(deployment, found.topology), found.plan, work, progress))
         if options.dry_run:
             return found, work, None
         if found.measurable and (options.measure_watchdogs or self.reviewer.offer_measurement(found.measurable)):
@@ -114,7 +114,7 @@ class _Change:
             confirmed = (*options.confirmed, *work.clusters)
             found, work = self._review_plan(replace(options, confirmed=confirmed, measure_watchdogs=False))
         topology, plan = found.topology, found.plan
-        if not (work.steps or plan.keys or unfinished(deployment.path)):
+        if not (work.steps or plan.keys or read_unfinished_changes(deployment.path)):
             if isinstance(deployment, Servers) and not (plan.silent or plan.unseen):  # they have these timeouts
                 record_applied(deployment.path, factors_of(topology))
             return found, work, None
@@ -133,11 +133,11 @@ class _Change:
         while True:
             if found.plan.obstacles[1:]:  # ``decide`` names only the first
                 self.reviewer.show_plan(Proposal(found.topology, found.plan))
-            work = decide(
+            work = decide_steps(
                 found.plan,
                 self.deployment.topology,
                 found.topology,
-                unfinished_topologies(self.deployment),
+                read_unfinished_topologies(self.deployment),
                 take_over=options.take_over,
                 prune=options.prune,
                 renew=options.renew,
@@ -156,7 +156,7 @@ class _Change:
     def _compare(self, options: ApplyOptions) -> Survey:
         with self.call.frontend.show_progress() as progress, progress.step("compare", self.topology.name):
             return run(
-                survey(
+                plan_with_watchdogs(
                     self.deployment,
                     self.topology,
                     postpone=bool(options.renew),

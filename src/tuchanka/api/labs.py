@@ -35,7 +35,7 @@ Stages = Callable[[Lab, tuple[Cluster, ...], Progress], Coroutine[Any, Any, None
 def bring_up_clusters(call: Call, names: Sequence[str] | None) -> None:
     """Make the named clusters, or all clusters, healthy; in a lab, create what is missing first."""
     if not load_topology(call)[0].on_servers:
-        build_lab(call, names, partial(up.up, heal=heal_injected))
+        build_lab(call, names, partial(up.create_and_start, heal=heal_injected))
         return
     with lock_deployment(call) as servers, call.frontend.show_progress() as progress:
         for cluster in select_clusters(servers.topology, names):

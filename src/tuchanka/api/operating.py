@@ -6,12 +6,13 @@ from dataclasses import dataclass
 from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_deployment
 from tuchanka.api.running import run
-from tuchanka.cluster.contract.stack import ColdStart, PlannedStep, Switch
+from tuchanka.cluster.contract.operate import Switch
+from tuchanka.cluster.contract.restore import ColdStart, PlannedStep
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import InputError
 from tuchanka.manage.operations import archive, restore
 from tuchanka.manage.operations.outage import Watched
-from tuchanka.manage.operations.restore import RestoreWish
+from tuchanka.manage.operations.restore import RestoreRequest
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.manage.operations.up import wait_healthy
 from tuchanka.topology.types import Cluster
@@ -68,31 +69,33 @@ def restore_target(
             raise InputError(what, hint="use tuchanka restore NODE INSTANCE")
         if from_archive and not is_cluster:
             raise InputError(f"{target} is a node; --from-archive is for clusters", hint=f"pass {cluster.name}")
-        wish = RestoreWish(cluster, None if is_cluster else target, instance, force)
+        wish = RestoreRequest(cluster, None if is_cluster else target, instance, force)
         if from_archive:
             return _restore_from_archive(call, deployment, wish, dry_run=dry_run)
         with call.frontend.show_progress() as progress:
             if dry_run:
-                return RestoreResult(run(restore.preview(deployment, wish, progress)))
+                return RestoreResult(run(restore.preview_restore(deployment, wish, progress)))
             plan = run(restore.plan_restore(deployment, wish, progress))
         confirm_cold_start(call, cluster, plan.cold)
         if plan.of_node and plan.of_node.steps:
             announce(plan.of_node.steps)
         with call.frontend.show_progress() as progress:
-            steps = run(restore.restore(deployment, plan, progress))
+            steps = run(restore.restore_copies(deployment, plan, progress))
         starts_cluster = is_cluster and plan.cold is not None
         if starts_cluster:
             report_absent_nodes(call, cluster, plan.cold)
         return RestoreResult(steps, deployment.stack_of(cluster).plans_restores and not starts_cluster)
 
 
-def _restore_from_archive(call: Call, deployment: Deployment, wish: RestoreWish, *, dry_run: bool) -> RestoreResult:
+def _restore_from_archive(
+    call: Call, deployment: Deployment, wish: RestoreRequest, *, dry_run: bool
+) -> RestoreResult:
     with call.frontend.show_progress() as progress:
         plan = run(archive.plan_total_loss(deployment, wish.cluster, progress, force=wish.force))
     if not dry_run:
         call.frontend.confirm(f"restore {wish.cluster.name} from its archive; this gives up {plan.discards}")
         with call.frontend.show_progress() as progress:
-            run(archive.recover(deployment, plan, progress))
+            run(archive.recover_from_archive(deployment, plan, progress))
     return RestoreResult(tuple(plan.steps))
 
 

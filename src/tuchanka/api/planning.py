@@ -19,10 +19,10 @@ from tuchanka.api.running import run
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply.adopted import plan_adopted
-from tuchanka.manage.apply.changes import successor, unfinished_topologies
+from tuchanka.manage.apply.changes import inherit_timing, read_unfinished_topologies
 from tuchanka.manage.apply.model import Plan
-from tuchanka.manage.apply.steps import Step, decide
-from tuchanka.manage.apply.watchdogs import survey
+from tuchanka.manage.apply.steps import Step, decide_steps
+from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Topology
 
@@ -51,9 +51,11 @@ def plan_changes(call: Call) -> Proposal:
     prepare_change(call, topology)
     deployment = open_servers(call) if topology.on_servers else open_lab(call)
     with call.frontend.show_progress() as progress, progress.step("compare", topology.name):
-        found = run(survey(deployment, successor(deployment, topology)))
+        found = run(plan_with_watchdogs(deployment, inherit_timing(deployment, topology)))
     try:
-        work = decide(found.plan, deployment.topology, found.topology, unfinished_topologies(deployment), prune=True)
+        work = decide_steps(
+            found.plan, deployment.topology, found.topology, read_unfinished_topologies(deployment), prune=True
+        )
     except DeploymentError as error:
         return Proposal(found.topology, found.plan, refusal=str(error))
     return Proposal(found.topology, found.plan, work.steps)

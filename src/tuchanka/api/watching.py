@@ -14,7 +14,7 @@ from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.service_health import MachineHealth
 from tuchanka.cluster.health import problems, with_findings_of
 from tuchanka.cluster.state import ClusterState
-from tuchanka.manage.operations.losses import with_losses
+from tuchanka.manage.operations.losses import add_loss_findings
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import both, together
 
@@ -59,7 +59,7 @@ class ClusterWatch:
         if thorough:
             names = [name for cluster in self.chosen for name in service_health.around(self.deployment, cluster)]
             states, self._problems = await both(looks, service_health.problems(self.deployment, names))
-            states = await together(*map(partial(with_losses, self.deployment), self.chosen, states))
+            states = await together(*map(partial(add_loss_findings, self.deployment), self.chosen, states))
             self._services = await service_health.machines(self.deployment, self._problems)
             self._states = {state.name: state for state in states}
             self._looked = time.monotonic()

@@ -2,20 +2,20 @@
 
 import pytest
 
-from tuchanka.cluster.contract.configuration import Usage
+from tuchanka.cluster.contract.configuration import ChangeImpact
 from tuchanka.cluster.deployment.record import digest
 from tuchanka.files import File
-from tuchanka.manage.apply.compare import file_differences, public
+from tuchanka.manage.apply.compare import compare_files, mask_secrets
 from tuchanka.manage.apply.model import Difference
-from tuchanka.manage.apply.observe import Found, Observed
+from tuchanka.manage.apply.observe import Observed, ObservedFile
 from tuchanka.manage.apply.wanted import Wanted
 
 
 def compare(there: str, recorded: str, *paths: str, rights: str = "644 root:root") -> list[Difference]:
     now, before = dict.fromkeys(paths, File("new")), dict.fromkeys(paths, File("old"))
-    wanted = Wanted("a", now, {}, (before,), dict.fromkeys(paths, Usage("nothing")))
-    found = {path: Found(path, rights, digest(there), text=there) for path in paths}
-    return list(file_differences(wanted, Observed(found, dict.fromkeys(paths, digest(recorded)) if recorded else {})))
+    wanted = Wanted("a", now, {}, (before,), dict.fromkeys(paths, ChangeImpact("nothing")))
+    found = {path: ObservedFile(path, rights, digest(there), text=there) for path in paths}
+    return list(compare_files(wanted, Observed(found, dict.fromkeys(paths, digest(recorded)) if recorded else {})))
 
 
 @pytest.mark.parametrize(
@@ -52,9 +52,9 @@ def test_our_programs_are_one_line_unless_somebody_has_changed_them():
     ],
 )
 def test_a_secret_that_somebody_wrote_is_not_shown(line: str):
-    assert "hidden" not in public(line)
+    assert "hidden" not in mask_secrets(line)
 
 
 def test_corosyncs_token_is_no_secret():
-    assert public("+    token: 3000") == "+    token: 3000"
-    assert public("+    token: 3000a") == "+    token: *"
+    assert mask_secrets("+    token: 3000") == "+    token: 3000"
+    assert mask_secrets("+    token: 3000a") == "+    token: *"

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from tests.manage.apply.test_timeouts import plan_between
 from tuchanka.errors import DeploymentError, TopologyError
 from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.reshape import what_lasts
-from tuchanka.manage.apply.steps import Step, decide
-from tuchanka.manage.apply.words import step_line
+from tuchanka.manage.apply.reshape import narrow_to_lasting
+from tuchanka.manage.apply.steps import Step, decide_steps
+from tuchanka.manage.apply.words import describe_step
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 
@@ -43,7 +43,7 @@ def steps_between(was: Topology, now: Topology, *begun: Topology, prune: bool = 
     plan = plan_between(was, now)
     shared = Difference("c", "shared", "resource x-clone meta clone-max", "topology", "nothing", asked=True)
     differences = (*(one for one in plan.differences if one.where not in bare), shared)
-    return decide(replace(plan, differences=differences, bare=bare), was, now, begun, prune=prune).steps
+    return decide_steps(replace(plan, differences=differences, bare=bare), was, now, begun, prune=prune).steps
 
 
 def actions(steps: tuple[Step, ...]) -> list[str]:
@@ -108,15 +108,15 @@ def test_a_node_keeps_its_number():
 
 def test_an_empty_machine_takes_its_place_before_anything_else_changes():
     pair = topology("12")
-    work = decide(Plan(bare=("n2",)), pair, pair)
+    work = decide_steps(Plan(bare=("n2",)), pair, pair)
     assert (actions(work.steps), work.clusters, work.serving) == (["make", "replace"], ("c",), ())
     with pytest.raises(DeploymentError, match="to rebuild the machine"):
-        decide(Plan(bare=("n2",)), pair, topology("12", "xy"))
+        decide_steps(Plan(bare=("n2",)), pair, topology("12", "xy"))
 
 
 def test_bare_servers_are_installed_and_get_their_cluster():
     pair = topology("12")
-    assert actions(decide(Plan(bare=("n1", "n2", "qw"), new=("c",)), pair, pair).steps) == ["make", "found"]
+    assert actions(decide_steps(Plan(bare=("n1", "n2", "qw"), new=("c",)), pair, pair).steps) == ["make", "found"]
 
 
 SHAPES = st.builds(
@@ -135,9 +135,9 @@ def test_a_copy_is_made_where_it_comes_and_set_aside_where_it_goes(was: Topology
         steps = steps_between(was, now)
     assume(steps is not None)
     copies, wanted = ({(i.name, node) for i in one.cluster("c").instances for node in i.nodes} for one in (was, now))
-    lasting = what_lasts(now, [was]).cluster("c")
+    lasting = narrow_to_lasting(now, [was]).cluster("c")
     for step in steps or ():
-        assert step_line(step, now)
+        assert describe_step(step, now)
         if step.action == "create":
             made = {copy for copy in wanted if copy[0] == step.instance}
             assert not made & copies
@@ -167,7 +167,7 @@ def test_under_patroni_etcd_changes_with_the_nodes_and_at_no_other_time():
 
 def test_new_passwords_come_by_themselves_and_to_every_machine():
     pair = topology("12")
-    work = decide(Plan(), pair, pair, renew=["passwords"])
+    work = decide_steps(Plan(), pair, pair, renew=["passwords"])
     assert (actions(work.steps), work.serving) == (["renew"], ("c",))
     refused = [
         (Plan(keys=("profile: fast",)), "passwords", "can't be combined with other changes"),
@@ -175,4 +175,4 @@ def test_new_passwords_come_by_themselves_and_to_every_machine():
     ]
     for plan, what, words in refused:
         with pytest.raises(DeploymentError, match=words):
-            decide(plan, pair, pair, renew=[what])
+            decide_steps(plan, pair, pair, renew=[what])

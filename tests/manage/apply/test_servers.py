@@ -9,7 +9,7 @@ import pytest
 from tests.conftest import ROOT
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.errors import InputError, TopologyError
-from tuchanka.manage.apply.bare import judge, ports_to_try
+from tuchanka.manage.apply.bare import find_obstacles, list_ports_to_try
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.stacks.common.instance import verifier
 from tuchanka.stacks.pacemaker.render.pcs_scripts import for_older
@@ -47,17 +47,17 @@ FIT = {
     ],
 )
 def test_what_is_in_the_way_is_named(section: str, shown: str, words: str, also_on_ours: bool):
-    assert not [*judge(PROD, "pg1", FIT, ours=False)]
-    (found,) = judge(PROD, "pg1", FIT | {section: shown}, ours=False)
+    assert not [*find_obstacles(PROD, "pg1", FIT, ours=False)]
+    (found,) = find_obstacles(PROD, "pg1", FIT | {section: shown}, ours=False)
     assert words in found.what
-    assert bool([*judge(PROD, "pg1", FIT | {section: shown}, ours=True)]) == also_on_ours
+    assert bool([*find_obstacles(PROD, "pg1", FIT | {section: shown}, ours=True)]) == also_on_ours
 
 
 @pytest.mark.parametrize(("machine", "ports"), [("pg1", ["2379", "2380", "8008"]), ("qw", ["2379", "2380"])])
 def test_the_ports_of_etcd_and_patroni_have_to_be_free(machine: str, ports: list[str]):
     text = (ROOT / "examples/servers.toml").read_text().replace("witness = true", 'witness = true\nstack = "patroni"')
     shown = FIT | {"addresses": "10.77.0.11 10.77.0.13", "listening": "*:2379\n*:2380\n0.0.0.0:8008"}
-    found = judge(parse(text.partition("standby_vips")[0], "my.toml"), machine, shown, ours=False)
+    found = find_obstacles(parse(text.partition("standby_vips")[0], "my.toml"), machine, shown, ours=False)
     assert [obstacle.what for obstacle in found] == [f"the port {port} is in use" for port in ports]
 
 
@@ -69,7 +69,7 @@ def test_a_server_gets_what_its_part_needs_and_nothing_that_is_its_owners():
 
 
 def test_a_corosync_that_runs_is_not_called():
-    ports = ports_to_try(PROD, ["pg1", "pg2", "qw"], bare=["pg2"])
+    ports = list_ports_to_try(PROD, ["pg1", "pg2", "qw"], bare=["pg2"])
     assert {name: {(port.number, *port.callers) for port in own} for name, own in ports.items()} == {
         "pg1": {(5432, "pg2")},
         "pg2": {(5432, "pg1"), (5405, "pg1")},

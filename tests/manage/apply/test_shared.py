@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.cluster.contract.configuration import Usage, configuration_of
+from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_of
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.manage.apply.compare import shared_differences
+from tuchanka.manage.apply.compare import compare_shared_keys
 from tuchanka.stacks.pacemaker.cib import actions, meaning, with_keys, with_provider
 from tuchanka.stacks.pacemaker.configuration import Patch
 from tuchanka.stacks.patroni.configuration import flatten, read_bootstrap
@@ -43,7 +43,9 @@ def test_ids_and_spelling_mean_nothing(old: str, new: str, same: bool):
 
 def test_a_vip_goes_and_comes_beside_somebodys_constraint():
     live = LIVE.replace("<constraints>", BAN)
-    found = shared_differences("c", meaning(LESS), [meaning(RENDERED)], meaning(live), lambda _: Usage("vip"), "hand")
+    found = compare_shared_keys(
+        "c", meaning(LESS), [meaning(RENDERED)], meaning(live), lambda _: ChangeImpact("vip"), "hand"
+    )
     keys = [difference.subject for difference in found if not difference.by_hand]
     after = with_keys(live, LESS, keys)
     assert meaning(after) == meaning(LESS.replace("<constraints>", BAN))

@@ -8,13 +8,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tuchanka.errors import DeploymentError
-from tuchanka.manage.apply.compare import WantedSettings, setting_differences
+from tuchanka.manage.apply.compare import WantedSettings, compare_settings
 from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.reshape import what_lasts
+from tuchanka.manage.apply.reshape import narrow_to_lasting
 from tuchanka.manage.apply.server import Line, Server, Setting
-from tuchanka.manage.apply.steps import decide, is_below_primary
-from tuchanka.manage.apply.wanted import wanted_on
-from tuchanka.manage.apply.words import outages, step_line
+from tuchanka.manage.apply.steps import decide_steps, is_below_primary
+from tuchanka.manage.apply.wanted import render_wanted
+from tuchanka.manage.apply.words import describe_step, predict_outages
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Topology
 
@@ -34,7 +34,7 @@ def differences(node: str, runs: int, wanted: int, name: str = "max_connections"
     line = Line("postgresql.auto.conf" if by else "ours", name, str(runs))
     server = Server(False, 0, {name: setting}, (line,), frozenset([name] if by == "first aid" else []))
     earlier = ({name: str(wanted if by else runs)},)
-    return list(setting_differences(WantedSettings(node, "krogan4", {name: str(wanted)}, earlier, "ours"), server))
+    return list(compare_settings(WantedSettings(node, "krogan4", {name: str(wanted)}, earlier, "ours"), server))
 
 
 def plan_of(found: list[Difference], primary: str = A) -> Plan:
@@ -52,7 +52,7 @@ def test_no_standby_ever_has_less_than_its_primary_whichever_server_crashes(
     files, primary = dict(running), min(NODES, key=lambda node: running[node])
     found = [differences(node, value, wanted, by=by) for node, (value, by) in zip(NODES, copies, strict=True)]
     plan = plan_of([difference for own in found for difference in own], primary)
-    steps = decide(plan, DEFAULT, DEFAULT, take_over=True).steps
+    steps = decide_steps(plan, DEFAULT, DEFAULT, take_over=True).steps
     for step in steps:
         if step.action == "configure":
             files[step.where] = wanted
@@ -67,9 +67,11 @@ def test_no_standby_ever_has_less_than_its_primary_whichever_server_crashes(
 
 def test_the_plan_says_what_clients_notice():
     plan = plan_of([*differences(A, 100, 150), *differences(B, 100, 150)])
-    steps = decide(plan, DEFAULT, DEFAULT).steps
-    assert step_line(steps[1], DEFAULT) == "tuchanka4b: restart the standby of krogan4"
-    assert outages(plan, steps, DEFAULT) == {"tuchanka4": "write downtime for a switchover (2.5 s in an idle lab)"}
+    steps = decide_steps(plan, DEFAULT, DEFAULT).steps
+    assert describe_step(steps[1], DEFAULT) == "tuchanka4b: restart the standby of krogan4"
+    assert predict_outages(plan, steps, DEFAULT) == {
+        "tuchanka4": "write downtime for a switchover (2.5 s in an idle lab)"
+    }
 
 
 def test_a_standby_that_a_failover_has_left_below_its_primary_is_known():
@@ -80,22 +82,24 @@ def test_a_standby_that_a_failover_has_left_below_its_primary_is_known():
 def test_up_and_down_at_once_is_refused():
     plan = plan_of([*differences(A, 100, 50), *differences(B, 20, 30, "max_wal_senders")])
     with pytest.raises(DeploymentError, match="raise with one apply, then lower with a second"):
-        decide(plan, DEFAULT, DEFAULT)
+        decide_steps(plan, DEFAULT, DEFAULT)
 
 
 def test_what_first_aid_raised_goes_unless_the_primary_keeps_more():
     raised = differences(B, 150, 100, by="first aid")
-    assert decide(plan_of(raised), DEFAULT, DEFAULT).steps[0].resets == (("postgresql.auto.conf", "max_connections"),)
+    assert decide_steps(plan_of(raised), DEFAULT, DEFAULT).steps[0].resets == (
+        ("postgresql.auto.conf", "max_connections"),
+    )
     with pytest.raises(DeploymentError, match="must not be lower than the primary's"):
-        decide(plan_of([*raised, *differences(A, 150, 100, by="hand")]), DEFAULT, DEFAULT)
+        decide_steps(plan_of([*raised, *differences(A, 150, 100, by="hand")]), DEFAULT, DEFAULT)
 
 
 def test_a_change_by_hand_stays_and_is_never_put_in_force_on_the_way():
     (hand,), other = differences(A, 9, 3, "autovacuum_max_workers", "hand"), differences(B, 100, 150)
-    assert decide(plan_of([hand, *other]), DEFAULT, DEFAULT).left == (hand,)
+    assert decide_steps(plan_of([hand, *other]), DEFAULT, DEFAULT).left == (hand,)
     for in_the_way in (replace(hand, dormant=True), replace(hand, asked=True)):
         with pytest.raises(DeploymentError, match="--take-over"):
-            decide(plan_of([in_the_way, *other]), DEFAULT, DEFAULT)
+            decide_steps(plan_of([in_the_way, *other]), DEFAULT, DEFAULT)
 
 
 @pytest.mark.parametrize(
@@ -110,25 +114,25 @@ def test_a_change_by_hand_stays_and_is_never_put_in_force_on_the_way():
 )
 def test_other_changes_are_refused_with_what_to_do(old: str, new: str, words: str):
     with pytest.raises(DeploymentError, match=words):
-        decide(Plan(), DEFAULT, variant(old, new))
+        decide_steps(Plan(), DEFAULT, variant(old, new))
 
 
 def test_nothing_is_done_without_knowing_all():
     with pytest.raises(DeploymentError, match="is unreachable"):
-        decide(Plan(asked={A: ("/etc/hosts",)}, silent={A: "is off"}), DEFAULT, DEFAULT)
+        decide_steps(Plan(asked={A: ("/etc/hosts",)}, silent={A: "is off"}), DEFAULT, DEFAULT)
     with pytest.raises(DeploymentError, match="can't determine the CIB"):
-        decide(replace(plan_of(differences(B, 100, 150)), unseen=(("tuchanka4", "the CIB"),)), DEFAULT, DEFAULT)
+        decide_steps(replace(plan_of(differences(B, 100, 150)), unseen=(("tuchanka4", "the CIB"),)), DEFAULT, DEFAULT)
 
 
 def test_a_vip_that_comes_need_not_be_there_before():
     less = variant(VIP, "")
-    assert what_lasts(DEFAULT, [less]).clusters == less.clusters
+    assert narrow_to_lasting(DEFAULT, [less]).clusters == less.clusters
 
 
 def test_nor_need_a_synchronous_standby():
     more = variant(VIP, f'{VIP}\nsynchronous = {{ method = "ANY", count = 1 }}')
-    assert what_lasts(more, [DEFAULT]).clusters == DEFAULT.clusters
-    assert what_lasts(more, [more]) == more
+    assert narrow_to_lasting(more, [DEFAULT]).clusters == DEFAULT.clusters
+    assert narrow_to_lasting(more, [more]) == more
 
 
 @pytest.mark.parametrize(
@@ -139,6 +143,6 @@ def test_every_other_file_that_has_settings_can_be_written(example: str, others:
     cluster, *rest = was.clusters
     instance = replace(cluster.instances[0], settings={"max_connections": "150"}, hba=("host all x all reject",))
     now = replace(was, clusters=(replace(cluster, instances=(instance, *cluster.instances[1:])), *rest))
-    wanted = [wanted_on(machine.name, now, [was], {}) for machine in now.machines]
+    wanted = [render_wanted(machine.name, now, [was], {}) for machine in now.machines]
     plan = Plan(asked={files.machine: tuple(filter(files.is_asked, files.usages)) for files in wanted})
-    assert {Path(path).name for step in decide(plan, was, now).steps for path in step.subjects} == others
+    assert {Path(path).name for step in decide_steps(plan, was, now).steps for path in step.subjects} == others

@@ -14,10 +14,10 @@ from tuchanka.cluster.contract.blueprint import timeouts_of
 from tuchanka.cluster.deployment.folder import StateFolder, keep_topology, recall_topology
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import DeploymentError
-from tuchanka.manage.apply.changes import keep_profile, successor
+from tuchanka.manage.apply.changes import inherit_timing, record_profile
 from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.steps import decide
-from tuchanka.manage.apply.wanted import usage_of, wanted_on
+from tuchanka.manage.apply.steps import decide_steps
+from tuchanka.manage.apply.wanted import find_impact, render_wanted
 from tuchanka.stacks.pacemaker.timing.between import order
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms, rules
@@ -88,9 +88,9 @@ def test_where_no_order_is_safe_the_rule_is_named():
 
 def plan_between(was: Topology, now: Topology) -> Plan:
     """Of machines that are as the first says."""
-    wanted = [wanted_on(machine.name, now, [was], {}) for machine in now.machines]
+    wanted = [render_wanted(machine.name, now, [was], {}) for machine in now.machines]
     asked = {files.machine: tuple(filter(files.is_asked, files.usages)) for files in wanted}
-    usages = {(node, path): usage_of(now, node, path) for node, paths in asked.items() for path in paths}
+    usages = {(node, path): find_impact(now, node, path) for node, paths in asked.items() for path in paths}
     found = [
         Difference(node, "file", path, "topology", usage.consequence, instance=usage.instance, asked=True)
         for (node, path), usage in usages.items()
@@ -105,11 +105,11 @@ def test_a_watchdog_that_was_slowed_by_hand_is_not_outrun(take_over: bool):
     now = replace(was, overrides={"stonith_watchdog_timeout_ms": 5000})
     hand = Difference("tuchanka2a", "file", "/etc/default/sbd", "hand", "stack")
     asked = Difference("tuchanka2", "shared", "property stonith-watchdog-timeout", "topology", "nothing", asked=True)
-    assert decide(Plan(differences=(hand,)), was, was, take_over=take_over).left == (hand,)
+    assert decide_steps(Plan(differences=(hand,)), was, was, take_over=take_over).left == (hand,)
     with pytest.raises(
         DeploymentError, match=r"tuchanka2a: /etc/default/sbd matches no applied topology.*undo the manual change"
     ):
-        decide(Plan(differences=(hand, asked)), was, now, take_over=take_over)
+        decide_steps(Plan(differences=(hand, asked)), was, now, take_over=take_over)
 
 
 @pytest.mark.slow
@@ -126,7 +126,7 @@ def test_every_file_that_changes_is_written(example: str, profiles: list[str], o
     was, now = (second, first) if back else (first, second)
     plan = plan_between(was, now)
     try:
-        steps = decide(plan, was, now).steps
+        steps = decide_steps(plan, was, now).steps
     except DeploymentError as error:
         assume("in every order" not in str(error))
         raise
@@ -139,8 +139,8 @@ def test_a_lab_keeps_the_timeouts_of_each_profile_that_it_has_had(tmp_path: Path
     folder = StateFolder(tmp_path / "lab")
     folder.found(default_text(), "nspawn", profile={"token_ms": 777})
     lab = Lab(folder, load_applied(folder), FakeProvider([]))
-    steady = successor(lab, replace(load(None), profile="steady"))
-    keep_profile(lab, steady)
+    steady = inherit_timing(lab, replace(load(None), profile="steady"))
+    record_profile(lab, steady)
     assert timeouts_of(load_applied(folder))["token_ms"] == 777
     keep_topology(folder, default_text().replace('profile = "fast"', 'profile = "steady"'), ["setup"])
     assert timeouts_of(load_applied(folder)) == timeouts_of(steady)

@@ -7,17 +7,17 @@ from typing import Any
 import pytest
 
 from tests.conftest import ROOT
-from tuchanka.cluster.contract.configuration import Migration, Usage
+from tuchanka.cluster.contract.configuration import ChangeImpact, Migration
 from tuchanka.cluster.deployment.record import STAMP, digest
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, parse_stamp
 from tuchanka.errors import DeploymentError
 from tuchanka.files import File
 from tuchanka.manage.apply import words
-from tuchanka.manage.apply.compare import file_differences, shared_differences
+from tuchanka.manage.apply.compare import compare_files, compare_shared_keys
 from tuchanka.manage.apply.model import Plan
-from tuchanka.manage.apply.observe import Found, Observed
-from tuchanka.manage.apply.steps import Work, decide
-from tuchanka.manage.apply.wanted import wanted_on
+from tuchanka.manage.apply.observe import Observed, ObservedFile
+from tuchanka.manage.apply.steps import Work, decide_steps
+from tuchanka.manage.apply.wanted import render_wanted
 from tuchanka.stacks.pacemaker.helpers.files import AGENT, SERVER
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
@@ -33,16 +33,18 @@ def plan_for(
     """Return the plan for nodes on which revision 1 has written another version of these files."""
     differences, asked = [], {}
     for node in ("pg1", "pg2"):
-        files = wanted_on(node, PROD, [PROD], {}).files
+        files = render_wanted(node, PROD, [PROD], {}).files
         texts = {path: file.content + "# older\n" * (path in older) for path, file in files.items()}
         record = {path: digest(text) for path, text in texts.items()}
         texts |= {edited: "edited"} if edited else {}
         found = {
-            path: Found(path, f"{file.mode:o} {file.owner}:{file.group}", digest(texts[path]), text=texts[path])
+            path: ObservedFile(
+                path, f"{file.mode:o} {file.owner}:{file.group}", digest(texts[path]), text=texts[path]
+            )
             for path, file in files.items()
         }
-        wanted = wanted_on(node, now, [PROD], secrets or {})
-        differences += file_differences(wanted, Observed(found, record, leftovers=more.get("leftovers", ())))
+        wanted = render_wanted(node, now, [PROD], secrets or {})
+        differences += compare_files(wanted, Observed(found, record, leftovers=more.get("leftovers", ())))
         asked[node] = tuple(filter(wanted.is_asked, wanted.usages))
     more.pop("leftovers", None)
     return Plan(differences=tuple(differences), asked=asked, **{"primaries": {"shop": "pg1"}, **more})
@@ -54,58 +56,60 @@ def steps(work: Work) -> list[str]:
 
 @pytest.mark.parametrize(("primary", "standby"), [("pg1", "pg2"), ("pg2", "pg1")])
 def test_programs_are_replaced_on_the_standby_first_and_without_a_switchover(primary: str, standby: str):
-    work = decide(plan_for(AGENT, "/usr/local/bin/restore", primaries={"shop": primary}), PROD, PROD)
+    work = decide_steps(plan_for(AGENT, "/usr/local/bin/restore", primaries={"shop": primary}), PROD, PROD)
     assert (steps(work), work.left) == ([f"update {standby}", f"update {primary}"], ())
     assert {*work.steps[0].subjects} == {AGENT, "/usr/local/bin/restore"}
 
 
 def test_all_files_of_the_stack_together_cost_one_rolling_restart():
-    work = decide(plan_for(AGENT, SBD, COROSYNC, "/etc/systemd/system/corosync.service.d/state.conf"), PROD, PROD)
+    work = decide_steps(
+        plan_for(AGENT, SBD, COROSYNC, "/etc/systemd/system/corosync.service.d/state.conf"), PROD, PROD
+    )
     assert sorted(steps(work)) == ["reload stack prod", "restart stack prod", "update pg1", "update pg2"]
 
 
 def test_an_older_corosync_conf_does_not_block_a_change_of_the_timeouts():
     faster = replace(PROD, profile="fast")
-    assert "reload stack prod" in steps(decide(plan_for(COROSYNC, now=faster), PROD, faster))
+    assert "reload stack prod" in steps(decide_steps(plan_for(COROSYNC, now=faster), PROD, faster))
 
 
 def test_new_secrets_reach_every_node_before_a_migration_and_that_comes_before_the_programs():
     migration = Migration("use TLS", "clients notice nothing", frozenset({SERVER}), run=None)
     plan = plan_for(AGENT, SERVER, secrets={KEY: File("x")}, migrations=(("prod", migration),))
-    work = decide(plan, PROD, PROD)
+    work = decide_steps(plan, PROD, PROD)
     assert steps(work) == ["give secrets pg2", "give secrets pg1", "migrate prod", "update pg2", "update pg1"]
     assert work.steps[-1].subjects == (AGENT,)
-    assert "  a new default; clients notice nothing" in words.plan_lines(plan, PROD)
+    assert "  a new default; clients notice nothing" in words.describe_plan(plan, PROD)
 
 
 def test_a_file_that_was_written_and_not_put_in_force_is_taken_up_again():
     plan = plan_for(unfinished={"pg1": (SBD,)})
-    (step,) = decide(plan, PROD, PROD).steps
+    (step,) = decide_steps(plan, PROD, PROD).steps
     assert (plan.empty, step.action, step.nodes) == (False, "restart stack", ("pg1",))
 
 
 def test_a_program_that_this_version_has_no_more_is_removed():
-    work = decide(plan_for(leftovers=("/usr/lib/tuchanka/restore/gone.py",)), PROD, PROD)
+    work = decide_steps(plan_for(leftovers=("/usr/lib/tuchanka/restore/gone.py",)), PROD, PROD)
     assert work.steps[0].subjects == ("/usr/lib/tuchanka/restore/gone.py",)
 
 
 def test_a_program_that_was_edited_is_not_mixed_with_newer_ones():
     plan = plan_for(AGENT, SERVER, edited=SERVER)
     with pytest.raises(DeploymentError, match=r"server\.pl was changed by hand.*--take-over"):
-        decide(plan, PROD, PROD)
-    assert {*decide(plan, PROD, PROD, take_over=True).steps[0].subjects} == {AGENT, SERVER}
+        decide_steps(plan, PROD, PROD)
+    assert {*decide_steps(plan, PROD, PROD, take_over=True).steps[0].subjects} == {AGENT, SERVER}
 
 
 def test_an_edited_file_that_this_version_does_not_change_stays():
-    work = decide(plan_for(AGENT, edited=COROSYNC), PROD, PROD, take_over=True)
+    work = decide_steps(plan_for(AGENT, edited=COROSYNC), PROD, PROD, take_over=True)
     assert {difference.subject for difference in work.left} == {COROSYNC}
 
 
 def test_a_newer_node_is_refused_and_every_version_is_shown():
     plan = plan_for(stamps={"pg1": Stamp(), "pg2": Stamp(REVISION + 1, "9.0")})
     with pytest.raises(DeploymentError, match=r"pg2: was changed by tuchanka 9\.0 .* newer than this"):
-        decide(plan, PROD, PROD)
-    lines = [*words.plan_lines(plan, PROD)]
+        decide_steps(plan, PROD, PROD)
+    lines = [*words.describe_plan(plan, PROD)]
     assert lines[:2] == [
         "pg1: tuchanka an early version (revision 1)",
         f"pg2: tuchanka 9.0 (revision {REVISION + 1})",
@@ -120,7 +124,7 @@ def test_the_stamp_is_read_from_the_record():
 @pytest.mark.parametrize(("live", "origin"), [("old", "version"), ("mine", "hand")])
 def test_the_record_tells_an_older_value_in_the_cib_from_an_administrators(live: str, origin: str):
     wanted = {"key": "new"}
-    (found,) = shared_differences(
-        "prod", wanted, [wanted], {"key": live}, lambda _: Usage("nothing"), "hand", {"key": "old"}
+    (found,) = compare_shared_keys(
+        "prod", wanted, [wanted], {"key": live}, lambda _: ChangeImpact("nothing"), "hand", {"key": "old"}
     )
     assert (found.origin, found.outdated) == (origin, origin == "version")

@@ -16,7 +16,7 @@ from tests.patience import HANGS_S
 from tuchanka.cluster.deployment.watchdogs import Device
 from tuchanka.machines.providers.nspawn.watchdog import FUSE
 from tuchanka.manage.apply.watchdog_rules import find_holders
-from tuchanka.manage.operations.watchdog import SURVIVED, parse_device, read_script, reset_after_s
+from tuchanka.manage.operations.watchdog import SURVIVED, bound_reset_time_s, parse_device, read_script
 
 SERVER = {
     "dev/watchdog": "",
@@ -96,8 +96,8 @@ def test_a_process_that_holds_the_watchdog_is_named(tmp_path: Path, name: str, c
 
 
 def test_the_report_that_went_on_longer_counts():
-    assert reset_after_s("Good morning\r\n0000.02\r\n0009.58\r\n0009.", "0007.10\n") == 9.63
-    assert reset_after_s("0000.02\n", "0009.58\n") == 9.63
+    assert bound_reset_time_s("Good morning\r\n0000.02\r\n0009.58\r\n0009.", "0007.10\n") == 9.63
+    assert bound_reset_time_s("0000.02\n", "0009.58\n") == 9.63
 
 
 def arm(folder: Path, factor: float, limit_s: float) -> Any:
@@ -111,7 +111,7 @@ def test_the_time_is_reported_until_the_reset(tmp_path: Path):
     (silence_s,) = shown["silences"]
     assert silence_s >= 2
     assert SURVIVED not in shown["output"]
-    assert 0 < reset_after_s(shown["output"], (tmp_path / "report").read_text()) < HANGS_S
+    assert 0 < bound_reset_time_s(shown["output"], (tmp_path / "report").read_text()) < HANGS_S
 
 
 @needs_fuse

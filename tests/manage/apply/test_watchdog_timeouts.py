@@ -25,7 +25,7 @@ from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply import watchdog_rules as rules
 from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.steps import decide
+from tuchanka.manage.apply.steps import decide_steps
 from tuchanka.manage.lint.topology import lint
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
@@ -129,7 +129,7 @@ def test_patronis_lease_grows_before_an_update_writes_the_margin():
     plan = plan_between(was, now)
     ttl = Difference("prod", "shared", "shop ttl", "topology", "nothing", asked=True)
     outdated = Difference("pg1", "file", "/etc/patroni/vip-check", "version", "service", outdated=True)
-    steps = decide(replace(plan, differences=(*plan.differences, ttl, outdated)), was, now).steps
+    steps = decide_steps(replace(plan, differences=(*plan.differences, ttl, outdated)), was, now).steps
     assert steps[0].action == "share"
     assert [step.action for step in steps].count("share") == 1
 
@@ -172,7 +172,7 @@ def test_a_watchdog_counts_double_without_a_valid_measurement(
 def test_the_slowest_node_decides_and_a_silent_node_changes_nothing():
     def needed(devices: dict[str, Device | None], applied: float | None, topology: Topology = PACEMAKER) -> float:
         rated = rules.rate_nodes(topology, devices, {"pg1": measured(5)})
-        return rules.needed_factors(topology, rated, {"prod": applied} if applied else {})["prod"]
+        return rules.find_needed_factors(topology, rated, {"prod": applied} if applied else {})["prod"]
 
     assert needed({"pg1": TCO, "pg2": TCO}, 1) == 2
     assert needed({"pg1": TCO, "pg2": SOFTDOG}, 2) == 1
@@ -184,7 +184,7 @@ def test_an_unfinished_change_is_ended_or_taken_back_with_its_own_factor():
     was, other = late(PACEMAKER, 1), replace(PACEMAKER, profile="cautious")
 
     def factor(now: Topology, *begun: Topology) -> float:
-        return rules.next_factors(now, {"prod": 3}, [was, *begun], ["prod"])["prod"]
+        return rules.choose_next_factors(now, {"prod": 3}, [was, *begun], ["prod"])["prod"]
 
     assert factor(was) == 3
     assert factor(was, late(was, 2)) == 2
@@ -194,7 +194,10 @@ def test_an_unfinished_change_is_ended_or_taken_back_with_its_own_factor():
 def test_timeouts_grow_but_never_shrink_while_members_change():
     grown = parse(TEXT.replace("nodes.pg2", 'nodes.pg3 = { address = "10.77.0.14", site = "dc3" }\nnodes.pg2'), "")
     was = late(PACEMAKER, 2)
-    assert [rules.next_factors(grown, {"prod": needed}, [was], ["prod"])["prod"] for needed in (1, 3)] == [2, 3]
+    assert [rules.choose_next_factors(grown, {"prod": needed}, [was], ["prod"])["prod"] for needed in (1, 3)] == [
+        2,
+        3,
+    ]
 
 
 def test_the_plan_names_the_risk_the_cost_and_the_remedy():
@@ -215,11 +218,11 @@ def test_the_state_has_the_old_factor_until_a_change_is_done(tmp_path: Path, mon
     assert factors_of(deployed.topology) == {"prod": 1}
     record_measurement(deployed.path, "pg1", measured(9.65))
     record_begun(deployed.path, TEXT, late(PACEMAKER, 2))
-    change = changes.begin(deployed.path, (), TEXT)
-    changes.keep(deployed.path, change, "failed")
+    change = changes.begin_change(deployed.path, (), TEXT)
+    changes.record_outcome(deployed.path, change, "failed")
     assert factors_of(load_applied(bare.folder)) == {"prod": 1}
-    assert [*map(factors_of, changes.unfinished_topologies(deployed))] == [{"prod": 2}]
-    changes.keep(deployed.path, change, changes.DONE)
+    assert [*map(factors_of, changes.read_unfinished_topologies(deployed))] == [{"prod": 2}]
+    changes.record_outcome(deployed.path, change, changes.DONE)
     assert factors_of(load_applied(bare.folder)) == {"prod": 2}
     assert read_record(deployed.path).measurements == {"pg1": measured(9.65)}
 

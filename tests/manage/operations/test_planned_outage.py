@@ -1,6 +1,6 @@
 """The gap of a planned operation, from forged heartbeats."""
 
-from tuchanka.manage.operations.outage import Gap, gap_of
+from tuchanka.manage.operations.outage import Gap, measure_gap
 from tuchanka.measure.events import CommitsCounted, Event, Outcome, Read, Write
 
 SINCE = 100.0
@@ -17,7 +17,7 @@ def read(number: int, *, ok: bool = True, age: float = 0.1, vip: str = "s1") -> 
 
 
 def gap(events: list[Event], *ranges: list[int]) -> Gap:
-    return gap_of(events, SINCE, CommitsCounted(200, 0, "i", "n", 100, list(ranges)))
+    return measure_gap(events, SINCE, CommitsCounted(200, 0, "i", "n", 100, list(ranges)))
 
 
 def test_nothing_was_away():

@@ -4,8 +4,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.measure.analysis.forged import BACK, INJECTED, INSTANCE, VIP, power_loss
-from tuchanka.manage.operations.outage import STEADY_BEATS, ServiceWatch, missing, stable
-from tuchanka.manage.operations.outage import steady as is_steady
+from tuchanka.manage.operations.outage import STEADY_BEATS, ServiceWatch, are_stable, describe_missing
+from tuchanka.manage.operations.outage import are_steady as is_steady
 from tuchanka.measure.analysis.beats import STABLE_S
 from tuchanka.measure.analysis.outages import FRESH_S
 from tuchanka.measure.events import Read, Write
@@ -37,7 +37,7 @@ def test_steady_takes_enough_beats_in_a_row_and_every_reader():
         assert not watch.steady
         watch.feed(write(seq))
     assert not watch.steady
-    assert VIP in watch.missing()
+    assert VIP in watch.describe_missing()
     watch.feed(read(1.0))
     assert watch.steady
     watch.feed(write(STEADY_BEATS + 1, outcome="refused"))
@@ -53,25 +53,25 @@ def test_the_events_of_other_instances_are_not_ours():
 
 def test_stable_counts_from_the_last_bad_beat():
     watch = steady()
-    assert not watch.stable(1.0 + STABLE_S - 0.01)
-    assert watch.stable(1.0 + STABLE_S)
+    assert not watch.is_stable(1.0 + STABLE_S - 0.01)
+    assert watch.is_stable(1.0 + STABLE_S)
     watch.feed(write(21, 10.0, "indeterminate"))
-    assert not watch.stable(20.0)
+    assert not watch.is_stable(20.0)
     watch.feed(write(22, 11.0))
     watch.feed(write(23, 13.0))
-    assert not watch.stable(11.0 + STABLE_S - 0.01)
-    assert watch.stable(11.0 + STABLE_S)
+    assert not watch.is_stable(11.0 + STABLE_S - 0.01)
+    assert watch.is_stable(11.0 + STABLE_S)
 
 
 def test_an_old_read_is_no_read():
     watch = steady()
     for bad in (read(2.0, ok=False), read(2.0, age=FRESH_S + 0.01)):
         watch.feed(bad)
-        assert not watch.stable(100.0)
-        assert VIP in watch.missing()
+        assert not watch.is_stable(100.0)
+        assert VIP in watch.describe_missing()
         watch.feed(read(3.0, age=FRESH_S))
-        assert watch.stable(100.0)
-        assert watch.missing() == "not stable yet"
+        assert watch.is_stable(100.0)
+        assert watch.describe_missing() == "not stable yet"
 
 
 @given(st.permutations(range(1, 12)), st.integers(0, 11))
@@ -92,26 +92,26 @@ def test_a_whole_power_loss():
     # Answers come out of order: the last refusal of the outage is heard when writes are back already.
     assert BACK <= (watch.good_since[""] or 0) <= BACK + 1.1
     assert watch.beats.settled == 300
-    assert watch.stable(150.0)
+    assert watch.is_stable(150.0)
 
 
 def test_reads_through_every_vip_count():
     watch = ServiceWatch(INSTANCE, (VIP, "krogan2s2"))
     watch.feed(write(1))
     watch.feed(read(1.0))
-    assert not watch.stable(100.0)
+    assert not watch.is_stable(100.0)
     watch.feed(replace(read(1.0), vip="krogan2s2"))
-    assert watch.stable(100.0)
+    assert watch.is_stable(100.0)
 
 
 def test_several_instances_are_good_when_each_is():
     other = ServiceWatch("krogan2b", ())
     good = steady()
     assert not is_steady([good, other])
-    assert not stable([good, other], 100.0)
-    assert missing([good, other]) == "krogan2b: no writes"
+    assert not are_stable([good, other], 100.0)
+    assert describe_missing([good, other]) == "krogan2b: no writes"
     for seq in range(1, STEADY_BEATS + 1):
         other.feed(write(seq, instance="krogan2b"))
     assert is_steady([good, other])
-    assert stable([good, other], 100.0)
-    assert missing([good, other]) == "not stable yet"
+    assert are_stable([good, other], 100.0)
+    assert describe_missing([good, other]) == "not stable yet"

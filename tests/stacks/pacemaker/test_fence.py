@@ -7,11 +7,11 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen
-from tuchanka.cluster.contract.stack import DeviceAnswer, FencingPlan
+from tuchanka.cluster.contract.fence import DeviceAnswer, FencingPlan
 from tuchanka.cluster.state import ClusterState
 from tuchanka.errors import DeadlineExceeded, DeploymentError, SwitchoverRefused
 from tuchanka.machines.base import Completed
-from tuchanka.manage.operations.fence import device_of
+from tuchanka.manage.operations.fence import require_device
 from tuchanka.measure.events.journal import Fencing as Done
 from tuchanka.stacks.pacemaker.observe.crm import read_quorum
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
@@ -100,7 +100,7 @@ def test_an_answer_is_read_by_the_agent_s_status(answer: Completed | Exception, 
 
 def test_a_node_without_a_device_can_not_be_asked():
     with pytest.raises(DeploymentError, match="has no fencing device"):
-        device_of(CLUSTER, A)
+        require_device(CLUSTER, A)
 
 
 def test_what_is_told_of_a_fencing_is_of_this_one_and_of_this_node():

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.fake_machines import FakeProvider
-from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Note, Silent

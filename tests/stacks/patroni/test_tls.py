@@ -28,7 +28,7 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import certificate_files, role_certificate
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.errors import DeploymentError
-from tuchanka.manage.apply.wanted import usage_of
+from tuchanka.manage.apply.wanted import find_impact
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
 from tuchanka.stacks.patroni import http_relay, render
 from tuchanka.stacks.patroni.etcd_tls import keep_added_settings, read_phases, with_certificates
@@ -68,7 +68,7 @@ def test_a_later_version_can_put_every_file_in_force(keys: str) -> None:
     topology = changed(('profile = "default"', keys))
     for machine in topology.machines:
         for path in machine_files(topology, machine.name).keys() - system_files(topology, machine).keys():
-            usage = usage_of(topology, machine.name, path)
+            usage = find_impact(topology, machine.name, path)
             assert usage.activation is not None or usage.instance or usage.guard, path
 
 

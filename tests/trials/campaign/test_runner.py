@@ -75,7 +75,7 @@ class World:
     async def heal_lab(self, _: Lab, needed: object) -> None:
         self.healed.append(needed)
 
-    async def roles(self, _: Lab, __: Cluster, instance: Instance) -> dict[str, str]:
+    async def read_roles(self, _: Lab, __: Cluster, instance: Instance) -> dict[str, str]:
         return {node: "standby" if place else "primary" for place, node in enumerate(instance.nodes)}
 
     async def bring_up(self, _: Lab, cluster: Cluster, __: object) -> None:

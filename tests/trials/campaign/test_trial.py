@@ -13,7 +13,8 @@ import pytest
 from tests import clock
 from tests.fake_machines import FakeProvider
 from tests.patience import HANGS_S
-from tuchanka.cluster.contract.stack import FinishAudit, Stack, Unsettled
+from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
+from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
@@ -75,11 +76,11 @@ class World:
         if what in self.trouble:
             raise self.trouble[what]
 
-    async def roles(self, *_: object) -> dict[str, str]:
+    async def read_roles(self, *_: object) -> dict[str, str]:
         self.fail("roles")
         return {A: "standby", B: "primary"} if self.cut else {A: "primary", B: "standby"}
 
-    async def alarms(self, *_: object) -> tuple[list[str], list[str]]:
+    async def read_alarms(self, *_: object) -> tuple[list[str], list[str]]:
         return [], []
 
     async def bring_up(self, *_: object) -> None:

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tests.fake_machines import FakeProvider, Step
 from tests.postgres.test_controldata import PRIMARY
 from tests.trials.faults.test_services import target_of
-from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeadlineExceeded
@@ -111,7 +111,9 @@ class Restores(Pacemaker):
     def __init__(self) -> None:
         self.asked: list[Refill] = []
 
-    async def start_from(self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+    async def start_from_archive(
+        self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+    ) -> None:
         del lab, cluster, progress
         self.asked += refills
 

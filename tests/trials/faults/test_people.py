@@ -9,7 +9,7 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.made import make
-from tuchanka.cluster.contract.stack import Restore
+from tuchanka.cluster.contract.restore import Restore
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
@@ -41,7 +41,7 @@ class Takes(Pacemaker):
         self.cluster = {A, B}
         self.restores: list[str] = []
 
-    async def roles(self, lab: Lab, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
+    async def read_roles(self, lab: Lab, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         del lab, cluster
         self.cluster -= {name for name in self.cluster if not self.provider.machine(name).on}
         roles = dict(zip(sorted(self.cluster), ["primary", "standby"], strict=False))

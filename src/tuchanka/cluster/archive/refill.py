@@ -1,11 +1,11 @@
 """Which copies are filled from an archive, and up to where: an earlier time, or the end where no copy is left.
 
-What happens around that is the stack's: ``Stack.start_from``.
+What happens around that is the stack's: ``Stack.start_from_archive``.
 """
 
 from tuchanka.cluster.archive.backup import must_reach
 from tuchanka.cluster.archive.restore import LATEST, RESERVE_BYTES, Target, refill
-from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.errors import DeploymentError, RestoreRefused

@@ -1,6 +1,6 @@
-"""What is asked of a stack before it runs: whether a topology suits it, its timeouts, what its nodes are given.
+"""What a stack provides before any machine runs: checks of a topology, timeouts, units and fencing files.
 
-It is the ``BLUEPRINT`` in ``blueprint.py`` of a room below ``stacks/``, apart from the ``Stack``, because every
+Each stack has a ``BLUEPRINT`` in ``stacks/NAME/blueprint.py``. It is separate from the ``Stack`` because every
 command loads it.
 """
 
@@ -26,68 +26,68 @@ Somewhere = TypeVar("Somewhere", bound=Lab | Servers)
 
 
 class Blueprint(Protocol):
-    """Pure, but for ``read_timeouts``. ``clusters`` are those of the topology that this stack keeps."""
+    """A stack's rules for a topology. Only ``read_timeouts`` does I/O; ``clusters`` are those that use the stack."""
 
     def lint_votes(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
-        """Yield what keeps the clusters from deciding who goes on after a loss."""
+        """Yield a remark for each cluster that could lose its quorum with a single machine or site."""
 
     def lint_instances(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
-        """Yield what is asked for their instances and can't be had, and which commits are lost or blocked."""
+        """Yield remarks about instance keys that the stack can't honor, and about lost or blocked commits."""
 
     def lint_timeouts(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
-        """Yield the rules between their timeouts that don't hold."""
+        """Yield a remark for each rule between the clusters' timeouts that is violated."""
 
-    def timing_sheets(
+    def make_timing_sheets(
         self, topology: Topology, clusters: Sequence[Cluster], faults: Mapping[str, Reaction]
     ) -> Iterator[TimingSheet]:
-        """Yield one for all clusters with the same timeouts, with the predicted reactions to the ``faults``."""
+        """Yield a sheet for each group of clusters with equal timeouts, with predictions for the ``faults``."""
 
     def timeouts(self, topology: Topology) -> Mapping[str, int]:
-        """Return the keys of ``[timing]`` that it reads, with the values of the profile and of that table.
+        """Return the keys of ``[timing]`` that the stack uses, with their values in force.
 
         Raises:
             TopologyError: a profile, a key or a value that it doesn't know.
         """
 
     async def read_timeouts(self, lab: Lab) -> Mapping[str, int]:
-        """Return those of them that the lab's nodes show; none where no node answers."""
+        """Return the timeouts that the lab's nodes run with; empty if no node answers."""
 
     def units_on_boot(self, cluster: Cluster) -> Sequence[str]:
         """Return the units that are enabled when a node is installed."""
 
     def fencing_files(self, cluster: Cluster, node: str, passwords: Mapping[str, str]) -> dict[str, File]:
-        """Return the files in which the node keeps the passwords of fencing devices, given by their nodes."""
+        """Return path → file of a node's fencing passwords; ``passwords`` maps each node to its device's."""
 
 
 def blueprint_of(name: StackName) -> Blueprint:
-    """Return that of a stack.
+    """Return the blueprint of the named stack.
 
     Raises:
-        TopologyError: it isn't whole.
+        TopologyError: the blueprint lacks a member of the protocol.
     """
     found: Blueprint = _load(name, Blueprint)
     return found
 
 
-def must_be_whole(name: StackName) -> None:
-    """Refuse a stack that lacks anything of the protocols, by a ``TopologyError``."""
+def require_complete_stack(name: StackName) -> None:
+    """Raise ``TopologyError`` if the named stack lacks a member of its three protocols."""
     for protocol in (Blueprint, Stack, Configuration):
         _load(name, protocol)
 
 
 def _load(name: StackName, protocol: type) -> Any:
     part = protocol.__name__.lower()
-    room = f"tuchanka.stacks.{name}"
-    module = find_spec(room) and find_spec(f"{room}.{part}") and import_module(f"{room}.{part}")
+    package = f"tuchanka.stacks.{name}"
+    module = find_spec(package) and find_spec(f"{package}.{part}") and import_module(f"{package}.{part}")
     found = getattr(module, part.upper(), None)
-    if lacking := [member for member in vars(protocol) if not member.startswith("_") and not hasattr(found, member)]:
+    if lacking := [member for member in dir(protocol) if not member.startswith("_") and not hasattr(found, member)]:
         hint = "see stacks/README.md for what a stack must provide"
         raise TopologyError(f"{part.upper()} lacks {', '.join(lacking)}", where=f"stacks/{name}/{part}.py", hint=hint)
     return found
 
 
-def clusters_by_stack(topology: Topology) -> dict[StackName, list[Cluster]]:
-    """Return the clusters of each stack that keeps any."""
+def group_clusters_by_stack(topology: Topology) -> dict[StackName, list[Cluster]]:
+    """Return stack → its clusters, for each stack that the topology uses."""
     kept = {name: [cluster for cluster in topology.clusters if cluster.stack == name] for name in NAMES}
     return {name: clusters for name, clusters in kept.items() if clusters}
 
@@ -102,17 +102,17 @@ def timeouts_of(topology: Topology) -> dict[str, int]:
 
 
 def profile_timeouts(topology: Topology) -> dict[str, int]:
-    """Return the timeouts of the topology's profile, for a lab to keep: its nodes keep them, too."""
+    """Return the timeouts of the topology's profile, without the overrides in ``[timing]``."""
     return timeouts_of(replace(topology, overrides={}, profile_was={}))
 
 
 def watchdog_s(topology: Topology) -> int:
-    """Return after how long a machine's watchdog resets it, unless its stack sets that by itself."""
+    """Return the watchdog timeout of a machine whose stack doesn't set the timeout itself."""
     return timeouts_of(topology)["watchdog_s"]
 
 
 def with_topology(lab: Somewhere, topology: Topology) -> Somewhere:
-    """Return a deployment with a topology that may have other machines; its image has to be the same."""
+    """Return the deployment with another topology, which may have other machines but needs the same image."""
     if isinstance(lab, Lab):
         provider = registry.make(lab.path, topology, watchdog_s=watchdog_s(topology))
         return replace(lab, topology=topology, provider=provider)
@@ -120,6 +120,6 @@ def with_topology(lab: Somewhere, topology: Topology) -> Somewhere:
 
 
 async def read_timeouts(lab: Lab) -> dict[str, int]:
-    """Return the timeouts that the nodes show, for a lab that has kept none."""
-    found = [await blueprint_of(name).read_timeouts(lab) for name in clusters_by_stack(lab.topology)]
+    """Return the timeouts that the nodes run with, for a lab that has no record of its profile."""
+    found = [await blueprint_of(name).read_timeouts(lab) for name in group_clusters_by_stack(lab.topology)]
     return {key: value for timeouts in found for key, value in timeouts.items()}

@@ -1,6 +1,6 @@
-"""What ``plan`` and ``apply`` ask of a stack: what its files are for, and what its nodes share beside files.
+"""What ``plan`` and ``apply`` need from a stack: the effect of its files, and its shared configuration (CIB or DCS).
 
-It is the ``CONFIGURATION`` in ``configuration.py`` of a room below ``stacks/``.
+Each stack has a ``CONFIGURATION`` in ``stacks/NAME/configuration.py``.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
@@ -22,8 +22,8 @@ PARTS: tuple[Part, ...] = get_args(Part)
 
 
 @dataclass(frozen=True, slots=True)
-class Usage:
-    """What a file, or a key of the shared configuration, is for.
+class ChangeImpact:
+    """What it takes to change a file, or a key of the shared configuration, in a running cluster.
 
     ``instance``: it configures the servers of this instance. Of a file: ``activation`` is the shell command that puts
     it in force while the cluster serves, ``None`` where there is none; ``new_path`` is where the stack moves it when
@@ -49,7 +49,7 @@ class Usage:
 
 @dataclass(frozen=True, slots=True)
 class Port:
-    """One of a machine that the ``callers`` have to reach."""
+    """A port of a machine, and the machines that must be able to reach it."""
 
     protocol: Literal["tcp", "udp"]
     number: int
@@ -58,7 +58,7 @@ class Port:
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """What a cluster asks of a server, PostgreSQL aside. Of packages like ``a|b`` the first that there is will do.
+    """The packages and ports that a cluster needs on a server. Of packages ``a|b``, the first available is used.
 
     ``taken`` is a shell script that says so where the server is another cluster's.
     """
@@ -88,28 +88,28 @@ class Migration:
 
 
 class Members(Protocol):
-    """The part of a stack that changes who is in a running cluster."""
+    """The part of a stack that adds and removes nodes and instances of a running cluster."""
 
     def refusal(self, was: Cluster, now: Cluster) -> tuple[str, str] | None:
-        """Return why the cluster couldn't serve on the way, and what to do instead."""
+        """Return why the cluster could not keep serving during the change, and what to do instead; or ``None``."""
 
     async def make_instance(self, deployment: Deployment, instance: Instance) -> None:
-        """Make all copies in empty folders; they start with the shared configuration, or with the cluster."""
+        """Create all copies of a new instance in empty directories, without starting them."""
 
     async def release(self, deployment: Deployment, instance: Instance, node: str) -> None:
-        """Stop a copy that goes, unless the shared configuration has done that."""
+        """Stop the copy on a node that loses the instance, unless the shared configuration has stopped it."""
 
     async def regroup(
         self, deployment: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]
     ) -> None:
-        """Put the nodes' files of who votes in force, start the nodes that come, and forget those that have left."""
+        """Put the new list of voters in force, start the ``coming`` nodes, and forget the ``going`` nodes."""
 
     async def dismiss(self, cluster: Cluster, node: Node) -> None:
-        """Take from a node that has left all by which it could start the cluster again."""
+        """Remove from a former node everything by which it could start the cluster again."""
 
 
 class Configuration(Protocol):
-    """The configuration of one stack. What its nodes share is key → value, written so that equal means the same."""
+    """A stack's configuration. The shared part is key → value, normalized so that values can be compared."""
 
     @property
     def shared_name(self) -> str:
@@ -117,69 +117,69 @@ class Configuration(Protocol):
 
     @property
     def members(self) -> Members:
-        """What nodes, instances and fencing devices that come or go need."""
+        """The functions that add and remove nodes, instances and fencing devices."""
 
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
-        """Return what a node or the witness needs for the cluster."""
+        """Return the packages, ports and devices that a node or the witness needs for the cluster."""
 
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
-        """Have a node or the witness, which was installed anew, take its place again, but for its data."""
+        """Readmit a reinstalled node or witness to the cluster; the node's data is restored separately."""
 
     @property
     def roles(self) -> Mapping[str, str]:
-        """Role of the stack's own → the name of its password."""
+        """Each PostgreSQL role that the stack itself uses → the name of the role's password."""
 
     def secret_files(self, deployment: Deployment) -> Mapping[str, File]:
-        """Return path → file with the stack's own secrets, on each of its nodes."""
+        """Return path → file of the stack's own secrets, which every node has."""
 
     async def take_secrets(self, deployment: Deployment, cluster: Cluster) -> None:
-        """Have the stack go on with those files and passwords, which all nodes and primaries have got just now."""
+        """Make the running stack use the new passwords, which all nodes and primaries already have."""
 
     async def find_migrations(self, deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
         """Return the migrations that the cluster has not completed, in their order; nothing is changed."""
 
-    def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
-        """Return what a file on a machine of the cluster is for, if the stack has something to say of it."""
+    def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
+        """Return what it takes to change a file of the cluster; ``None`` if the stack doesn't use the file."""
 
-    def usage_of_key(self, cluster: Cluster, key: str) -> Usage:
-        """Return what a key of the shared configuration is for."""
+    def find_key_impact(self, cluster: Cluster, key: str) -> ChangeImpact:
+        """Return what it takes to change a key of the shared configuration."""
 
     def server_settings(self, instance: Instance) -> Mapping[str, str | None]:
-        """Return the parameters that the stack itself gives a server; ``None`` for those that it changes at will."""
+        """Return the parameters that the stack sets for a server; ``None`` marks a parameter that it varies."""
 
-    def order(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
-        """Return an order of the parts that is safe after each; changes to the ``begun`` topologies haven't ended.
+    def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
+        """Return an order of the parts in which every step is safe; ``begun`` are unfinished changes.
 
         Raises:
-            DeploymentError: there is none.
+            DeploymentError: no order is safe.
         """
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> float:
-        """Return for how long a switchover was measured to refuse writes, in the most similar idle lab."""
+        """Return the write downtime of a switchover, as measured in the most similar idle lab."""
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
-        """Return what the nodes share now, as this one has it; ``None`` where it can't say."""
+        """Return the shared configuration as a node has it; ``None`` if the node can't read it."""
 
     async def render_shared(
         self, deployment: Deployment, topology: Topology, cluster: Cluster, node: str
     ) -> Mapping[str, str]:
-        """Return what they would share by this topology. The node may be asked to work it out; it stays as it is."""
+        """Return the shared configuration for a topology. The node may compute it, and is not changed."""
 
     async def try_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
-        """Find out whether ``write_shared`` would do more than the plan says; nothing is changed.
+        """Check that ``write_shared`` would do no more than the plan says; nothing is changed.
 
         Raises:
-            DeploymentError: it would.
+            DeploymentError: the change would do more.
         """
 
     async def write_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
-        """Make these keys what the topology says, and leave the others."""
+        """Set these keys of the shared configuration as the topology says, and leave the other keys."""
 
     async def restart_in_place(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
-        """Restart one server, which keeps its role. The node brings that to its end even if the caller is killed."""
+        """Restart one server, which keeps its role. The node finishes the restart even if the caller is killed."""
 
 
 def configuration_of(cluster: Cluster) -> Configuration:
-    """Return that of the cluster's stack."""
+    """Return the configuration interface of the cluster's stack."""
     found: Configuration = import_module(f"tuchanka.stacks.{cluster.stack}.configuration").CONFIGURATION
     return found

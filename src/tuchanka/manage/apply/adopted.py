@@ -1,12 +1,12 @@
-"""The plan for a cluster that was adopted: its files aren't ours, so what the topology says is compared."""
+"""The plan for an adopted cluster, whose files tuchanka did not write: only keys and settings are compared."""
 
 from collections.abc import Iterator, Mapping
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.adopt.survey import topology_now
-from tuchanka.manage.apply.compare import override_line, public, running_line
+from tuchanka.manage.apply.compare import describe_override, describe_running_value, mask_secrets
 from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.plan import observe_all, primaries, unseen_servers
+from tuchanka.manage.apply.plan import find_primaries, list_unseen_servers, observe_machines
 from tuchanka.manage.apply.server import CONFIGURED, Server
 from tuchanka.manage.apply.wanted import Wanted
 from tuchanka.topology.differ import differences
@@ -25,7 +25,7 @@ async def plan_adopted(servers: Deployment) -> Plan:
     nodes = [
         Wanted(node.name, {}, {}, (), {}, SECRET_NAME) for cluster in topology.clusters for node in cluster.nodes
     ]
-    now, (seen, silent) = await both(topology_now(topology), observe_all(servers, topology, nodes))
+    now, (seen, silent) = await both(topology_now(topology), observe_machines(servers, topology, nodes))
     keys = (
         line.replace(": was ", ": is ", 1).replace(", is now ", ", wanted ", 1)
         for line in differences(now, topology)
@@ -36,12 +36,14 @@ async def plan_adopted(servers: Deployment) -> Plan:
         running = {
             node: shown.servers[instance.name] for node, shown in seen.items() if instance.name in shown.servers
         }
-        found += adopted_differences(instance, running)
-    return Plan(tuple(keys), tuple(found), {}, primaries(seen), silent, tuple(unseen_servers(topology, seen)))
+        found += compare_adopted_settings(instance, running)
+    return Plan(
+        tuple(keys), tuple(found), {}, find_primaries(seen), silent, tuple(list_unseen_servers(topology, seen))
+    )
 
 
-def adopted_differences(instance: Instance, servers: Mapping[str, Server]) -> Iterator[Difference]:
-    """Yield each setting that a server (by its node) has otherwise, or would after it has read its files. Pure.
+def compare_adopted_settings(instance: Instance, servers: Mapping[str, Server]) -> Iterator[Difference]:
+    """Yield each setting that differs from the topology on a server, now or after a reload. Pure.
 
     A topology says nothing of defaults, nor of what ``settings`` can't have.
     """
@@ -52,11 +54,11 @@ def adopted_differences(instance: Instance, servers: Mapping[str, Server]) -> It
                 continue
             goal = setting.default if value is None else value
             runs = setting.runs_with(goal) or (value is None and setting.source not in CONFIGURED)
-            lines = [] if runs else [running_line(setting, value)]
+            lines = [] if runs else [describe_running_value(setting, value)]
             last = next((line for line in reversed(server.lines) if line.name == name), None)
             is_right = last is not None and setting.means_the_same(last.value, goal)
             if last and not is_right and not (runs and setting.runs_with(last.value)):
-                lines.insert(0, override_line(last.file, name, last.value))
+                lines.insert(0, describe_override(last.file, name, last.value))
             if lines:
                 yield Difference(
                     node,
@@ -64,7 +66,7 @@ def adopted_differences(instance: Instance, servers: Mapping[str, Server]) -> It
                     name,
                     "pending" if is_right else "adopted",
                     "restart" if not runs and setting.context == "postmaster" else "reload",
-                    tuple(map(public, lines)),
+                    tuple(map(mask_secrets, lines)),
                     instance.name,
                     direction=setting.direction(value),
                 )

@@ -1,11 +1,11 @@
-"""Takes the steps of a plan while the clusters serve. The first failure stops it."""
+"""Takes the steps of a plan while the clusters keep serving, and stops at the first failure."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
 from tuchanka.cluster.contract.configuration import configuration_of
-from tuchanka.cluster.contract.stack import primary_node, stack_of
+from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.folder import STAGES, keep_image, keep_topology
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress, Silent
@@ -15,16 +15,16 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.health import against
 from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.manage.apply import changes, machines, pending, reshaping, updating
-from tuchanka.manage.apply.course import Course, course_of
 from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.node import activate, reset_and_reload, write_files
-from tuchanka.manage.apply.observe import observe
-from tuchanka.manage.apply.plan import machine_differences, plan_deployment
+from tuchanka.manage.apply.node import activate_files, reset_and_reload, write_files
+from tuchanka.manage.apply.observe import observe_machine
+from tuchanka.manage.apply.plan import compare_machine, plan_deployment
 from tuchanka.manage.apply.rehearsal import is_tried_late, try_step
-from tuchanka.manage.apply.reshape import reshape_of
-from tuchanka.manage.apply.steps import Step, Work, is_below_primary, new_sql
-from tuchanka.manage.apply.updates import RELOAD_UNITS, outdated_paths
-from tuchanka.manage.apply.wanted import wanted_on
+from tuchanka.manage.apply.reshape import find_member_changes
+from tuchanka.manage.apply.steps import Step, Work, find_new_sql, is_below_primary
+from tuchanka.manage.apply.transition import Transition, make_transition
+from tuchanka.manage.apply.updates import RELOAD_UNITS, find_outdated_paths
+from tuchanka.manage.apply.wanted import render_wanted
 from tuchanka.manage.install import renewal
 from tuchanka.manage.operations import standby, up, update
 from tuchanka.manage.operations.outage import Gap, watch_outage
@@ -43,46 +43,48 @@ AGAIN = "check 'tuchanka status', then run apply again to resume"
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The plan afterwards, and instance → what its clients noticed."""
+    """The plan that is left after ``apply``, and instance → the outage that its clients saw."""
 
     plan: Plan
     gaps: dict[str, Gap]
 
 
-async def settle(deployment: Lab | Servers, progress: Progress, *, only_wait: bool = False) -> None:
-    """Start what an earlier ``apply`` has made or taken out, and wait for the end of what a killed one has begun."""
-    course = course_of(deployment, deployment.topology)
-    lasting, node = course.lasting, changes.node_away(deployment.path)
+async def settle_earlier_change(deployment: Lab | Servers, progress: Progress, *, only_wait: bool = False) -> None:
+    """Start the clusters and nodes that an interrupted ``apply`` has left stopped, and wait for health."""
+    transition = make_transition(deployment, deployment.topology)
+    lasting, node = transition.lasting, changes.read_absent_node(deployment.path)
     made = [
         one
         for one in deployment.topology.clusters
-        if changes.note(deployment.path, "cluster", one.name) == changes.MADE
+        if changes.read_note(deployment.path, "cluster", one.name) == changes.MADE
     ]
     if only_wait and (node or made):
         return
     for cluster in () if only_wait else deployment.topology.clusters:
         await renewal.catch_up(deployment, cluster, progress)
     for cluster in made:
-        await machines.start(deployment, cluster, progress)
+        await machines.start_new_cluster(deployment, cluster, progress)
     if node:
         cluster = lasting.topology.cluster_of(node)
-        await standby.take_back(lasting, cluster, "standby", node)
+        await standby.end_planned_work(lasting, cluster, "standby", node)
         await up.bring_up(lasting, cluster, progress)
-        changes.keep_away(deployment.path, "")
-    if not any(change.outcome == changes.UNFINISHED for change in changes.unfinished(deployment.path)[:1]):
+        changes.record_absent_node(deployment.path, "")
+    if not any(
+        change.outcome == changes.UNFINISHED for change in changes.read_unfinished_changes(deployment.path)[:1]
+    ):
         return
     for cluster in lasting.topology.clusters:
         if all(node.stack_running for node in (await stack_of(cluster).observe(lasting, cluster)).nodes):
-            await _wait_healthy(course, cluster.name, progress)
+            await _wait_healthy(transition, cluster.name, progress)
 
 
-async def _wait_healthy(course: Course, cluster: str, progress: Progress) -> None:
+async def _wait_healthy(transition: Transition, cluster: str, progress: Progress) -> None:
     wrong: tuple[str, ...] = ()
     with progress.step("healthy", cluster) as note:
 
         async def is_healthy() -> bool:
             nonlocal wrong
-            wrong = await course.problems(cluster)
+            wrong = await transition.find_problems(cluster)
             note(next(iter(wrong), ""))
             return not wrong
 
@@ -95,20 +97,20 @@ async def _wait_healthy(course: Course, cluster: str, progress: Progress) -> Non
 async def apply_topology(
     deployment: Lab | Servers, topology: Topology, text: str, plan: Plan, work: Work, progress: Progress
 ) -> Outcome:
-    """Do the work while the heartbeat runs, and make the topology, which has this text, the deployment's own.
+    """Take the steps while the heartbeat runs, then record the topology and its ``text`` as applied.
 
     Raises:
         TuchankaError: a step failed; the deployment's topology is the old one still.
     """
-    if differences(changes.topology_in(deployment, text), topology):
+    if differences(changes.parse_topology(deployment, text), topology):
         hint = f"use absolute paths, or keep the file in {deployment.folder.topology_folder}"
         raise DeploymentError(
             "its relative paths would resolve to other files in the deployment", where=topology.source, hint=hint
         )
     if isinstance(deployment, Lab):
         keep_image(deployment.folder)
-    course, gaps = course_of(deployment, topology), dict[str, Gap]()
-    lasting = course.lasting
+    transition, gaps = make_transition(deployment, topology), dict[str, Gap]()
+    lasting = transition.lasting
 
     async def measure(cluster: Cluster, instance: Instance, act: Callable[[], Awaitable[None]]) -> None:
         if gap := (await watch_outage(lasting, cluster, instance, act, progress)).gap:
@@ -118,24 +120,27 @@ async def apply_topology(
     # Machines take long to make, and that disturbs no client.
     first = [step for step in work.steps if step.action == "make"]
     rest = [step for step in work.steps if step.action != "make"]
-    act = partial(take_steps, course, plan, work, rest, change.number, progress)
+    act = partial(take_steps, transition, plan, work, rest, change.number, progress)
     for cluster in map(lasting.topology.cluster, work.serving):
         for instance in cluster.instances:
             if not is_below_primary(plan, instance.name):  # or the heartbeat would wait for fresh reads
                 act = partial(measure, cluster, instance, act)
     try:
         for step in first:
-            await _make(course, step.subjects, work, progress)
+            await _make_machines(transition, step.subjects, work, progress)
         await act()
     except TuchankaError as error:
-        changes.keep(deployment.path, change, f"failed: {error.where and f'{error.where}: '}{error.what}")
+        changes.record_outcome(deployment.path, change, f"failed: {error.where and f'{error.where}: '}{error.what}")
         error.hint = error.hint or AGAIN
         raise
     if plan.keys or deployment.topology.on_servers:
         keep_topology(deployment.folder, text, deployment.snapshots())
-    await _end_change(course.deployment, work, change)
+    await _end_change(transition.deployment, work, change)
     return Outcome(
-        await updating.stamp_current(course.deployment, await plan_deployment(course.deployment, topology)), gaps
+        await updating.stamp_current_machines(
+            transition.deployment, await plan_deployment(transition.deployment, topology)
+        ),
+        gaps,
     )
 
 
@@ -145,44 +150,44 @@ def _begin_change(deployment: Deployment, topology: Topology, text: str, plan: P
     made = (f"{name}: installed" for name in plan.bare)
     renewed = (f"new {step.subjects[0]}" for step in work.steps if step.action == "renew")
     migrated = (f"{step.where}: {step.subjects[0]}" for step in work.steps if step.action == "migrate")
-    changes.keep_profile(deployment, topology)
-    change = changes.begin(deployment.path, (*plan.keys, *made, *renewed, *migrated, *others), text)
+    changes.record_profile(deployment, topology)
+    change = changes.begin_change(deployment.path, (*plan.keys, *made, *renewed, *migrated, *others), text)
     stamp_folder(deployment.path)
     if work.taken:
-        pending.record_pending(deployment.path, outdated_paths(plan, work.taken))
+        pending.record_pending(deployment.path, find_outdated_paths(plan, work.taken))
     return change
 
 
 async def _end_change(deployment: Deployment, work: Work, change: changes.Change) -> None:
     for name in {step.where for step in work.steps if step.action in {"found", "share"}}:
         await record_shared(deployment, deployment.topology.cluster(name))
-    changes.keep(deployment.path, change, changes.DONE)
+    changes.record_outcome(deployment.path, change, changes.DONE)
     changes.drop_notes(deployment.path)
     if not any(step.action in {"renew", "replace"} for step in work.steps):
         pending.record_pending(deployment.path, {})
 
 
-async def _make(course: Course, names: Sequence[str], work: Work, progress: Progress) -> None:
-    deployment = course.deployment
-    await machines.make(deployment, names, progress)
+async def _make_machines(transition: Transition, names: Sequence[str], work: Work, progress: Progress) -> None:
+    deployment = transition.deployment
+    await machines.install_machines(deployment, names, progress)
     founded, replaced = ({step.where for step in work.steps if step.action == one} for one in ("found", "replace"))
     for name in names:
         if deployment.topology.is_node(name) and deployment.topology.cluster_of(name).name not in founded:
             deployment.keep_stages(name, STAGES)  # or ``up`` would make its cluster anew
         if name not in replaced:
-            changes.keep_note(deployment.path, "machine", name, changes.MADE)
+            changes.record_note(deployment.path, "machine", name, changes.MADE)
 
 
 async def take_steps(
-    course: Course, plan: Plan, work: Work, steps: Sequence[Step], change: int, progress: Progress
+    transition: Transition, plan: Plan, work: Work, steps: Sequence[Step], change: int, progress: Progress
 ) -> None:
-    """Take each step of the change of this number, and see that the clusters are healthy."""
-    deployment, lasting = course.deployment, course.lasting
+    """Take the steps of the change with this number, and wait until the clusters are healthy."""
+    deployment, lasting = transition.deployment, transition.lasting
     for step in steps:
         if step.action in reshaping.STEPS:
-            await reshaping.STEPS[step.action](course, step, change, progress)
+            await reshaping.STEPS[step.action](transition, step, change, progress)
         elif step.action in updating.STEPS:
-            await updating.STEPS[step.action](course, step, progress)
+            await updating.STEPS[step.action](transition, step, progress)
         elif step.action == "renew":
             renewal.renew(deployment, renewal.Renewable(step.subjects[0]))
             for cluster in map(deployment.topology.cluster, work.serving):
@@ -191,49 +196,53 @@ async def take_steps(
             await _restart_stack(deployment, lasting, step, progress)
         else:
             with progress.step(step.action.removeprefix("run ").split()[0], step.where) as note:
-                await _in_place(course, step, plan, work, note)
+                await _take_step_in_place(transition, step, plan, work, note)
     for cluster in map(deployment.topology.cluster, work.serving):
-        if reshape_of(cluster, course.topologies):  # a copy that was made long ago may need a restore
+        if find_member_changes(cluster, transition.topologies):  # a copy that was made long ago may need a restore
             await up.bring_up(deployment, cluster, progress)
         else:
             await up.wait_healthy(deployment, cluster, progress)
-    if work.serving and _vips(deployment.topology) - _vips(course.topologies[0]):  # clients may verify a VIP's name
+    if work.serving and _collect_vips(deployment.topology) - _collect_vips(
+        transition.topologies[0]
+    ):  # clients may verify a VIP's name
         renewal.renew(deployment, renewal.Renewable.CERTIFICATES)
         for cluster in map(deployment.topology.cluster, work.serving):
             await renewal.complete(deployment, cluster, progress)
 
 
-def _vips(topology: Topology) -> set[Vip]:
+def _collect_vips(topology: Topology) -> set[Vip]:
     return {vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips}
 
 
-async def _in_place(course: Course, step: Step, plan: Plan, work: Work, note: Note) -> None:
-    deployment, lasting = course.deployment, course.lasting
+async def _take_step_in_place(transition: Transition, step: Step, plan: Plan, work: Work, note: Note) -> None:
+    deployment, lasting = transition.deployment, transition.lasting
     if is_tried_late(work):
-        await try_step(course, step)
+        await try_step(transition, step)
     if step.action == "write":
         await write_files(deployment.machine(step.where), deployment.topology, step.subjects)
-        await activate(deployment.machine(step.where), deployment.topology, step.subjects)
+        await activate_files(deployment.machine(step.where), deployment.topology, step.subjects)
     elif step.action == "equip":
-        await machines.equip(deployment, [*course.earlier.values()], step.where, step.subjects)
-        await activate(deployment.machine(step.where), deployment.topology, step.subjects)
+        await machines.equip_machine(deployment, [*transition.earlier.values()], step.where, step.subjects)
+        await activate_files(deployment.machine(step.where), deployment.topology, step.subjects)
     elif step.action == "reload stack":
         await _reload_stack(deployment, lasting, step, note)
     elif step.action == "share":
         cluster = deployment.topology.cluster(step.where)
-        if reshape_of(cluster, course.topologies).devices > 0:
+        if find_member_changes(cluster, transition.topologies).devices > 0:
             await machines.ask_devices(deployment, cluster, Silent())
         await configuration_of(cluster).write_shared(deployment, cluster, step.subjects)
     elif step.action == "run sql":
         cluster = lasting.topology.cluster(step.where)
         instance = cluster.instance(step.instance)
-        primary = deployment.machine(await primary_node(lasting, cluster, instance))
-        for sql in new_sql(deployment.topology, course.topologies[0], instance.name, deployment.secrets().services):
+        primary = deployment.machine(await find_primary_node(lasting, cluster, instance))
+        for sql in find_new_sql(
+            deployment.topology, transition.topologies[0], instance.name, deployment.secrets().services
+        ):
             await psql(
                 primary, instance.port, sql.statements, database=sql.database, programs=instance.paths.programs
             )
     else:
-        await _on_server(deployment, lasting, step, plan, work.taken, note)
+        await _take_server_step(deployment, lasting, step, plan, work.taken, note)
 
 
 async def _reload_stack(deployment: Deployment, lasting: Deployment, step: Step, note: Note) -> None:
@@ -242,32 +251,34 @@ async def _reload_stack(deployment: Deployment, lasting: Deployment, step: Step,
     await stack.wait_healthy(lasting, cluster, note)
     await together(*(write_files(node, deployment.topology, step.subjects) for node in nodes))
     # A node that is lost now comes back with the new files, so the others must not go on with the old ones.
-    _, failures = await apart(*(activate(node, deployment.topology, step.subjects, together=True) for node in nodes))
+    _, failures = await apart(
+        *(activate_files(node, deployment.topology, step.subjects, together=True) for node in nodes)
+    )
     if failures:
         raise failures[0]
     for node in nodes:
-        await activate(node, deployment.topology, step.subjects)
+        await activate_files(node, deployment.topology, step.subjects)
         pending.mark_done(deployment.path, node.name, step.subjects)
         await stack.wait_healthy(lasting, cluster, note)
 
 
 async def _restart_stack(deployment: Deployment, lasting: Deployment, step: Step, progress: Progress) -> None:
     cluster = lasting.topology.cluster(step.where)
-    for node in update.order(await up.wait_healthy(lasting, cluster, progress)):
+    for node in update.order_nodes(await up.wait_healthy(lasting, cluster, progress)):
         if node not in step.nodes:
             continue
         absence = await stack_of(cluster).plan_absence(lasting, cluster, node)
-        changes.keep_away(deployment.path, node)
+        changes.record_absent_node(deployment.path, node)
         await absence.leave(progress)
         with progress.step("rejoin", node) as note:
             await write_files(deployment.machine(node), deployment.topology, step.subjects)
             await deployment.machine(node).run(RELOAD_UNITS.split())
             pending.mark_done(deployment.path, node, step.subjects)
             await absence.rejoin(note)
-        changes.keep_away(deployment.path, "")
+        changes.record_absent_node(deployment.path, "")
 
 
-async def _on_server(
+async def _take_server_step(
     deployment: Deployment, lasting: Deployment, step: Step, plan: Plan, taken: Sequence[Difference], note: Note
 ) -> None:
     cluster, primary = lasting.topology.cluster_of(step.where), plan.primaries.get(step.instance, "")
@@ -296,7 +307,7 @@ async def _on_server(
 
 
 async def _checkpoint(deployment: Deployment, instance: Instance, primary: str, node: str) -> None:
-    """Have a node's next start begin from now: it is short then, and meets no WAL of a primary with higher settings.
+    """Make a checkpoint, so that the node's next start is short and replays no WAL with higher settings.
 
     Raises:
         CommandFailed: the primary is one no more.
@@ -325,7 +336,7 @@ async def _checkpoint(deployment: Deployment, instance: Instance, primary: str, 
 async def _wait_ready(
     deployment: Deployment, cluster: Cluster, instance: Instance, primary: str, node: str, note: Note
 ) -> None:
-    """Wait until the node's server would start again, and no other standby has anything against taking over.
+    """Wait until the node's server could be started again, and the other standbys could take over.
 
     Raises:
         DeploymentError: the primary has moved, so the order of the steps holds no longer.
@@ -358,16 +369,16 @@ async def _wait_ready(
 async def _wait_in_force(
     deployment: Deployment, instance: Instance, node: str, taken: Sequence[Difference], *, restarted: bool
 ) -> None:
-    """Wait until the differences are gone; before a restart, until all that they wait for is that."""
-    wanted, why = wanted_on(node, deployment.topology, (), {}), ""
+    """Wait until the differences are gone or, before a restart, until they need only the restart."""
+    wanted, why = render_wanted(node, deployment.topology, (), {}), ""
     subjects = {(difference.instance, difference.subject) for difference in taken}
 
     async def is_in_force() -> bool:
         nonlocal why
-        observed = await observe(deployment.machine(node), wanted, [instance])
+        observed = await observe_machine(deployment.machine(node), wanted, [instance])
         left = [
             f"{difference.subject} {difference.lines[-1]}"
-            for difference in machine_differences(deployment.topology, wanted, observed)
+            for difference in compare_machine(deployment.topology, wanted, observed)
             if (difference.instance, difference.subject) in subjects
             and (restarted or (difference.origin, difference.consequence) != ("pending", "restart"))
         ]

@@ -1,6 +1,6 @@
-"""Whether servers can take their part, found out before anything on them is changed.
+"""Checks that servers are fit for their roles, before anything on them is changed.
 
-What is their owner's stays so: host name, network, sshd, time, locales, /etc/hosts. Clusters use addresses alone.
+The host name, network, sshd, time, locales and /etc/hosts stay as their owner set them. Clusters use only addresses.
 """
 
 import asyncio
@@ -35,8 +35,8 @@ LISTEN = Path(__file__).with_name("listen.pl").read_text(encoding="utf-8")
 KNOCK = Path(__file__).with_name("knock.pl").read_text(encoding="utf-8")
 
 
-def sections(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[str, str]:
-    """Return section → the shell command that shows it. Pure."""
+def list_checks(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[str, str]:
+    """Return the name of each check of a server → the shell command that performs it. Pure."""
     paths = shlex.join([*machine_files(topology, machine), *([PGPASS] if topology.is_node(machine) else [])])
     return {
         "system": f"test -d /run/systemd/system && {SYSTEM.commands.detect}",
@@ -48,11 +48,11 @@ def sections(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[st
         "claims": claims_command(port.number for port in needs_of(topology, machine).ports),
         "taken": needs_of(topology, machine).taken or "true",
         "files": f"set -- {paths}\n{SYSTEM.commands.find_modified}",
-    } | _vip_sections(vips)
+    } | _list_vip_checks(vips)
 
 
-def _vip_sections(vips: Iterable[Vip]) -> dict[str, str]:
-    """A host that drops pings still answers the ARP request that comes before them."""
+def _list_vip_checks(vips: Iterable[Vip]) -> dict[str, str]:
+    """Return a check for each VIP's address; a host that drops pings still answers ARP."""
     return {
         f"vip {vip.name}": f"ip neigh flush to {vip.address}; {{ {limited(3, f'ping -c 1 -W 1 {vip.address}')} || "
         f"ip neigh show to {vip.address} | grep lladdr; }} > /dev/null && echo answers"
@@ -60,12 +60,12 @@ def _vip_sections(vips: Iterable[Vip]) -> dict[str, str]:
     }
 
 
-def _vips_in_use(machine: str, shown: Mapping[str, str]) -> Iterator[Obstacle]:
+def _report_used_vips(machine: str, shown: Mapping[str, str]) -> Iterator[Obstacle]:
     for name in (name.partition(" ")[2] for name, answer in shown.items() if name.startswith("vip ") and answer):
         yield Obstacle(machine, f"the address of the VIP {name} is already in use", "choose a free address")
 
 
-def _ports_in_use(machine: str, ports: Iterable[int], listening: str) -> Iterator[Obstacle]:
+def _report_used_ports(machine: str, ports: Iterable[int], listening: str) -> Iterator[Obstacle]:
     taken = {place.rpartition(":")[2] for place in listening.split()}
     for port in (port for port in dict.fromkeys(ports) if str(port) in taken):
         yield Obstacle(
@@ -73,12 +73,12 @@ def _ports_in_use(machine: str, ports: Iterable[int], listening: str) -> Iterato
         )
 
 
-def _claimed(machine: str, claims: Iterable[PortClaim]) -> Iterator[Obstacle]:
+def _report_claims(machine: str, claims: Iterable[PortClaim]) -> Iterator[Obstacle]:
     yield from (Obstacle(machine, claim.problem, claim.remedy) for claim in claims)
 
 
-def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: bool) -> Iterator[Obstacle]:
-    """Yield what is in the way on a server; on one that is ``ours`` an earlier ``apply`` has left things. Pure."""
+def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: bool) -> Iterator[Obstacle]:
+    """Yield the obstacles that a server's checks show; ``ours``: ``apply`` has begun to install it. Pure."""
     needs, address = needs_of(topology, machine), str(topology.machine(machine).address)
     if not shown["system"]:
         yield Obstacle(machine, f"has no systemd, or no {SYSTEM.installer.name}", f"install {SYSTEM.releases}")
@@ -97,8 +97,8 @@ def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: b
         yield Obstacle(
             machine, f"lacks the locale {topology.locale}", f"generate it with '{SYSTEM.commands.make_locale}'"
         )
-    yield from _vips_in_use(machine, shown)
-    yield from _claimed(machine, read_claims(shown["claims"]))
+    yield from _report_used_vips(machine, shown)
+    yield from _report_claims(machine, read_claims(shown["claims"]))
     if ours:
         return
     if taken := shown["taken"].splitlines():
@@ -107,51 +107,51 @@ def judge(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: b
         )
         return
     tcp_ports = (port.number for port in needs.ports if port.protocol == "tcp")
-    yield from _ports_in_use(machine, tcp_ports, shown["listening"])
-    yield from _not_ours(machine, shown["files"])
+    yield from _report_used_ports(machine, tcp_ports, shown["listening"])
+    yield from _report_foreign_files(machine, shown["files"])
 
 
-def _not_ours(machine: str, paths: str) -> Iterator[Obstacle]:
+def _report_foreign_files(machine: str, paths: str) -> Iterator[Obstacle]:
     for path in paths.splitlines():
         yield Obstacle(machine, f"{path} was not written by tuchanka, and would be replaced", "move the file away")
 
 
-async def look_for(server: Node, paths: Collection[str]) -> list[Obstacle]:
-    """Return what is in the way of files that are new to a server which has its part."""
+async def find_foreign_files(server: Node, paths: Collection[str]) -> list[Obstacle]:
+    """Return an obstacle for each of these paths that exists on a deployed server and is not tuchanka's."""
     shown = (
         await server.run(["sh", "-c", SYSTEM.commands.find_modified, "files", *paths], timeout=LOOK_S)
         if paths
         else None
     )
-    return [*_not_ours(server.name, shown.stdout if shown else "")]
+    return [*_report_foreign_files(server.name, shown.stdout if shown else "")]
 
 
-async def look_at_member(
+async def inspect_deployed_server(
     deployment: Deployment, machine: str, earlier: Sequence[Topology]
 ) -> tuple[list[Obstacle], list[Obstacle]]:
-    """Return what is in the way of ports and VIPs that are new to a deployed server, and warnings of the others."""
+    """Return obstacles to a deployed server's new ports and VIPs, and warnings about its existing ports."""
     topology = deployment.topology
     ports = [port.number for port in needs_of(topology, machine).ports]
     had = {port.number for one in earlier if one.has_machine(machine) for port in needs_of(one, machine).ports}
     addresses = {vip.address for one in earlier for c in one.clusters for i in c.instances for vip in i.vips}
     homed = (instance for instance in instances_on(topology, machine) if instance.home == machine)
     vips = [vip for instance in homed for vip in instance.vips if vip.address not in addresses]
-    asked = {"listening": LISTENING, "claims": claims_command(ports)} | _vip_sections(vips)
+    asked = {"listening": LISTENING, "claims": claims_command(ports)} | _list_vip_checks(vips)
     shown = read_sections((await ask(deployment.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
     claims, new = read_claims(shown.get("claims", "")), [port for port in ports if port not in had]
     obstacles = [
-        *_vips_in_use(machine, shown),
-        *_ports_in_use(machine, new, shown.get("listening", "")),
-        *_claimed(machine, (claim for claim in claims if claim.port in new)),
+        *_report_used_vips(machine, shown),
+        *_report_used_ports(machine, new, shown.get("listening", "")),
+        *_report_claims(machine, (claim for claim in claims if claim.port in new)),
     ]
-    return obstacles, [*_claimed(machine, (claim for claim in claims if claim.port not in new))]
+    return obstacles, [*_report_claims(machine, (claim for claim in claims if claim.port not in new))]
 
 
-async def look(
+async def inspect_bare_server(
     deployment: Deployment, machine: str, vips: Collection[Vip], *, ours: bool, known: bool
 ) -> list[Obstacle]:
-    """Return what is in the way on a server; a ``known`` one may have our password file, on a disk that was kept."""
-    asked = sections(deployment.topology, machine, vips)
+    """Return the obstacles on a bare server; a ``known`` server may still have our password file on its data disk."""
+    asked = list_checks(deployment.topology, machine, vips)
     try:
         shown = read_sections((await ask(deployment.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
     except (MachineError, DeadlineExceeded) as error:
@@ -160,11 +160,11 @@ async def look(
         return [Obstacle(machine, "cannot be inspected", "check the free space in the server's /tmp")]
     if known:
         shown["files"] = shown["files"].replace(PGPASS, "").strip()
-    return list(judge(deployment.topology, machine, shown, ours=ours))
+    return list(find_obstacles(deployment.topology, machine, shown, ours=ours))
 
 
-def ports_to_try(topology: Topology, machines: Collection[str], bare: Collection[str]) -> dict[str, list[Port]]:
-    """Return machine → its ports, with the others that call them. Corosync answers no stranger. Pure."""
+def list_ports_to_try(topology: Topology, machines: Collection[str], bare: Collection[str]) -> dict[str, list[Port]]:
+    """Return machine → the ports to test, with their callers; a running Corosync answers no test. Pure."""
     return {
         machine: [
             replace(port, callers=tuple(name for name in port.callers if name != machine and name in machines))
@@ -176,12 +176,12 @@ def ports_to_try(topology: Topology, machines: Collection[str], bare: Collection
 
 
 async def try_ports(deployment: Deployment, machines: Collection[str], bare: Collection[str]) -> None:
-    """Listen on every port that these machines need of each other, and call it.
+    """Listen on every port that these machines need of each other, and connect to it.
 
     Raises:
         DeploymentError: a firewall is in between.
     """
-    ports = ports_to_try(deployment.topology, machines, bare)
+    ports = list_ports_to_try(deployment.topology, machines, bare)
     address = {name: str(deployment.topology.machine(name).address) for name in machines}
     ways = {f"{port.protocol}:{address[to]}:{port.number}": (to, port) for to in ports for port in ports[to]}
 

@@ -1,6 +1,6 @@
-"""Each ``apply`` that has begun to change something: a file in the state folder, which ``plan --log`` lists.
+"""The record of each ``apply`` that has begun a change: a file in the state folder, which ``plan --log`` lists.
 
-One that hasn't ended has left files of its topology on some machines. They are ours, whatever is applied next.
+An unfinished change has left files of its topology on some machines. They count as ours for the next ``apply``.
 """
 
 import getpass
@@ -20,7 +20,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.errors import DeploymentError
 from tuchanka.files import write_atomically
-from tuchanka.manage.apply.scope import obstacles
+from tuchanka.manage.apply.scope import find_refused_keys
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Cluster, Topology
 
@@ -32,7 +32,7 @@ Noted = Literal["machine", "instance", "cluster"]
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """``what`` was to change, by the ``topology`` with this text. ``outcome`` may be an error, too."""
+    """One run of ``apply``: ``what`` it changes, the text of its ``topology``, and its ``outcome`` or error."""
 
     number: int
     began: str
@@ -43,7 +43,7 @@ class Change:
 
 
 def read_changes(folder: Path) -> list[Change]:
-    """Return those of a state folder, the oldest first.
+    """Return the changes that a state folder records, the oldest first.
 
     Raises:
         DeploymentError: one can't be read.
@@ -59,18 +59,18 @@ def read_changes(folder: Path) -> list[Change]:
     return found
 
 
-def begin(folder: Path, what: Iterable[str], topology: str) -> Change:
-    """Write down that a change begins; the caller holds the lock."""
+def begin_change(folder: Path, what: Iterable[str], topology: str) -> Change:
+    """Record that a change begins; the caller holds the lock."""
     number = max((change.number for change in read_changes(folder)), default=0) + 1
     user = os.environ.get("SUDO_USER") or getpass.getuser()
     change = Change(number, datetime.now(UTC).isoformat(timespec="seconds"), user, list(what), topology)
     (folder / "changes").mkdir(exist_ok=True)
-    keep(folder, change, UNFINISHED)
+    record_outcome(folder, change, UNFINISHED)
     return change
 
 
-def keep(folder: Path, change: Change, outcome: str) -> None:
-    """Write down what has become of a change."""
+def record_outcome(folder: Path, change: Change, outcome: str) -> None:
+    """Record the outcome of a change."""
     text = json.dumps(asdict(replace(change, outcome=outcome)))
     if outcome == DONE:
         watchdogs.record_applied(folder, watchdogs.read_record(folder).factors_for(change.topology))
@@ -79,34 +79,39 @@ def keep(folder: Path, change: Change, outcome: str) -> None:
         watchdogs.forget_begun(folder)
 
 
-def unfinished(folder: Path) -> list[Change]:
-    """Return the changes since the last one that was done."""
+def read_unfinished_changes(folder: Path) -> list[Change]:
+    """Return the changes that were begun after the last completed change."""
     return list(takewhile(lambda change: change.outcome != DONE, reversed(read_changes(folder))))
 
 
-def unfinished_texts(deployment: Deployment) -> dict[str, Topology]:
-    """Return text → topology of these, but for those that an upgrade or a rollback has overtaken."""
+def read_unfinished_texts(deployment: Deployment) -> dict[str, Topology]:
+    """Return text → topology of the unfinished changes, except those overtaken by an upgrade or rollback."""
     if isinstance(deployment, Servers) and not deployment.is_deployed:  # then all is made anew
         return {}
-    found = {change.topology: topology_in(deployment, change.topology) for change in unfinished(deployment.path)}
-    return {text: topology for text, topology in found.items() if not obstacles(deployment.topology, topology)}
+    found = {
+        change.topology: parse_topology(deployment, change.topology)
+        for change in read_unfinished_changes(deployment.path)
+    }
+    return {
+        text: topology for text, topology in found.items() if not find_refused_keys(deployment.topology, topology)
+    }
 
 
-def unfinished_topologies(deployment: Deployment) -> list[Topology]:
-    """Return their topologies alone."""
-    return [*unfinished_texts(deployment).values()]
+def read_unfinished_topologies(deployment: Deployment) -> list[Topology]:
+    """Return the topologies of the unfinished changes."""
+    return [*read_unfinished_texts(deployment).values()]
 
 
-def topology_in(deployment: Deployment, text: str) -> Topology:
-    """Return a topology that was applied, or begun."""
-    topology = successor(
+def parse_topology(deployment: Deployment, text: str) -> Topology:
+    """Parse the text of a topology that was applied to the deployment, or begun."""
+    topology = inherit_timing(
         deployment, parse(text, deployment.topology.source, deployment.folder.topology_folder, existing=True)
     )
     return watchdogs.with_factors(topology, watchdogs.read_record(deployment.path).factors_for(text))
 
 
-def successor(deployment: Deployment, topology: Topology) -> Topology:
-    """Return a topology for an existing deployment, with its reset factors and the timeouts of its profile.
+def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
+    """Return a new topology with the watchdog factors and the profile's timeouts of the existing deployment.
 
     The way to servers is each administrator's own, and no matter for a change.
     """
@@ -118,48 +123,48 @@ def successor(deployment: Deployment, topology: Topology) -> Topology:
     )
 
 
-def keep_profile(deployment: Deployment, topology: Topology) -> None:
-    """Have the lab keep the timeouts of a profile that is new to it: its nodes will, too."""
+def record_profile(deployment: Deployment, topology: Topology) -> None:
+    """Record the timeouts of the topology's profile, if the deployment has not used that profile before."""
     kept = deployment.folder.profiles(deployment.topology.profile)
     if topology.profile not in kept:
         deployment.folder.keep_profiles(kept | {topology.profile: profile_timeouts(topology)})
 
 
-def node_away(folder: Path) -> str:
-    """Return the node that a change has taken out of its cluster, and not brought back."""
+def read_absent_node(folder: Path) -> str:
+    """Return the node that an unfinished change has taken out of its cluster."""
     file = folder / AWAY
     return file.read_text(encoding="utf-8") if file.exists() else ""
 
 
-def keep_away(folder: Path, node: str) -> None:
-    """Write down which node is taken out; empty when it is back."""
+def record_absent_node(folder: Path, node: str) -> None:
+    """Record the node that is out of its cluster; an empty name clears the record."""
     (folder / AWAY).parent.mkdir(exist_ok=True)
     write_atomically(folder / AWAY, node)
 
 
-def note(folder: Path, kind: Noted, name: str) -> str:
-    """Return how far a change that hasn't ended has come with something that it makes: ``BEGUN``, or ``MADE``."""
+def read_note(folder: Path, kind: Noted, name: str) -> str:
+    """Return how far an unfinished change has created a machine, cluster or instance: ``BEGUN`` or ``MADE``."""
     file = folder / NOTES / f"{kind}.{name}"
     return file.read_text(encoding="utf-8") if file.exists() else ""
 
 
-def keep_note(folder: Path, kind: Noted, name: str, how_far: str) -> None:
-    """Write that down; empty where there is nothing to say."""
+def record_note(folder: Path, kind: Noted, name: str, how_far: str) -> None:
+    """Record how far a machine, cluster or instance has been created; an empty value clears the record."""
     (folder / NOTES).mkdir(parents=True, exist_ok=True)
     write_atomically(folder / NOTES / f"{kind}.{name}", how_far)
 
 
 def is_set_up(deployment: Deployment, cluster: Cluster) -> bool:
-    """Say whether a cluster has data that counts, also where its change hasn't ended."""
-    made = note(deployment.path, "cluster", cluster.name) == MADE
+    """Say whether a cluster has data that must be kept, even if the change that created it is unfinished."""
+    made = read_note(deployment.path, "cluster", cluster.name) == MADE
     return made or all("setup" in deployment.stages(node.name) for node in cluster.nodes)
 
 
-def existing_instances(deployment: Deployment) -> set[str]:
+def list_existing_instances(deployment: Deployment) -> set[str]:
     """Return the names of the instances that may have data, also from a change that has not ended."""
     clusters = (
         cluster
-        for topology in (deployment.topology, *unfinished_topologies(deployment))
+        for topology in (deployment.topology, *read_unfinished_topologies(deployment))
         for cluster in topology.clusters
     )
     known = {cluster.name for cluster in deployment.topology.clusters if is_set_up(deployment, cluster)}
@@ -172,20 +177,20 @@ def existing_instances(deployment: Deployment) -> set[str]:
 
 
 def drop_notes(folder: Path) -> None:
-    """Forget them: the change has ended."""
+    """Delete the notes of a change that has ended."""
     for file in (folder / NOTES).glob("*"):
         file.unlink()
 
 
-def retired(deployment: Deployment) -> dict[str, Topology]:
-    """Return each machine that has gone, and may have something still → the last topology that had it."""
+def read_retired_machines(deployment: Deployment) -> dict[str, Topology]:
+    """Return each removed machine that may still have data → the last topology that had the machine."""
     files = sorted((deployment.path / RETIRED).glob("*.toml"))
     gone = (file for file in files if not deployment.topology.has_machine(file.stem))
-    return {file.stem: topology_in(deployment, file.read_text(encoding="utf-8")) for file in gone}
+    return {file.stem: parse_topology(deployment, file.read_text(encoding="utf-8")) for file in gone}
 
 
-def keep_retired(folder: Path, name: str, text: str) -> None:
-    """Write down the text of that topology; empty when nothing is left of the machine."""
+def record_retired_machine(folder: Path, name: str, text: str) -> None:
+    """Record the last topology that had a removed machine; an empty text clears the record."""
     file = folder / RETIRED / f"{name}.toml"
     file.parent.mkdir(parents=True, exist_ok=True)
     write_atomically(file, text) if text else file.unlink(missing_ok=True)

@@ -1,17 +1,17 @@
-"""Wanted, applied last and observed → what differs, and why. Pure."""
+"""Compares the wanted, the last applied and the observed state, and finds the origin of each difference. Pure."""
 
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from difflib import unified_diff
 
-from tuchanka.cluster.contract.configuration import Usage
+from tuchanka.cluster.contract.configuration import ChangeImpact
 from tuchanka.cluster.deployment.record import digest
 from tuchanka.cluster.deployment.revision import REVISION
 from tuchanka.files import File, printable
 from tuchanka.logbook import without_secrets
-from tuchanka.manage.apply.model import Difference, Origin, gravest
-from tuchanka.manage.apply.observe import Found, Observed
+from tuchanka.manage.apply.model import Difference, Origin, find_gravest_consequence
+from tuchanka.manage.apply.observe import Observed, ObservedFile
 from tuchanka.manage.apply.server import SYSTEM, Server, Setting
 from tuchanka.manage.apply.wanted import PROGRAMS, Wanted
 from tuchanka.postgres.known import Parameter, in_unit
@@ -29,19 +29,19 @@ Each file has its own way of quoting, so the rest of the line goes with it. Coro
 UNWANTED = "is no longer wanted"
 
 
-def public(line: str) -> str:
-    """Return a line from a machine as it may be shown."""
+def mask_secrets(line: str) -> str:
+    """Return a line from a machine with its secrets masked."""
     return printable(without_secrets(SECRET.sub(r"\1*", line)).expandtabs())
 
 
 # --- Files
 
 
-def file_differences(wanted: Wanted, observed: Observed) -> Iterator[Difference]:
+def compare_files(wanted: Wanted, observed: Observed) -> Iterator[Difference]:
     """Yield what differs in a machine's files; tuchanka's own programs together, unless one was changed by hand."""
     programs: list[Difference] = []
     for path in wanted.usages:
-        difference = _of_file(wanted, observed, path) or _unread(wanted, observed, path)
+        difference = _compare_file(wanted, observed, path) or _find_unloaded_file(wanted, observed, path)
         if difference and path.startswith(PROGRAMS) and difference.origin != "hand":
             programs.append(difference)
         elif difference:
@@ -58,14 +58,14 @@ def file_differences(wanted: Wanted, observed: Observed) -> Iterator[Difference]
             max(programs, key=lambda program: (program.asked, program.outdated)),
             kind="programs",
             subject=f"tuchanka's own programs ({count})",
-            consequence=gravest(program.consequence for program in programs),
+            consequence=find_gravest_consequence(program.consequence for program in programs),
             lines=(),
             outdated=any(program.outdated for program in programs),
             paths=tuple(program.subject for program in programs),
         )
 
 
-def _of_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
+def _compare_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
     file, found = wanted.secrets.get(path) or wanted.files.get(path), observed.files.get(path)
     if _agree(file, found):
         return None
@@ -76,10 +76,10 @@ def _of_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None
         path,
         origin,
         usage.consequence,
-        tuple(map(public, _lines(file, found))),
+        tuple(map(mask_secrets, _lines(file, found))),
         usage.instance,
         asked=wanted.is_asked(path),
-        dormant=path.endswith("/postgresql.conf") or _unread(wanted, observed, path) is not None,
+        dormant=path.endswith("/postgresql.conf") or _find_unloaded_file(wanted, observed, path) is not None,
         outdated=origin == "version"
         or (not secret and origin != "topology" and _is_outdated(wanted, observed, path)),
     )
@@ -93,8 +93,8 @@ def _is_outdated(wanted: Wanted, observed: Observed, path: str) -> bool:
     )
 
 
-def _unread(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
-    """No view shows the rules that a server has in force, so the time of the file has to tell."""
+def _find_unloaded_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
+    """Report a file that is newer than the server's last reload; no view shows the rules that are in force."""
     usage, found = wanted.usages[path], observed.files.get(path)
     server = observed.servers.get(usage.instance)
     if usage.consequence != "reload" or not found or not server or found.changed <= server.loaded:
@@ -107,7 +107,7 @@ def _rights(file: File) -> str:
     return f"{file.mode:o} {file.owner}:{file.group}"
 
 
-def _agree(file: File | None, found: Found | None) -> bool:
+def _agree(file: File | None, found: ObservedFile | None) -> bool:
     if file is None or found is None:
         return file is None and found is None
     return (found.digest, found.rights) == (digest(file.content), _rights(file))
@@ -135,7 +135,7 @@ def _origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
     return "version" if observed.record.get(path) == (found.digest if found else None) else "hand"
 
 
-def _lines(file: File | None, found: Found | None) -> Iterator[str]:
+def _lines(file: File | None, found: ObservedFile | None) -> Iterator[str]:
     if file is None or found is None:
         yield "is missing" if file else UNWANTED
         return
@@ -170,8 +170,8 @@ class WantedSettings:
     ignored: Collection[str] = ()
 
 
-def setting_differences(wanted: WantedSettings, server: Server) -> Iterator[Difference]:
-    """Yield each parameter that the server has otherwise, or that is set otherwise beside our file."""
+def compare_settings(wanted: WantedSettings, server: Server) -> Iterator[Difference]:
+    """Yield each parameter that a server runs with another value, or that another file overrides."""
     for name in sorted({*wanted.values, *server.settings, *(line.name for line in server.lines)}):
         setting, value = server.setting(name), wanted.values.get(name)
         by_stack = name in wanted.of_stack or name in wanted.ignored
@@ -190,14 +190,14 @@ def setting_differences(wanted: WantedSettings, server: Server) -> Iterator[Diff
             origin = "first aid" if name in server.raised and len(overrides) == 1 else "hand"
         elif setting.means_the_same(server.in_files(name), value):
             origin = "pending"
-        lines = [override_line(file, name, text) for file, text in overrides.items()]
+        lines = [describe_override(file, name, text) for file, text in overrides.items()]
         yield Difference(
             wanted.node,
             "setting",
             name,
             origin,
             "restart" if not runs and setting.context == "postmaster" else "reload",
-            tuple(map(public, lines if runs else [*lines, running_line(setting, value)])),
+            tuple(map(mask_secrets, lines if runs else [*lines, describe_running_value(setting, value)])),
             wanted.instance,
             asked=asked,
             dormant=name in server.settings and not all(map(setting.runs_with, overrides.values())),
@@ -206,13 +206,13 @@ def setting_differences(wanted: WantedSettings, server: Server) -> Iterator[Diff
         )
 
 
-def override_line(file: str, name: str, value: str) -> str:
-    """Say where a parameter is set, and to what."""
+def describe_override(file: str, name: str, value: str) -> str:
+    """Describe in which file a parameter is overridden, and with which value."""
     return f"{'ALTER SYSTEM' if file.endswith(SYSTEM) else file}: {name} = '{value}'"
 
 
-def running_line(setting: Setting, wanted: str | None) -> str:
-    """Say what a server runs with, and what it is to."""
+def describe_running_value(setting: Setting, wanted: str | None) -> str:
+    """Describe the value that a server runs with, and the wanted value."""
     value = repr(setting.value) if setting.kind == "string" else setting.value
     if setting.unit and setting.kind == "integer":
         value = in_unit(Parameter(setting.name, setting.kind, setting.unit), int(setting.value))
@@ -223,16 +223,16 @@ def running_line(setting: Setting, wanted: str | None) -> str:
 # --- What the nodes of a cluster share
 
 
-def shared_differences(
+def compare_shared_keys(
     cluster: str,
     wanted: Mapping[str, str],
     earlier: Sequence[Mapping[str, str]],
     live: Mapping[str, str],
-    usage_of: Callable[[str], Usage],
+    usage_of: Callable[[str], ChangeImpact],
     otherwise: Origin,
     record: Mapping[str, str] | None = None,
 ) -> Iterator[Difference]:
-    """Yield each key that differs; ``otherwise`` is the origin of what neither a topology nor the record explains."""
+    """Yield each shared key that differs; ``otherwise`` is the origin of an unexplained difference."""
     for key in {**live, **wanted}:
         if live.get(key) != wanted.get(key):
             origin = otherwise
@@ -248,7 +248,9 @@ def shared_differences(
                 key,
                 origin,
                 usage.consequence,
-                tuple(public(f"{sign}{key}{text and f' = {text}'}") for sign, text in sides if text is not None),
+                tuple(
+                    mask_secrets(f"{sign}{key}{text and f' = {text}'}") for sign, text in sides if text is not None
+                ),
                 usage.instance,
                 asked=any(values.get(key) != wanted.get(key) for values in earlier),
                 dormant=True,

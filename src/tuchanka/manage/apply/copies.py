@@ -1,4 +1,4 @@
-"""Data directories that come and go. None is deleted: one that has to go is set aside."""
+"""Creates and removes the data directories of copies. A removed directory is renamed, never deleted."""
 
 from collections.abc import Iterable
 
@@ -21,64 +21,64 @@ from tuchanka.waiting import together
 SYSTEM = f'{IS_EMPTY} || od -An -N8 -tu8 "$1/global/pg_control" || echo none'
 
 
-async def system_of(machine: Node, paths: InstancePaths) -> str:
-    """Return the system identifier of the data there; empty where the folder is."""
+async def read_system_identifier(machine: Node, paths: InstancePaths) -> str:
+    """Return the system identifier of a node's data directory; empty if the directory is empty."""
     return (await machine.run(["sh", "-c", SYSTEM, "system", paths.data])).stdout.strip()
 
 
-async def refuse_foreign(deployment: Deployment, instance: Instance, node: str, others: tuple[str, ...]) -> None:
-    """Go on only where a node that is to get a copy has no data, or that of the instance on the ``others``.
+async def refuse_foreign_data(deployment: Deployment, instance: Instance, node: str, others: tuple[str, ...]) -> None:
+    """Refuse to copy an instance onto a node that has other data than the instance on the nodes ``others``.
 
     Raises:
         DeploymentError: it has something else.
     """
     machine, paths = deployment.machine(node), instance.paths
     await storage.check_layout(machine, paths)
-    there = await system_of(machine, paths)
+    there = await read_system_identifier(machine, paths)
     if paths.wal and not there and (await machine.run(["test", "-e", paths.copying], check=False)).status:
         await refuse_files(machine, paths.wal)
     if there and there not in await together(
-        *(system_of(deployment.machine(name), instance.paths) for name in others)
+        *(read_system_identifier(deployment.machine(name), instance.paths) for name in others)
     ):
         what = f"{instance.paths.data} has other data than {instance.name}'s"
         raise DeploymentError(what, where=node, hint="move it away yourself, if nobody needs it")
 
 
-async def refuse_occupied(deployment: Deployment, instance: Instance, nodes: Iterable[str]) -> None:
-    """Go on only where a new instance's folders are empty, or have what an earlier ``apply`` has begun there.
+async def refuse_occupied_directories(deployment: Deployment, instance: Instance, nodes: Iterable[str]) -> None:
+    """Refuse to create an instance in directories that are not empty, unless an earlier ``apply`` filled them.
 
     Raises:
         DeploymentError: one has something else.
     """
-    if not changes.note(deployment.path, "instance", instance.name):
+    if not changes.read_note(deployment.path, "instance", instance.name):
         await together(*(refuse_data(deployment.machine(node), instance.paths) for node in nodes))
 
 
-async def make_room(deployment: Deployment, instance: Instance, change: int) -> None:
-    """Have a new instance's folders empty, and note that what is in them from now on is half made."""
-    await refuse_occupied(deployment, instance, instance.nodes)
+async def clear_directories(deployment: Deployment, instance: Instance, change: int) -> None:
+    """Empty the directories of a new instance, and record that their content is incomplete from now on."""
+    await refuse_occupied_directories(deployment, instance, instance.nodes)
     for machine in map(deployment.machine, instance.nodes):
         await pg_ctl.stop(machine, instance.paths, check=False)
-        await set_aside(machine, instance.paths, change)
-    changes.keep_note(deployment.path, "instance", instance.name, changes.BEGUN)
+        await set_data_aside(machine, instance.paths, change)
+    changes.record_note(deployment.path, "instance", instance.name, changes.BEGUN)
 
 
-async def copy_to(
+async def copy_instance(
     deployment: Deployment, instance: Instance, node: str, primary: str, note: Note = ignore_note
 ) -> None:
-    """Give the node a copy, unless it has one; a copy that is still running is waited for."""
+    """Copy an instance to a node, unless the node has a copy."""
     machine = deployment.machine(node)
     await wait_for_work(machine, instance.paths, note)
-    await refuse_foreign(deployment, instance, node, (primary,))
+    await refuse_foreign_data(deployment, instance, node, (primary,))
     await secure_replication(deployment, instance)
-    if not await system_of(machine, instance.paths):
+    if not await read_system_identifier(machine, instance.paths):
         await checkpoint(deployment.machine(primary), instance.paths, instance.port)
         address = str(deployment.topology.machine(primary).address)
         await base_backup(machine, instance.paths, address, instance.port, note=note)
 
 
-async def set_aside(machine: Node, paths: InstancePaths, change: int) -> None:
-    """Rename the data, if there is any.
+async def set_data_aside(machine: Node, paths: InstancePaths, change: int) -> None:
+    """Rename a copy's data directory, if it exists.
 
     Raises:
         DeploymentError: a server has it.
@@ -88,6 +88,6 @@ async def set_aside(machine: Node, paths: InstancePaths, change: int) -> None:
             f"a server still runs on {paths.data}", where=machine.name, hint="stop it, and apply again"
         )
     await stop_work(machine, paths)
-    if await system_of(machine, paths):
+    if await read_system_identifier(machine, paths):
         await kept.record_directories(machine, paths)
         await data_files.set_aside(machine, paths, change)

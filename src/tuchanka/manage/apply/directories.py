@@ -23,8 +23,8 @@ find "$@" -maxdepth 0 -type d -user root -group root ! -perm -o=x -print0 2> /de
 """
 
 
-def shared_directories(files: Mapping[str, File]) -> list[str]:
-    """Return the directories above those files that are meant for other users than root. Pure."""
+def list_shared_directories(files: Mapping[str, File]) -> list[str]:
+    """Return the parent directories of the files that users other than root must read. Pure."""
     shared = (
         path for path, file in files.items() if file.mode & 0o004 or (file.owner, file.group) != ("root", "root")
     )
@@ -33,7 +33,7 @@ def shared_directories(files: Mapping[str, File]) -> list[str]:
 
 
 async def _find_closed(deployment: Deployment, name: str) -> list[str]:
-    directories = shared_directories(machine_files(deployment.topology, name))
+    directories = list_shared_directories(machine_files(deployment.topology, name))
     return (await deployment.machine(name).run(["sh", "-c", CLOSED, "closed", *directories])).stdout.splitlines()
 
 

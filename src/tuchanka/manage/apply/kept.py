@@ -1,4 +1,4 @@
-"""What ``apply`` has kept aside. This is the only place where it is deleted."""
+"""Finds the data and machines that ``apply`` has set aside. No other module deletes them."""
 
 import json
 import re
@@ -26,7 +26,7 @@ APPEND = 'mkdir -p "${0%/*}"; grep -qsxF "$1" "$0" || echo "$1" >> "$0"; sync "$
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class KeptCopy:
     """A copy that the ``change`` of this number has set aside on a machine."""
 
     machine: str
@@ -36,38 +36,38 @@ class Kept:
 
     @property
     def folder(self) -> str:
-        """Where it is."""
+        """The path of the renamed data directory."""
         return f"{self.paths.data}{data_files.KEPT}{self.change}"
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
-    """The copies, a lab's machines that have left, and why others couldn't be asked."""
+class Leftovers:
+    """The copies that were set aside, a lab's removed machines, and the errors of nodes that didn't answer."""
 
-    copies: tuple[Kept, ...]
+    copies: tuple[KeptCopy, ...]
     machines: tuple[str, ...]
     silent: tuple[TuchankaError, ...]
 
 
 def _nodes(deployment: Lab | Servers) -> dict[str, Node]:
-    """Return the nodes that are made, and those servers that were nodes."""
+    """Return the installed nodes, and the servers that were nodes."""
     own = {
         one.name: deployment.machine(one.name)
         for one in deployment.topology.machines
         if deployment.topology.is_node(one.name)
     }
-    gone = changes.retired(deployment) if isinstance(deployment, Servers) else {}
+    gone = changes.read_retired_machines(deployment) if isinstance(deployment, Servers) else {}
     was = {name: Servers(topology).machine(name) for name, topology in gone.items() if topology.is_node(name)}
     return {name: machine for name, machine in own.items() if deployment.made(name)} | was
 
 
 async def record_directories(machine: Node, paths: InstancePaths) -> None:
-    """Note where ``find`` has to look for an instance that is about to be set aside."""
+    """Record on a machine the directories of an instance that is about to be set aside."""
     if paths.found:
         await machine.run(["sh", "-ec", APPEND, RECORD, json.dumps(asdict(paths))])
 
 
-async def find_on(machine: Node) -> list[Kept]:
+async def find_kept_copies(machine: Node) -> list[KeptCopy]:
     """Return the copies that are set aside on a machine."""
     lines = (await machine.run(["sh", "-c", 'test ! -e "$0" || cat "$0"', RECORD])).stdout.splitlines()
     recorded = {paths.data: paths for paths in (InstancePaths(**json.loads(line)) for line in lines)}
@@ -80,19 +80,19 @@ async def find_on(machine: Node) -> list[Kept]:
         paths = recorded.get(data) or (usual and InstancePaths(int(usual[1]), usual[2]))
         is_wal = any(data == other.wal for other in recorded.values())
         if paths and not is_wal:
-            copies.append(Kept(machine.name, paths, int(change), int(size)))
+            copies.append(KeptCopy(machine.name, paths, int(change), int(size)))
     return copies
 
 
-async def find(deployment: Lab | Servers) -> Found:
-    """Look everywhere."""
-    answers, failed = await apart(*map(find_on, _nodes(deployment).values()))
-    machines = tuple(changes.retired(deployment)) if isinstance(deployment, Lab) else ()
-    return Found(tuple(kept for answer in answers for kept in answer), machines, tuple(failed))
+async def find_leftovers(deployment: Lab | Servers) -> Leftovers:
+    """Return everything that was set aside, on all current and former nodes."""
+    answers, failed = await apart(*map(find_kept_copies, _nodes(deployment).values()))
+    machines = tuple(changes.read_retired_machines(deployment)) if isinstance(deployment, Lab) else ()
+    return Leftovers(tuple(kept for answer in answers for kept in answer), machines, tuple(failed))
 
 
-async def delete(deployment: Lab | Servers, found: Found, progress: Progress) -> None:
-    """Delete it, copies with their tablespaces.
+async def delete_leftovers(deployment: Lab | Servers, found: Leftovers, progress: Progress) -> None:
+    """Delete the copies that were set aside, with their tablespaces, and a lab's removed machines.
 
     Raises:
         DeploymentError: a server is running in one of the directories.
@@ -105,10 +105,10 @@ async def delete(deployment: Lab | Servers, found: Found, progress: Progress) ->
                     f"a PostgreSQL server is running in {kept.folder}", where=kept.machine, hint="stop it first"
                 )
             await data_files.set_aside(nodes[kept.machine], kept.paths, kept.change, "drop-old")
-    for name, topology in changes.retired(deployment).items():
+    for name, topology in changes.read_retired_machines(deployment).items():
         if isinstance(deployment, Lab):
             with progress.step("forget", name):
                 then = with_topology(deployment, topology)
                 await go_back(then, then.machine(name), None)
         if name not in {error.where for error in found.silent}:
-            changes.keep_retired(deployment.path, name, "")
+            changes.record_retired_machine(deployment.path, name, "")

@@ -1,9 +1,9 @@
-"""Machines that come, change their part, or go; and clusters that are made on those that had none."""
+"""Installs, reconfigures and removes machines, and creates clusters on newly installed machines."""
 
 from collections.abc import Collection, Sequence
 
 from tuchanka.cluster.contract.configuration import configuration_of
-from tuchanka.cluster.contract.stack import machine_files, require, stack_of
+from tuchanka.cluster.contract.stack import machine_files, require_part, stack_of
 from tuchanka.cluster.deployment.folder import STAGES
 from tuchanka.cluster.deployment.hold import STATE
 from tuchanka.cluster.deployment.model import Deployment, Lab
@@ -32,10 +32,10 @@ from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
 
 
-async def make(deployment: Deployment, names: Sequence[str], progress: Progress) -> None:
-    """Give machines that have nothing all packages, files and secrets of their parts."""
+async def install_machines(deployment: Deployment, names: Sequence[str], progress: Progress) -> None:
+    """Install the packages, files and secrets of their roles on bare machines."""
     for name in names:
-        changes.keep_note(deployment.path, "machine", name, changes.BEGUN)
+        changes.record_note(deployment.path, "machine", name, changes.BEGUN)
     if isinstance(deployment, Lab):
         emptied = [name for name in names if "install" in deployment.stages(name)]
         await pipeline.make_machines(deployment, names, progress)
@@ -44,7 +44,11 @@ async def make(deployment: Deployment, names: Sequence[str], progress: Progress)
             with progress.step("install", name) as note:
                 await machines.install(deployment, deployment.machine(name), note)
         await together(
-            *(up.serve(deployment, one.name, progress) for one in deployment.topology.services if one.name in names)
+            *(
+                up.start_service_machine(deployment, one.name, progress)
+                for one in deployment.topology.services
+                if one.name in names
+            )
         )
     else:
         await together(*(_install(deployment, name, progress) for name in names))
@@ -58,45 +62,47 @@ async def _install(servers: Deployment, name: str, progress: Progress) -> None:
         await machines.install(servers, servers.machine(name), note)
         if units := registry.units(servers.topology, name):
             await servers.machine(name).run(["systemctl", "start", "--no-block", *units])
-        await sync(servers.machine(name))
+        await sync_disks(servers.machine(name))
     servers.keep_stages(name, (*servers.stages(name), "install"))
 
 
-async def sync(machine: Node) -> None:
-    """Have all on its disks that was written so far."""
+async def sync_disks(machine: Node) -> None:
+    """Flush all writes of a machine to its disks."""
     await run_long(machine, ["sync"], what="sync")
 
 
-async def found(deployment: Deployment, cluster: Cluster, change: int, progress: Progress) -> None:
-    """Make a cluster on machines that are installed, and start it.
+async def create_cluster(deployment: Deployment, cluster: Cluster, change: int, progress: Progress) -> None:
+    """Create a cluster on installed machines, and start it.
 
     Raises:
         DeploymentError: a data directory isn't empty, or a fencing device doesn't say that its node is on.
     """
     if isinstance(deployment, Lab):
-        await up.up(deployment, (cluster,), progress)
+        await up.create_and_start(deployment, (cluster,), progress)
         return
     assert isinstance(deployment, Servers)  # noqa: S101 - there is no third kind
     if not changes.is_set_up(deployment, cluster):
         await ask_devices(deployment, cluster, progress)
         with progress.step("setup", cluster.name):
             for instance in cluster.instances:
-                await copies.make_room(deployment, instance, change)
+                await copies.clear_directories(deployment, instance, change)
             await stack_of(cluster).setup(Bare(deployment.topology, deployment.stack_of, deployment.hold), cluster)
-            await together(*map(sync, deployment.nodes(cluster)))
-    changes.keep_note(deployment.path, "cluster", cluster.name, changes.MADE)
-    await start(deployment, cluster, progress)
+            await together(*map(sync_disks, deployment.nodes(cluster)))
+    changes.record_note(deployment.path, "cluster", cluster.name, changes.MADE)
+    await start_new_cluster(deployment, cluster, progress)
 
 
 async def ask_devices(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-    """Go on only where each fencing device tells every other node that its own is on.
+    """Check that every other node can query each node's fencing device, and is told that the node is on.
 
     Raises:
         DeploymentError: one doesn't.
     """
     for device in cluster.fencing.devices:
         with progress.step("device", device.node):
-            for answer in await require(stack_of(cluster).fencer, cluster).ask_device(deployment, cluster, device):
+            for answer in await require_part(stack_of(cluster).fencer, cluster).ask_device(
+                deployment, cluster, device
+            ):
                 if answer.says != "on":
                     what = f"its fencing device, queried from {answer.by}, reports: {answer.says or answer.problem}"
                     raise DeploymentError(
@@ -106,22 +112,24 @@ async def ask_devices(deployment: Deployment, cluster: Cluster, progress: Progre
                     )
 
 
-async def start(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-    """Start what was made of a cluster; its data is never made anew from here on. Only a kill leaves that to do."""
+async def start_new_cluster(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
+    """Start a newly created cluster. From here on, its data is never created again."""
     for node in cluster.nodes:
         deployment.keep_stages(node.name, STAGES)
     for instance in cluster.instances:
-        changes.keep_note(deployment.path, "instance", instance.name, "")
+        changes.record_note(deployment.path, "instance", instance.name, "")
     try:
         await up.bring_up(deployment, cluster, progress)
     except TuchankaError:
-        changes.keep_note(deployment.path, "cluster", cluster.name, "")
+        changes.record_note(deployment.path, "cluster", cluster.name, "")
         raise
-    changes.keep_note(deployment.path, "cluster", cluster.name, "")
+    changes.record_note(deployment.path, "cluster", cluster.name, "")
 
 
-async def equip(deployment: Deployment, earlier: Sequence[Deployment], name: str, paths: Collection[str]) -> None:
-    """Give a machine that runs the packages, secrets and units of its new part, and these files."""
+async def equip_machine(
+    deployment: Deployment, earlier: Sequence[Deployment], name: str, paths: Collection[str]
+) -> None:
+    """Give a running machine the packages, secrets and units of its changed role, and write these files."""
     topology, machine = deployment.topology, deployment.machine(name)
     if topology.on_servers:
         await SYSTEM.installer.install(
@@ -151,26 +159,26 @@ async def equip(deployment: Deployment, earlier: Sequence[Deployment], name: str
         await machine.run(["systemctl", "try-restart", server])
 
 
-async def retire(deployment: Deployment, name: str, change: int) -> None:
-    """Take all of its part from a node that has left, and set its data aside; ``lab`` has it still."""
+async def retire_node(deployment: Deployment, name: str, change: int) -> None:
+    """Remove tuchanka's files from a former node, and set its data aside; ``deployment`` still has the node."""
     topology, machine = deployment.topology, deployment.machine(name)
     cluster = topology.cluster_of(name)
-    changes.keep_note(deployment.path, "machine", name, changes.BEGUN)
+    changes.record_note(deployment.path, "machine", name, changes.BEGUN)
     if units := registry.units(topology, name):
         await machine.run(["systemctl", "disable", "--quiet", "--now", *units], check=False)
     await configuration_of(cluster).members.dismiss(cluster, machine)
     for instance in instances_on(topology, name):
-        await copies.set_aside(machine, instance.paths, change)
+        await copies.set_data_aside(machine, instance.paths, change)
     own = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()
     own |= {*machines.all_secrets(deployment, name), RECORD}
     removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(own))
     await machine.run(["sh", "-e"], stdin=f"{removals}systemctl daemon-reload\n".encode())
 
 
-async def let_go(deployment: Deployment, name: str, text: str, *, answers: bool) -> None:
-    """Remember a machine that is in the topology of this text, and in no later one; a lab's is switched off."""
+async def release_machine(deployment: Deployment, name: str, text: str, *, answers: bool) -> None:
+    """Record a removed machine with the ``text`` of the last topology that had it; a lab's machine is shut down."""
     machine = deployment.machine(name)
-    changes.keep_retired(deployment.path, name, text)
+    changes.record_retired_machine(deployment.path, name, text)
     if isinstance(machine, Power):
         await machine.shut_down()
         return

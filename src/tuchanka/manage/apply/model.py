@@ -1,4 +1,4 @@
-"""A plan: what differs, why, and what it takes."""
+"""The data of a plan: each difference, its origin, and what it takes to end it."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -21,7 +21,7 @@ applied last.
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """One thing that isn't as wanted. ``where`` is a machine, or the cluster for what its nodes share.
+    """A deviation from the topology. ``where`` is a machine, or a cluster for its shared configuration.
 
     ``subject`` is a path, a parameter or a key; ``lines`` say what differs, without secrets. ``instance``: it is
     about this one's servers. ``asked``: the topology says something else of it than when it was last applied.
@@ -53,7 +53,7 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class Obstacle:
-    """Why a server can't take its part, and what to do."""
+    """A reason why a server is unfit for its role, and what to do about it."""
 
     where: str
     what: str
@@ -62,7 +62,7 @@ class Obstacle:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """All that differs. ``keys`` are the lines of ``topology.differ``.
+    """All differences between a topology and a deployment. ``keys`` are the lines of ``topology.differ``.
 
     ``asked`` maps a machine to the files that the topology changes there, whether or not they are written already.
     ``primaries`` maps an instance to its primary's node. ``silent`` maps a machine that couldn't be asked to why not;
@@ -91,10 +91,10 @@ class Plan:
 
     @property
     def empty(self) -> bool:
-        """Whether all that was seen is as wanted."""
+        """Whether nothing that could be observed differs from the topology."""
         return not (self.keys or self.differences or self.bare or self.new or self.migrations or self.unfinished)
 
 
-def gravest(consequences: Iterable[Consequence]) -> Consequence:
-    """Return the one that disturbs the most."""
+def find_gravest_consequence(consequences: Iterable[Consequence]) -> Consequence:
+    """Return the most disruptive of the consequences."""
     return max(consequences, key=get_args(Consequence).index, default="nothing")

@@ -1,4 +1,4 @@
-"""What ``apply`` does on one machine: writes files, and has a server read them."""
+"""What ``apply`` does on one machine: it writes files, and makes a server reload them."""
 
 import shlex
 from collections.abc import Collection, Iterable, Mapping
@@ -9,7 +9,7 @@ from tuchanka.files import File
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.manage.apply.server import SYSTEM
-from tuchanka.manage.apply.wanted import usage_of, wanted_on
+from tuchanka.manage.apply.wanted import find_impact, render_wanted
 from tuchanka.manage.install.renewal import NEW
 from tuchanka.postgres.psql import psql
 from tuchanka.quoting import identifier
@@ -21,7 +21,7 @@ ACTIVATE_S = 120.0
 async def write_files(
     machine: Node, topology: Topology, paths: Collection[str], secrets: Mapping[str, File] | None = None
 ) -> None:
-    """Replace each file in one step that outlives a loss of power, and record it; one that isn't wanted goes.
+    """Replace each file atomically and durably, and record it; a file that is no longer wanted is deleted.
 
     Of the ``secrets``, which paths may name, nothing is recorded.
     """
@@ -30,11 +30,11 @@ async def write_files(
 
 
 async def replace_in_force(machine: Node, topology: Topology, paths: Collection[str]) -> None:
-    """Replace files that a running stack uses by this version's, all at once and behind their guards.
+    """Replace files that a running stack uses with this version's files, all at once and under their guards.
 
     The machine completes that even if the caller is killed.
     """
-    guards = dict.fromkeys(usage_of(topology, machine.name, path).guard for path in paths)
+    guards = dict.fromkeys(find_impact(topology, machine.name, path).guard for path in paths)
     script = "".join((*guards, await _stage(machine, topology, paths, {})))
     script += f"test ! -e {RECORD} || echo {shlex.quote(stamp_line())} >> {RECORD}\n"
     await run_to_its_end(machine, "update", script, [machine.name], ACTIVATE_S)
@@ -45,11 +45,11 @@ async def _stage(machine: Node, topology: Topology, paths: Collection[str], secr
 
     All are flushed first and then renamed, so that a power loss is unlikely to leave a mixture.
     """
-    wanted = {**wanted_on(machine.name, topology, (), {}).files, **secrets}
+    wanted = {**render_wanted(machine.name, topology, (), {}).files, **secrets}
     files = {path: wanted[path] for path in paths if path in wanted}
     prepare, exchange, finish = [f"install -d -m 700 {REPLACED}"], [], []
     for path in paths:
-        new, place = path + NEW, usage_of(topology, machine.name, path).new_path or path
+        new, place = path + NEW, find_impact(topology, machine.name, path).new_path or path
         quoted = shlex.quote(place)
         prepare.append(f"test ! -e {quoted} || cp -p --parents --backup=numbered {quoted} {REPLACED}")
         if path in files:
@@ -67,15 +67,15 @@ async def _stage(machine: Node, topology: Topology, paths: Collection[str], secr
     return "".join(f"{line}\n" for line in (*prepare, *exchange, *dict.fromkeys(finish)))
 
 
-async def activate(machine: Node, topology: Topology, paths: Iterable[str], *, together: bool = False) -> None:
-    """Put files in force, or do what has to come before that on all nodes ``together``."""
-    usages = [usage_of(topology, machine.name, path) for path in paths]
+async def activate_files(machine: Node, topology: Topology, paths: Iterable[str], *, together: bool = False) -> None:
+    """Put files in force on a machine; with ``together``, run only the step that all nodes must take first."""
+    usages = [find_impact(topology, machine.name, path) for path in paths]
     for script in filter(None, dict.fromkeys(usage.together if together else usage.activation for usage in usages)):
         await machine.run(["sh", "-ec", script, "activate"], timeout=ACTIVATE_S)
 
 
 async def reset_and_reload(machine: Node, instance: Instance, resets: Iterable[tuple[str, str]]) -> None:
-    """Take parameters (file, name) out of the server's own files, and have it read all anew.
+    """Remove parameters, given as (file, name), from the server's own files, and reload the server.
 
     A file that an administrator has included stays as it is: ours doesn't include it any more.
     """

@@ -22,7 +22,7 @@ REMOVABLE = "|".join((*PROGRAMS, "/etc/systemd/system/"))
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ObservedFile:
     """A file on a machine. ``rights`` read ``644 root:root``; ``text`` is there where it was fetched.
 
     The ``digest`` of a secret is the wanted one, or empty.
@@ -38,12 +38,12 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """``files`` by the paths that they are rendered for, the ``record``, and instance → the server that answered.
+    """A machine's ``files`` by their rendered paths, its ``record``, and instance → the server that answered.
 
     ``leftovers`` are programs and units that are as tuchanka has written them, and that no topology renders.
     """
 
-    files: Mapping[str, Found]
+    files: Mapping[str, ObservedFile]
     record: Mapping[str, str] = field(default_factory=dict)
     servers: Mapping[str, Server] = field(default_factory=dict)
     leftovers: tuple[str, ...] = ()
@@ -54,8 +54,8 @@ class Observed:
         return parse_stamp(self.record.get(STAMP, ""))
 
 
-async def observe(machine: Node, wanted: Wanted, instances: Sequence[Instance]) -> Observed:
-    """Look; nothing is changed.
+async def observe_machine(machine: Node, wanted: Wanted, instances: Sequence[Instance]) -> Observed:
+    """Read the files and the servers' settings of a machine; nothing is changed.
 
     Raises:
         MachineError, DeadlineExceeded: the machine doesn't answer.
@@ -108,12 +108,12 @@ def _server_sections(instances: Iterable[Instance], hidden: str) -> dict[str, st
     return sections
 
 
-def _read_files(wanted: Wanted, shown: Mapping[str, str]) -> dict[str, Found]:
+def _read_files(wanted: Wanted, shown: Mapping[str, str]) -> dict[str, ObservedFile]:
     verdicts = shown["secrets"].splitlines()
     digests = read_digests(shown["digests"])
     digests |= {path: digest(file.content) for path, file in wanted.secrets.items() if f"{path}: OK" in verdicts}
     there = {
-        path: Found(path, rights, digests.get(path, ""), float(changed), int(size))
+        path: ObservedFile(path, rights, digests.get(path, ""), float(changed), int(size))
         for rights, changed, size, path in (line.split("|", 3) for line in shown["rights"].splitlines())
     }
     files = {path: there.get(usage.new_path) or there.get(path) for path, usage in wanted.usages.items()}

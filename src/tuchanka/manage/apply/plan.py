@@ -1,4 +1,4 @@
-"""Makes a plan: looks at all machines at once, and has what they show compared. Nothing on them is changed."""
+"""Makes a plan: observes all machines at once, and compares them with a topology. Nothing on them is changed."""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -16,14 +16,14 @@ from tuchanka.files import File
 from tuchanka.manage.apply import bare as bare_servers
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.archive_place import inspect_place
-from tuchanka.manage.apply.compare import WantedSettings, file_differences, setting_differences, shared_differences
+from tuchanka.manage.apply.compare import WantedSettings, compare_files, compare_settings, compare_shared_keys
 from tuchanka.manage.apply.directories import find_migrations
 from tuchanka.manage.apply.model import Difference, Obstacle, Origin, Plan
-from tuchanka.manage.apply.observe import Observed, observe
+from tuchanka.manage.apply.observe import Observed, observe_machine
 from tuchanka.manage.apply.outdated import find_reverts
 from tuchanka.manage.apply.pending import read_pending
-from tuchanka.manage.apply.reshape import versions_of, what_lasts
-from tuchanka.manage.apply.wanted import Wanted, instances_on, settings_file, settings_in, wanted_on
+from tuchanka.manage.apply.reshape import list_cluster_versions, narrow_to_lasting
+from tuchanka.manage.apply.wanted import Wanted, instances_on, parse_settings, render_wanted, settings_file
 from tuchanka.manage.install.machines import all_secrets, given_secrets
 from tuchanka.services import registry
 from tuchanka.topology.differ import differences
@@ -32,9 +32,9 @@ from tuchanka.waiting import together
 
 
 async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan:
-    """Compare the machines of a lab, or servers, with a topology, which need not be their own."""
-    earlier = (deployment.topology, *changes.unfinished_topologies(deployment))
-    new, idle = _unmade(deployment, topology)
+    """Compare the machines of a deployment with a topology, which need not be the applied topology."""
+    earlier = (deployment.topology, *changes.read_unfinished_topologies(deployment))
+    new, idle = _list_unmade_clusters(deployment, topology)
     needed = needed_by(topology, [cluster for cluster in topology.clusters if cluster.name not in idle])
     bare = [
         name for name in needed if len(idle) < len(topology.clusters) and _is_bare(deployment, topology, name, new)
@@ -42,21 +42,25 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
     names = [
         one.name for one in topology.machines if one.name not in bare and "install" in deployment.stages(one.name)
     ]
-    wanted = [_wanted(deployment, name, topology, earlier) for name in names]
-    seen, silent = await observe_all(with_topology(deployment, topology), topology, wanted)
+    wanted = [_render_wanted(deployment, name, topology, earlier) for name in names]
+    seen, silent = await observe_machines(with_topology(deployment, topology), topology, wanted)
     emptied = [one.machine for one in wanted if one.machine in seen and is_emptied(topology, one, seen[one.machine])]
     seen = {name: shown for name, shown in seen.items() if name not in emptied}
     found = await _compare(with_topology(deployment, topology), earlier, wanted, seen)
     bare = [machine.name for machine in topology.machines if machine.name in {*bare, *emptied}]
-    in_the_way = await _obstacles(deployment, topology, bare, new)
+    in_the_way = await _find_obstacles(deployment, topology, bare, new)
     for machine in (one for one in wanted if one.machine in seen and topology.on_servers):
         coming = machine.files.keys() - set[str]().union(*machine.earlier)
         there = sorted(coming & seen[machine.machine].files.keys() - {*seen[machine.machine].record})
         in_the_way += (
-            *await bare_servers.look_for(with_topology(deployment, topology).machine(machine.machine), there),
+            *await bare_servers.find_foreign_files(
+                with_topology(deployment, topology).machine(machine.machine), there
+            ),
         )
     members = [name for name in seen if topology.on_servers]
-    looks = (bare_servers.look_at_member(with_topology(deployment, topology), name, earlier) for name in members)
+    looks = (
+        bare_servers.inspect_deployed_server(with_topology(deployment, topology), name, earlier) for name in members
+    )
     of_archive = inspect_place(with_topology(deployment, topology), earlier, bare=bare, seen=seen)
     warnings = list[Obstacle]()
     for blocking, risky in await together(*looks, of_archive):
@@ -64,7 +68,7 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
         warnings += risky
     if topology.on_servers:
         history = changes.read_changes(deployment.path)
-        warnings += find_reverts(history, partial(changes.topology_in, deployment), deployment.topology, topology)
+        warnings += find_reverts(history, partial(changes.parse_topology, deployment), deployment.topology, topology)
     migrations, unknown = await _find_migrations(deployment, seen, skipped={*new, *idle})
     return replace(
         found,
@@ -96,8 +100,8 @@ async def _find_migrations(
     return tuple(found), unknown
 
 
-def _unmade(deployment: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the clusters that ``apply`` makes, and those of a lab that it leaves to ``up``."""
+def _list_unmade_clusters(deployment: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the clusters that ``apply`` creates, and a lab's clusters that it leaves to ``up``."""
     was = {cluster.name: cluster for cluster in deployment.topology.clusters}
     set_up = {name for name in was if any("setup" in deployment.stages(node.name) for node in was[name].nodes)}
     set_up |= {name for name in was if changes.is_set_up(deployment, was[name])}
@@ -107,8 +111,10 @@ def _unmade(deployment: Deployment, topology: Topology) -> tuple[tuple[str, ...]
 
 
 def _is_bare(deployment: Deployment, topology: Topology, name: str, new: Collection[str]) -> bool:
-    """Those of new clusters alone get all again: the topology may have changed since an attempt that failed."""
-    if changes.note(deployment.path, "machine", name) == changes.BEGUN or name in changes.retired(deployment):
+    """Say whether a machine needs a full installation; a machine of only new clusters always gets it again."""
+    if changes.read_note(deployment.path, "machine", name) == changes.BEGUN or name in changes.read_retired_machines(
+        deployment
+    ):
         return True
     clusters = (cluster for cluster in topology.clusters if name in needed_by(topology, [cluster]))
     return "install" not in deployment.stages(name) or all(
@@ -117,7 +123,7 @@ def _is_bare(deployment: Deployment, topology: Topology, name: str, new: Collect
 
 
 def is_emptied(topology: Topology, wanted: Wanted, observed: Observed) -> bool:
-    """Say whether a machine has nothing of ours any more, as after a new installation of its system. Pure."""
+    """Say whether a machine has lost all of tuchanka's files, as after a reinstallation. Pure."""
     if not topology.on_servers and not topology.is_node(wanted.machine):
         return False  # the lab's stages tell; the witness of an old lab has no file that is as this version writes it
     own = wanted.files.keys() - system_files(topology, topology.machine(wanted.machine)).keys()
@@ -127,14 +133,14 @@ def is_emptied(topology: Topology, wanted: Wanted, observed: Observed) -> bool:
     return bool(own) and not (observed.record or observed.servers or ours & there)
 
 
-def _wanted(deployment: Lab | Servers, name: str, topology: Topology, earlier: Sequence[Topology]) -> Wanted:
+def _render_wanted(deployment: Lab | Servers, name: str, topology: Topology, earlier: Sequence[Topology]) -> Wanted:
     """Return what is wanted on a machine, with the secrets that it was given first."""
     given = with_topology(deployment, next(one for one in (*earlier, topology) if one.has_machine(name)))
     secrets, is_node = all_secrets(given, name), given.topology.is_node(name)
     if is_node:
         secrets |= configuration_of(given.topology.cluster_of(name)).secret_files(given)
     consumed = {path for service in registry.used(given.topology) for path in service.consumes}
-    wanted = wanted_on(
+    wanted = render_wanted(
         name, topology, earlier, {path: file for path, file in secrets.items() if path not in consumed}
     )
     return replace(wanted, given=given_secrets(given, name).keys() if is_node else ())
@@ -145,53 +151,55 @@ async def _compare(
 ) -> Plan:
     """Compare what was seen with the lab's topology. ``earlier`` were applied last, or begun since."""
     topology = deployment.topology
-    lasting = what_lasts(topology, earlier)
-    found, unseen = list[Difference](), list(unseen_servers(lasting, seen))
+    lasting = narrow_to_lasting(topology, earlier)
+    found, unseen = list[Difference](), list(list_unseen_servers(lasting, seen))
     for machine in wanted:
         if machine.machine in seen:
-            found += machine_differences(topology, machine, seen[machine.machine])
+            found += compare_machine(topology, machine, seen[machine.machine])
     stacks = {cluster.name: cluster.stack for cluster in earlier[0].clusters}
     clusters = [
         cluster
         for cluster in lasting.clusters
         if stacks.get(cluster.name) == cluster.stack and any(node.name in seen for node in cluster.nodes)
     ]
-    for shared, why_not in await together(*(_shared(deployment, earlier, cluster, seen) for cluster in clusters)):
+    for shared, why_not in await together(
+        *(_compare_shared(deployment, earlier, cluster, seen) for cluster in clusters)
+    ):
         found += shared
         unseen += why_not
     asked = {machine.machine: tuple(filter(machine.is_asked, machine.usages)) for machine in wanted}
-    return Plan(differences=tuple(found), asked=asked, primaries=primaries(seen), unseen=tuple(unseen))
+    return Plan(differences=tuple(found), asked=asked, primaries=find_primaries(seen), unseen=tuple(unseen))
 
 
-async def _obstacles(
+async def _find_obstacles(
     deployment: Lab | Servers, topology: Topology, names: Sequence[str], new: Collection[str]
 ) -> tuple[Obstacle, ...]:
-    """Return what is in the way on the bare machines."""
+    """Return the obstacles on the bare machines."""
     if isinstance(deployment, Lab):
-        what, retired = "has left the lab, and its disks are kept", changes.retired(deployment)
+        what, retired = "has left the lab, and its disks are kept", changes.read_retired_machines(deployment)
         hint = "run 'tuchanka forget' to delete the disks, or choose another name"
         return tuple(Obstacle(name, what, hint) for name in names if name in retired)
 
     async def look(name: str) -> list[Obstacle]:
         first = (cluster for cluster in topology.clusters if cluster.name in new and cluster.nodes[0].name == name)
         vips = [vip for cluster in first for instance in cluster.instances for vip in instance.vips]
-        ours = bool(changes.note(deployment.path, "machine", name))
-        return await bare_servers.look(
+        ours = bool(changes.read_note(deployment.path, "machine", name))
+        return await bare_servers.inspect_bare_server(
             with_topology(deployment, topology), name, vips, ours=ours, known=deployment.made(name)
         )
 
     return tuple(obstacle for found in await together(*map(look, names)) for obstacle in found)
 
 
-async def observe_all(
+async def observe_machines(
     deployment: Deployment, topology: Topology, wanted: Sequence[Wanted]
 ) -> tuple[dict[str, Observed], dict[str, str]]:
-    """Return machine → what it shows, and machine → why it shows nothing."""
+    """Return machine → its observed state, and machine → why it could not be observed."""
 
     async def look(machine: Wanted) -> tuple[str, Observed | str]:
         name = machine.machine
         try:
-            return name, await observe(deployment.machine(name), machine, instances_on(topology, name))
+            return name, await observe_machine(deployment.machine(name), machine, instances_on(topology, name))
         except (MachineError, DeadlineExceeded) as error:
             return name, str(error).removeprefix(f"{name}: ")
 
@@ -202,12 +210,12 @@ async def observe_all(
     )
 
 
-def primaries(seen: Mapping[str, Observed]) -> dict[str, str]:
+def find_primaries(seen: Mapping[str, Observed]) -> dict[str, str]:
     """Return instance → the node whose server takes writes. Pure."""
     return {name: node for node, shown in seen.items() for name, server in shown.servers.items() if server.primary}
 
 
-def unseen_servers(topology: Topology, seen: Mapping[str, Observed]) -> Iterable[tuple[str, str]]:
+def list_unseen_servers(topology: Topology, seen: Mapping[str, Observed]) -> Iterable[tuple[str, str]]:
     """Yield the cluster, and a line, for each instance with servers that didn't answer. Pure."""
     for name, instance in (
         (cluster.name, instance) for cluster in topology.clusters for instance in cluster.instances
@@ -216,25 +224,27 @@ def unseen_servers(topology: Topology, seen: Mapping[str, Observed]) -> Iterable
             yield name, f"the running settings of {instance.name}: no server answers on {', '.join(nodes)}"
 
 
-def machine_differences(topology: Topology, wanted: Wanted, observed: Observed) -> list[Difference]:
+def compare_machine(topology: Topology, wanted: Wanted, observed: Observed) -> list[Difference]:
     """Return what differs on one machine: its files, then its servers. Pure."""
-    found = list(file_differences(wanted, observed))
+    found = list(compare_files(wanted, observed))
     origins = {difference.subject: difference.origin for difference in found}
     for instance in instances_on(topology, wanted.machine):
         if server := observed.servers.get(instance.name):
-            settings = wanted_settings(topology, wanted, observed, instance)
+            settings = derive_wanted_settings(topology, wanted, observed, instance)
             if (origin := origins.get(settings_file(instance))) in {"version", "unknown"} and origin:
                 settings = replace(settings, origin=origin)
-            found += setting_differences(settings, server)
+            found += compare_settings(settings, server)
     return found
 
 
-def wanted_settings(topology: Topology, wanted: Wanted, observed: Observed, instance: Instance) -> WantedSettings:
-    """Return what a server is to run with: what is rendered, and what its stack adds. Pure."""
+def derive_wanted_settings(
+    topology: Topology, wanted: Wanted, observed: Observed, instance: Instance
+) -> WantedSettings:
+    """Return the parameters that a server must run with: those rendered, and those that its stack adds. Pure."""
     of_stack = configuration_of(topology.cluster_of(wanted.machine)).server_settings
 
     def values(files: Mapping[str, File]) -> dict[str, str]:
-        rendered = settings_in(files, instance)
+        rendered = parse_settings(files, instance)
         added = of_stack(replace(instance, settings=rendered))
         return rendered | {name: value for name, value in added.items() if value is not None}
 
@@ -250,10 +260,10 @@ def wanted_settings(topology: Topology, wanted: Wanted, observed: Observed, inst
     )
 
 
-async def _shared(
+async def _compare_shared(
     deployment: Deployment, earlier: Sequence[Topology], cluster: Cluster, seen: Mapping[str, Observed]
 ) -> tuple[list[Difference], list[tuple[str, str]]]:
-    """Return what differs in the configuration that the lasting nodes share, or else why that isn't known."""
+    """Return the differences in a cluster's shared configuration, and why it could not be read, if so."""
     configuration = configuration_of(cluster)
     nodes = [node.name for node in reversed(cluster.nodes) if node.name in seen]
     # A node without a server may have left the cluster, and know only what was shared then.
@@ -266,11 +276,11 @@ async def _shared(
         wanted, *before = [
             await configuration.render_shared(deployment, other, other.cluster(cluster.name), nodes[0])
             for other in (deployment.topology, *earlier)
-            if versions_of(cluster.name, [other])
+            if list_cluster_versions(cluster.name, [other])
         ]
     except (MachineError, DeadlineExceeded) as error:
         return [], [(cluster.name, f"{what}: {error}")]
     otherwise: Origin = "hand" if seen[member].record else "unknown"
-    usage_of = partial(configuration.usage_of_key, cluster)
+    usage_of = partial(configuration.find_key_impact, cluster)
     record = read_shared_record(deployment.path, cluster.name)
-    return list(shared_differences(cluster.name, wanted, before, live, usage_of, otherwise, record)), []
+    return list(compare_shared_keys(cluster.name, wanted, before, live, usage_of, otherwise, record)), []

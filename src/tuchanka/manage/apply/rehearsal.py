@@ -1,4 +1,4 @@
-"""Finds out all that can be known of a change before anything is changed."""
+"""Checks a change as far as that is possible before anything is changed."""
 
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import stack_of
@@ -9,11 +9,11 @@ from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply import bare, copies
 from tuchanka.manage.apply.archive_place import refuse_other_versions
 from tuchanka.manage.apply.changes import is_set_up
-from tuchanka.manage.apply.course import Course
 from tuchanka.manage.apply.model import Plan
 from tuchanka.manage.apply.steps import Step, Work
+from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.apply.trial import try_configuration
-from tuchanka.manage.apply.wanted import instances_on, wanted_on
+from tuchanka.manage.apply.wanted import instances_on, render_wanted
 from tuchanka.manage.install.machines import archive_secrets
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.install.own_files import must_have_own_files
@@ -22,31 +22,31 @@ from tuchanka.services.archive.service import PASSPHRASE_IS
 from tuchanka.waiting import apart, together
 
 
-async def rehearse(course: Course, plan: Plan, work: Work, progress: Progress) -> None:
-    """Go on only where nothing is known against the work.
+async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress: Progress) -> None:
+    """Refuse work that is already known to fail or to do harm.
 
     Raises:
         DeploymentError: a cluster isn't healthy, would do more than the plan says, or a server is unfit.
         InputError: PostgreSQL wouldn't start with the new files.
     """
     if plan.bare or any(step.action in {"equip", "renew"} for step in work.steps):
-        must_have_own_files(course.deployment.topology)
+        must_have_own_files(transition.deployment.topology)
     for name in work.serving:
-        if wrong := await course.problems(name):
+        if wrong := await transition.find_problems(name):
             hint = f"apply changes only a healthy cluster; see 'tuchanka status {name}'"
             raise DeploymentError(wrong[0], where=name, hint=hint)
     for step in work.steps:
-        await _refuse_data(course, plan, step)
-    await _refuse_other_passphrase(course, plan, work)
-    if course.deployment.topology.on_servers:
-        await _try_servers(course, plan, work, progress)
+        await _refuse_data(transition, plan, step)
+    await _refuse_other_passphrase(transition, plan, work)
+    if transition.deployment.topology.on_servers:
+        await _try_servers(transition, plan, work, progress)
 
     async def try_early(step: Step) -> None:
         if step.action == "configure":
             with progress.step("try", step.where):
-                await try_step(course, step)
+                await try_step(transition, step)
         else:
-            await try_step(course, step)
+            await try_step(transition, step)
 
     # None is cancelled by another's failure: each has a server to stop.
     _, refusals = await apart(*map(try_early, () if is_tried_late(work) else work.steps))
@@ -55,31 +55,31 @@ async def rehearse(course: Course, plan: Plan, work: Work, progress: Progress) -
 
 
 def is_tried_late(work: Work) -> bool:
-    """Say whether steps need what earlier ones bring, such as a certificate: each is tried when its turn comes."""
+    """Say whether steps depend on earlier steps, as on a certificate, so that each is tried only in its turn."""
     return any(step.action in {"equip", "regroup", "hand over", "give secrets"} for step in work.steps)
 
 
-async def try_step(course: Course, step: Step) -> None:
-    """Ask PostgreSQL, or the stack, what it would make of a step; nothing is changed."""
-    deployment = course.deployment
+async def try_step(transition: Transition, step: Step) -> None:
+    """Have PostgreSQL or the stack try the configuration of a step; nothing is changed."""
+    deployment = transition.deployment
     if step.action == "configure":
         instance = deployment.topology.cluster_of(step.where).instance(step.instance)
         await try_configuration(
-            deployment.machine(step.where), instance, wanted_on(step.where, deployment.topology, (), {}).files
+            deployment.machine(step.where), instance, render_wanted(step.where, deployment.topology, (), {}).files
         )
     elif step.action == "share":
         cluster = deployment.topology.cluster(step.where)
         await configuration_of(cluster).try_shared(deployment, cluster, step.subjects)
     elif step.action == "restart stack":
-        lasting = course.lasting
+        lasting = transition.lasting
         cluster = lasting.topology.cluster(step.where)
         for node in cluster.nodes:
             await stack_of(cluster).plan_absence(lasting, cluster, node.name)
 
 
-async def _refuse_data(course: Course, plan: Plan, step: Step) -> None:
-    """Look into the folders that a step is going to fill; a lab's machine that is yet to be made has none."""
-    deployment, topology = course.deployment, course.deployment.topology
+async def _refuse_data(transition: Transition, plan: Plan, step: Step) -> None:
+    """Refuse a step that would fill a directory which has other data."""
+    deployment, topology = transition.deployment, transition.deployment.topology
 
     def is_there(name: str) -> bool:
         return topology.on_servers or name not in plan.bare
@@ -89,18 +89,18 @@ async def _refuse_data(course: Course, plan: Plan, step: Step) -> None:
     ):
         for instance in topology.cluster(step.where).instances:
             if step.instance in {"", instance.name}:
-                await copies.refuse_occupied(deployment, instance, filter(is_there, instance.nodes))
+                await copies.refuse_occupied_directories(deployment, instance, filter(is_there, instance.nodes))
     elif step.action in {"copy", "replace"} and is_there(step.where):
         for instance in instances_on(topology, step.where):
             others = tuple(node for node in instance.nodes if node != step.where and node not in plan.bare)
             if step.instance in {"", instance.name}:
-                await copies.refuse_foreign(deployment, instance, step.where, others)
+                await copies.refuse_foreign_data(deployment, instance, step.where, others)
 
 
-async def _refuse_other_passphrase(course: Course, plan: Plan, work: Work) -> None:
+async def _refuse_other_passphrase(transition: Transition, plan: Plan, work: Work) -> None:
     """Refuse a passphrase other than the one that the archive was begun with."""
-    deployment = course.deployment
-    now, was = deployment.topology.archive, course.topologies[0].archive
+    deployment = transition.deployment
+    now, was = deployment.topology.archive, transition.topologies[0].archive
     if not (now and was and (now.endpoint, now.bucket, now.path) == (was.endpoint, was.bucket, was.path)):
         return
     if not any(step.action in {"equip", "make"} or SECRETS in step.subjects for step in work.steps):
@@ -114,9 +114,9 @@ async def _refuse_other_passphrase(course: Course, plan: Plan, work: Work) -> No
         raise DeploymentError(what, where=now.passphrase_file or str(deployment.folder.secrets), hint=hint)
 
 
-async def _try_servers(course: Course, plan: Plan, work: Work, progress: Progress) -> None:
-    """See that the machines reach each other where they didn't have to before, and can get all packages."""
-    deployment, topology = course.deployment, course.deployment.topology
+async def _try_servers(transition: Transition, plan: Plan, work: Work, progress: Progress) -> None:
+    """Check that the servers reach each other's new ports, and that all packages are available."""
+    deployment, topology = transition.deployment, transition.deployment.topology
     growing = {step.where for step in work.steps if step.action in {"create", "copy", "regroup", "equip"}}
     growing.update(plan.bare)
     for cluster in topology.clusters:

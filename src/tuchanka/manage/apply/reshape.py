@@ -1,7 +1,7 @@
-"""What comes and goes in a running cluster: nodes, instances, copies, the witness's vote, fencing devices. Pure.
+"""Finds the nodes, instances, copies, votes and fencing devices that a running cluster gains or loses. Pure.
 
-``earlier`` are the topology that was applied last, and those of changes that haven't ended. What one of them lacks
-has to come, and what one of them has too much has to go. So a change is ended, or taken back, from wherever it was.
+``earlier`` are the last applied topology and those of unfinished changes. Whatever any of them lacks is added, and
+whatever any of them has in excess is removed. So a change can be finished, or undone, from any point.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -18,7 +18,7 @@ Copy = tuple[Instance, str]
 
 @dataclass(frozen=True, slots=True)
 class Reshape:
-    """The nodes that are ``coming`` and ``going``, the instances likewise, and the copies.
+    """The nodes, instances and copies that are added to a cluster or removed from it.
 
     ``new_copies`` are of instances that stay. ``witness`` and ``devices``: 1 where they come or change, -1 where
     they go.
@@ -38,12 +38,12 @@ class Reshape:
 
     @property
     def grows(self) -> bool:
-        """Whether anything comes that needs its files first."""
+        """Whether something is added that needs its files first."""
         return bool(self.coming or self.new_instances or self.new_copies or self.devices > 0)
 
     @property
     def shrinks(self) -> bool:
-        """Whether anything goes that needs its files to the last."""
+        """Whether something is removed that needs its files until the end."""
         return bool(self.going or self.old_copies or self.devices < 0)
 
     @property
@@ -53,13 +53,13 @@ class Reshape:
 
     @property
     def order(self) -> tuple[Part, ...]:
-        """The wait for a fencing is longer with a witness, so it is that for as long as the witness votes."""
+        """The order of the parts. Fencing waits longer with a witness, and must do so while the witness votes."""
         if self.shrinks:
             return ("quorum", "shared", "nodes") if self.witness < 0 else ("shared", "nodes", "quorum")
         return ("nodes", "quorum", "shared") if self.witness < 0 else ("nodes", "shared", "quorum")
 
 
-def versions_of(cluster: str, topologies: Sequence[Topology]) -> list[Cluster]:
+def list_cluster_versions(cluster: str, topologies: Sequence[Topology]) -> list[Cluster]:
     """Return the cluster of this name in each topology that has it."""
     return [one for topology in topologies for one in topology.clusters if one.name == cluster]
 
@@ -68,9 +68,9 @@ def _copies(cluster: Cluster) -> dict[tuple[str, str], Copy]:
     return {(instance.name, node): (instance, node) for instance in cluster.instances for node in instance.nodes}
 
 
-def reshape_of(now: Cluster, earlier: Sequence[Topology]) -> Reshape:
-    """Return what has to come and go for the cluster to be as it is wanted."""
-    before = versions_of(now.name, earlier)
+def find_member_changes(now: Cluster, earlier: Sequence[Topology]) -> Reshape:
+    """Return what must be added to the cluster and removed from it."""
+    before = list_cluster_versions(now.name, earlier)
     nodes, instances = [node.name for node in now.nodes], [instance.name for instance in now.instances]
     had_nodes = [[node.name for node in was.nodes] for was in before]
     had_instances = [{instance.name: instance for instance in was.instances} for was in before]
@@ -91,20 +91,20 @@ def reshape_of(now: Cluster, earlier: Sequence[Topology]) -> Reshape:
     )
 
 
-def refuse_unsafe(now: Topology, cluster: Cluster, earlier: Sequence[Topology], *, prune: bool) -> None:
-    """Go on only where the cluster serves all the way, and nothing goes unasked.
+def refuse_unsafe_members(now: Topology, cluster: Cluster, earlier: Sequence[Topology], *, prune: bool) -> None:
+    """Refuse a change of members that would interrupt the service, or remove something without ``prune``.
 
     Raises:
         DeploymentError: it wouldn't; the message says what to do instead.
     """
-    for what, hint in _refusals(now, cluster, earlier, prune=prune):
+    for what, hint in _list_refusals(now, cluster, earlier, prune=prune):
         raise DeploymentError(what, where=cluster.name, hint=hint)
 
 
-def _refusals(
+def _list_refusals(
     now: Topology, cluster: Cluster, earlier: Sequence[Topology], *, prune: bool
 ) -> Iterator[tuple[str, str]]:
-    reshape, before = reshape_of(cluster, earlier), versions_of(cluster.name, earlier)
+    reshape, before = find_member_changes(cluster, earlier), list_cluster_versions(cluster.name, earlier)
     if not reshape:
         return
     if reshape.grows and reshape.shrinks:
@@ -121,7 +121,7 @@ def _refusals(
                 f"the removal of {instance.name} has already begun",
                 "finish that apply first; the data directory is kept",
             )
-    for instance in what_lasts(now, earlier).cluster(cluster.name).instances:
+    for instance in narrow_to_lasting(now, earlier).cluster(cluster.name).instances:
         wanted = (one.instance(instance.name).synchronous for one in (cluster, *before))
         if not instance.nodes:
             yield (
@@ -140,13 +140,15 @@ def _refusals(
         )
 
 
-def what_lasts(topology: Topology, others: Sequence[Topology], but: Collection[str] = ()) -> Topology:
-    """Return what has to be healthy all the way: nothing that comes or goes, ``but`` these nodes."""
-    clusters = (_lasting(cluster, versions_of(cluster.name, others), but) for cluster in topology.clusters)
+def narrow_to_lasting(topology: Topology, others: Sequence[Topology], but: Collection[str] = ()) -> Topology:
+    """Return the topology without what is added or removed, except for the nodes in ``but``."""
+    clusters = (
+        _narrow_cluster(cluster, list_cluster_versions(cluster.name, others), but) for cluster in topology.clusters
+    )
     return replace(topology, clusters=tuple(clusters))
 
 
-def _lasting(cluster: Cluster, others: Sequence[Cluster], but: Collection[str]) -> Cluster:
+def _narrow_cluster(cluster: Cluster, others: Sequence[Cluster], but: Collection[str]) -> Cluster:
     def narrow(instance: Instance) -> Instance:
         before = [other.instance(instance.name) for other in others]
         return replace(

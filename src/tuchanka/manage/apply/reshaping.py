@@ -1,17 +1,17 @@
-"""Takes the steps by which clusters, nodes, instances and copies come and go. Each is safe to repeat."""
+"""Takes the steps that add and remove clusters, nodes, instances and copies. Each step is safe to repeat."""
 
 from collections.abc import Awaitable, Callable, Mapping
 
 from tuchanka.cluster.contract.configuration import configuration_of
-from tuchanka.cluster.contract.stack import primary_node, stack_of
+from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.manage.apply import changes, copies, machines
-from tuchanka.manage.apply.course import Course
 from tuchanka.manage.apply.node import write_files
-from tuchanka.manage.apply.reshape import reshape_of
+from tuchanka.manage.apply.reshape import find_member_changes
 from tuchanka.manage.apply.steps import Step
+from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.operations import up
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.postgres import pg_ctl
@@ -21,50 +21,52 @@ GIVEN_UP_S = 120
 """A node that has just died is a member until it is fenced."""
 
 
-async def _found(course: Course, step: Step, change: int, progress: Progress) -> None:
-    await machines.found(course.deployment, course.deployment.topology.cluster(step.where), change, progress)
+async def _create_cluster(transition: Transition, step: Step, change: int, progress: Progress) -> None:
+    await machines.create_cluster(
+        transition.deployment, transition.deployment.topology.cluster(step.where), change, progress
+    )
 
 
-async def _replace(course: Course, step: Step, _change: int, progress: Progress) -> None:
-    deployment = course.deployment
+async def _replace_machine(transition: Transition, step: Step, _change: int, progress: Progress) -> None:
+    deployment = transition.deployment
     if any(machine.name == step.where for machine in deployment.topology.services):  # no cluster has to admit it
-        changes.keep_note(deployment.path, "machine", step.where, changes.MADE)
+        changes.record_note(deployment.path, "machine", step.where, changes.MADE)
         return
     cluster = deployment.topology.cluster(step.subjects[0])
     with progress.step("admit", step.where):
         await configuration_of(cluster).admit(deployment, cluster, step.where)
-    changes.keep_note(deployment.path, "cluster", cluster.name, changes.MADE)
-    changes.keep_note(deployment.path, "machine", step.where, changes.MADE)
-    await machines.start(deployment, cluster, progress)
+    changes.record_note(deployment.path, "cluster", cluster.name, changes.MADE)
+    changes.record_note(deployment.path, "machine", step.where, changes.MADE)
+    await machines.start_new_cluster(deployment, cluster, progress)
 
 
-async def _create(course: Course, step: Step, change: int, progress: Progress) -> None:
-    deployment = course.deployment
+async def _create_instance(transition: Transition, step: Step, change: int, progress: Progress) -> None:
+    deployment = transition.deployment
     cluster = deployment.topology.cluster(step.where)
     instance = cluster.instance(step.instance)
-    if changes.note(deployment.path, "instance", instance.name) == changes.MADE:
+    if changes.read_note(deployment.path, "instance", instance.name) == changes.MADE:
         return
     with progress.step("create", instance.name):
-        await copies.make_room(deployment, instance, change)
+        await copies.clear_directories(deployment, instance, change)
         await configuration_of(cluster).members.make_instance(deployment, instance)
-        await together(*(machines.sync(deployment.machine(node)) for node in instance.nodes))
-    changes.keep_note(deployment.path, "instance", instance.name, changes.MADE)
+        await together(*(machines.sync_disks(deployment.machine(node)) for node in instance.nodes))
+    changes.record_note(deployment.path, "instance", instance.name, changes.MADE)
 
 
-async def _copy(course: Course, step: Step, _change: int, progress: Progress) -> None:
-    deployment = course.deployment
+async def _copy_instance(transition: Transition, step: Step, _change: int, progress: Progress) -> None:
+    deployment = transition.deployment
     cluster = deployment.topology.cluster_of(step.where)
     instance = cluster.instance(step.instance)
     with progress.step("copy", step.where) as note:
-        await copies.copy_to(
-            deployment, instance, step.where, await primary_node(deployment, cluster, instance), note
+        await copies.copy_instance(
+            deployment, instance, step.where, await find_primary_node(deployment, cluster, instance), note
         )
 
 
-async def _regroup(course: Course, step: Step, _change: int, progress: Progress) -> None:
-    deployment = course.deployment
+async def _regroup_cluster(transition: Transition, step: Step, _change: int, progress: Progress) -> None:
+    deployment = transition.deployment
     cluster = deployment.topology.cluster(step.where)
-    reshape = reshape_of(cluster, course.topologies)
+    reshape = find_member_changes(cluster, transition.topologies)
     with progress.step("regroup", cluster.name):
         await together(*(write_files(node, deployment.topology, step.subjects) for node in deployment.nodes(cluster)))
         await configuration_of(cluster).members.regroup(deployment, cluster, reshape.coming, reshape.going)
@@ -78,8 +80,8 @@ async def _answers(deployment: Deployment, name: str) -> bool:
     return True
 
 
-async def _leave(course: Course, step: Step, _change: int, progress: Progress) -> None:
-    deployment = course.lasting_with(step.where)
+async def _leave_cluster(transition: Transition, step: Step, _change: int, progress: Progress) -> None:
+    deployment = transition.narrow_with(step.where)
     cluster = deployment.topology.cluster_of(step.where)
     stack = stack_of(cluster)
     if (await stack.observe(deployment, cluster)).node(step.where).stack_running:
@@ -95,32 +97,32 @@ async def _leave(course: Course, step: Step, _change: int, progress: Progress) -
         )
 
 
-async def _hand_over(course: Course, step: Step, _change: int, progress: Progress) -> None:
-    deployment = course.lasting_with(step.where, step.instance)
+async def _hand_over(transition: Transition, step: Step, _change: int, progress: Progress) -> None:
+    deployment = transition.narrow_with(step.where, step.instance)
     cluster = deployment.topology.cluster_of(step.where)
     instance = cluster.instance(step.instance)
-    if await primary_node(deployment, cluster, instance) == step.where:
+    if await find_primary_node(deployment, cluster, instance) == step.where:
         await switch_over(deployment, cluster, instance, progress, measure=False)
         await up.wait_healthy(deployment, cluster, progress)
 
 
-async def _set_aside(course: Course, step: Step, change: int, progress: Progress) -> None:
-    _, deployment = course.last_with(step.where, step.instance)
+async def _set_aside(transition: Transition, step: Step, change: int, progress: Progress) -> None:
+    _, deployment = transition.find_last_with(step.where, step.instance)
     instance = deployment.topology.cluster_of(step.where).instance(step.instance)
-    is_half_made = changes.note(deployment.path, "instance", instance.name) == changes.BEGUN
+    is_half_made = changes.read_note(deployment.path, "instance", instance.name) == changes.BEGUN
     # Whatever is left of it is of no use to a change that would go on making it.
-    changes.keep_note(deployment.path, "instance", instance.name, changes.BEGUN if is_half_made else "")
+    changes.record_note(deployment.path, "instance", instance.name, changes.BEGUN if is_half_made else "")
     with progress.step("set aside", step.where):
         await configuration_of(deployment.topology.cluster_of(step.where)).members.release(
             deployment, instance, step.where
         )
         if is_half_made:
             await pg_ctl.stop(deployment.machine(step.where), instance.paths, check=False)
-        await copies.set_aside(deployment.machine(step.where), instance.paths, change)
+        await copies.set_data_aside(deployment.machine(step.where), instance.paths, change)
 
 
-async def _retire(course: Course, step: Step, change: int, progress: Progress) -> None:
-    text, deployment = course.last_with(step.where)
+async def _retire_machine(transition: Transition, step: Step, change: int, progress: Progress) -> None:
+    text, deployment = transition.find_last_with(step.where)
     if not deployment.made(step.where):
         return
     with progress.step("retire", step.where) as note:
@@ -128,18 +130,18 @@ async def _retire(course: Course, step: Step, change: int, progress: Progress) -
         if not answers:
             note("unreachable, so left unchanged")
         elif deployment.topology.is_node(step.where):
-            await machines.retire(deployment, step.where, change)
-        await machines.let_go(deployment, step.where, text, answers=answers)
+            await machines.retire_node(deployment, step.where, change)
+        await machines.release_machine(deployment, step.where, text, answers=answers)
 
 
-STEPS: Mapping[str, Callable[[Course, Step, int, Progress], Awaitable[None]]] = {
-    "found": _found,
-    "replace": _replace,
-    "create": _create,
-    "copy": _copy,
-    "regroup": _regroup,
-    "leave": _leave,
+STEPS: Mapping[str, Callable[[Transition, Step, int, Progress], Awaitable[None]]] = {
+    "found": _create_cluster,
+    "replace": _replace_machine,
+    "create": _create_instance,
+    "copy": _copy_instance,
+    "regroup": _regroup_cluster,
+    "leave": _leave_cluster,
     "hand over": _hand_over,
     "set aside": _set_aside,
-    "retire": _retire,
+    "retire": _retire_machine,
 }

@@ -1,4 +1,4 @@
-"""Which keys of a topology ``apply`` changes on a running cluster, and what to do about the others. Pure."""
+"""Decides whether ``apply`` can make a change of the kind that a key declares, and what to do otherwise. Pure."""
 
 from collections.abc import Collection, Iterator
 
@@ -12,8 +12,8 @@ KNOW_THE_NODES = frozenset({"kdc", "zabbix"})
 """Services of a lab that were told the nodes and the VIPs when they were made."""
 
 
-def obstacles(was: Topology, now: Topology, unmade: Collection[str] = ()) -> list[tuple[str, str]]:
-    """Return each key that differs and that ``apply`` doesn't change, with what to do instead.
+def find_refused_keys(was: Topology, now: Topology, unmade: Collection[str] = ()) -> list[tuple[str, str]]:
+    """Return each changed key that ``apply`` refuses, with what to do instead.
 
     Clusters on servers that are ``unmade`` may change as they like.
     """
@@ -30,7 +30,7 @@ def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
         case "on servers":
             alternative = "" if now.on_servers else ANEW
         case "standby VIPs":
-            alternative = _against_vips(was, now)
+            alternative = _judge_vips(was, now)
         case "fence agent":
             has_devices = any(cluster.fencing.device for cluster in now.clusters)
             alternative = (
@@ -43,18 +43,21 @@ def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
                 "" if is_same else "add an instance with that directory, and copy the data with 'tuchanka move'"
             )
         case "members" | "services":
-            against = _against_members if change.kind == "members" else _against_services
-            why = next(against(change.key, was, now), "") or next(_against_image(was, now), "")
+            against = _judge_members if change.kind == "members" else _judge_services
+            why = next(against(change.key, was, now), "") or next(_judge_image(was, now), "")
             alternative = why and f"{why}, so {ANEW}"
         case "never":
             alternative = change.instead or ANEW
     return alternative
 
 
-def _against_vips(was: Topology, now: Topology) -> str:
+def _judge_vips(was: Topology, now: Topology) -> str:
     if _used(now) & {*KNOW_THE_NODES, "accounts"}:
         return f"certificates and services refer to the VIPs, so {ANEW}"
-    gone, new = standby_vips(was) - standby_vips(now), standby_vips(now) - standby_vips(was)
+    gone, new = (
+        collect_standby_vips(was) - collect_standby_vips(now),
+        collect_standby_vips(now) - collect_standby_vips(was),
+    )
     if any(old.name == vip.name or old.address == vip.address for _, old in gone for _, vip in new):
         return "remove the VIP with one apply, then add it with a second"
     return ""
@@ -64,7 +67,7 @@ def _used(topology: Topology) -> set[str]:
     return {service.name for service in registry.used(topology)}
 
 
-def _against_members(key: str, was: Topology, now: Topology) -> Iterator[str]:
+def _judge_members(key: str, was: Topology, now: Topology) -> Iterator[str]:
     if (_used(was) | _used(now)) & KNOW_THE_NODES:
         yield "the KDC or Zabbix was configured with the nodes and VIPs when it was created"
     if "accounts" in _used(was) and not _instances(now).keys() <= _instances(was).keys():
@@ -79,7 +82,7 @@ def _against_members(key: str, was: Topology, now: Topology) -> Iterator[str]:
             yield "sbd can be enabled or disabled only while the whole cluster is stopped"
 
 
-def _against_services(key: str, was: Topology, now: Topology) -> Iterator[str]:
+def _judge_services(key: str, was: Topology, now: Topology) -> Iterator[str]:
     if not _used(was) <= _used(now):
         yield "apply can add services, but not remove them"
     if not {*was.services} <= {*now.services}:
@@ -94,8 +97,8 @@ def _against_services(key: str, was: Topology, now: Topology) -> Iterator[str]:
             yield "apply can't remove a job (use cron.unschedule())"
 
 
-def _against_image(was: Topology, now: Topology) -> Iterator[str]:
-    """A lab's machines stand on their image for good."""
+def _judge_image(was: Topology, now: Topology) -> Iterator[str]:
+    """Yield why a lab's machines would need another image, which they can't be given."""
     if now.on_servers:
         return
     if not {*now.versions} <= {*was.versions, OWN_VERSION}:
@@ -110,6 +113,6 @@ def _instances(topology: Topology) -> dict[str, Instance]:
     return {instance.name: instance for cluster in topology.clusters for instance in cluster.instances}
 
 
-def standby_vips(topology: Topology) -> set[tuple[str, Vip]]:
-    """Return each VIP for reading, with the name of its instance."""
+def collect_standby_vips(topology: Topology) -> set[tuple[str, Vip]]:
+    """Return each standby VIP, with the name of its instance."""
     return {(name, vip) for name, instance in _instances(topology).items() for vip in instance.standby_vips}

@@ -1,4 +1,4 @@
-"""What a running server says of its settings, and whether a value means what another does. Pure.
+"""The settings that a running server reports, and the comparison of values in different spellings. Pure.
 
 Sources: PostgreSQL, the views pg_settings and pg_file_settings; "Parameter Names and Values".
 """
@@ -54,7 +54,7 @@ class Setting:
         return (goal > now) - (goal < now)
 
     def means_the_same(self, first: str | None, second: str | None) -> bool:
-        """Say whether two spellings are one value; ``None`` is none."""
+        """Say whether two spellings mean the same value; ``None`` equals only ``None``."""
         if first is None or second is None or first == second:
             return first == second
         if self.kind in {"integer", "real"}:
@@ -95,7 +95,7 @@ class Line:
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """``loaded`` is when it last read its files, in seconds since 1970; ``lines`` are in them now, in their order.
+    """A server's settings, and the ``lines`` of its files, which it last ``loaded`` at a time in seconds since 1970.
 
     ``raised`` are the parameters that first aid has written into ``SYSTEM``.
     """
@@ -107,7 +107,7 @@ class Server:
     raised: frozenset[str] = frozenset()
 
     def setting(self, name: str) -> Setting:
-        """Return a parameter; one of an application's, or of a library that isn't loaded, is plain text."""
+        """Return a parameter; a custom parameter, or that of a library that isn't loaded, counts as text."""
         return self.settings.get(name, Setting(name, ""))
 
     def in_files(self, name: str) -> str | None:

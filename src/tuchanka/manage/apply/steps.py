@@ -1,8 +1,9 @@
-"""From a plan to the steps of ``apply``, in an order that is safe after each; or why it takes none. Pure.
+"""Turns a plan into the steps of ``apply``, in an order in which every step is safe, or refuses it. Pure.
 
-A standby can't replay the WAL of a primary that has more of one of ``AT_LEAST``. These go up on the standbys first,
-and down on the primary first. That takes a restart of the primary in place: a standby that took over would have the
-old value still. A node gets its files only when it is its turn, so no crash starts it with a value that is too early.
+A standby can't replay the WAL of a primary that has a higher value of a parameter in ``AT_LEAST``. These are raised
+on the standbys first, and lowered on the primary first. Lowering restarts the primary in place, since a promoted
+standby would still have the old value. A node gets its files only in its turn, so no crash starts it with a new value
+too early.
 
 Source: PostgreSQL, "Hot Standby", Administrator's Overview.
 """
@@ -12,15 +13,21 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from tuchanka.cluster.contract.configuration import PARTS, Part, Usage, configuration_of
+from tuchanka.cluster.contract.configuration import PARTS, ChangeImpact, Part, configuration_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.cluster.deployment.revision import refuse_newer
 from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply import updates
 from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.reshape import Reshape, refuse_unsafe, reshape_of, versions_of, what_lasts
-from tuchanka.manage.apply.scope import ANEW, obstacles, standby_vips
-from tuchanka.manage.apply.wanted import HOSTS, instances_on, usage_of
+from tuchanka.manage.apply.reshape import (
+    Reshape,
+    find_member_changes,
+    list_cluster_versions,
+    narrow_to_lasting,
+    refuse_unsafe_members,
+)
+from tuchanka.manage.apply.scope import ANEW, collect_standby_vips, find_refused_keys
+from tuchanka.manage.apply.wanted import HOSTS, find_impact, instances_on
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.services import registry
 from tuchanka.services.base import Sql
@@ -39,7 +46,7 @@ TAKE_OVER = "review the plan, add the changes that you want to keep to the topol
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One thing that is done on a machine, or for a cluster.
+    """One action of ``apply``, on a machine or for a cluster.
 
     ``subjects`` are the paths to write, or the keys to share. ``configure`` writes an instance's files,
     takes ``resets`` (file, parameter) out of others, and reloads; a ``switchover`` leads away from the machine.
@@ -83,7 +90,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """The steps, the differences that they end, those that stay, and the clusters that they touch.
+    """The steps of a change, the differences that they end, the differences that are left, and the clusters affected.
 
     Those that are ``serving`` have to be healthy first, and are measured.
     """
@@ -95,7 +102,7 @@ class Work:
     serving: tuple[str, ...] = ()
 
 
-def decide(
+def decide_steps(
     plan: Plan,
     was: Topology,
     now: Topology,
@@ -105,7 +112,7 @@ def decide(
     prune: bool = False,
     renew: Sequence[Renewable] = (),
 ) -> Work:
-    """Return what ``apply`` does about a plan; changes to the ``begun`` topologies haven't ended.
+    """Return the steps that ``apply`` takes for a plan; ``begun`` are the topologies of unfinished changes.
 
     Raises:
         DeploymentError: it does nothing; the message says what to do instead.
@@ -116,57 +123,59 @@ def decide(
     running = [cluster for cluster in now.clusters if cluster.name not in {*plan.new, *plan.idle}]
     _refuse_keys(plan, was, now, prune=prune)
     for cluster in running:
-        refuse_unsafe(now, cluster, earlier, prune=prune)
+        refuse_unsafe_members(now, cluster, earlier, prune=prune)
     for obstacle in plan.obstacles:
         raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
     if renew:
-        return _renewal(plan, now, [cluster.name for cluster in running], renew)
+        return _plan_renewal(plan, now, [cluster.name for cluster in running], renew)
     made = [Step("make", now.name, subjects=plan.bare)] if plan.bare else []
-    if replaced := [*_replaced(plan, now, running, earlier)]:
+    if replaced := [*_plan_replacements(plan, now, running, earlier)]:
         touched = {step.subjects[0] for step in replaced}
         return Work((*made, *replaced), (), plan.differences, tuple(sorted(touched)))
     taken = [difference for difference in plan.differences if is_taken(difference, take_over=take_over)]
     left = [difference for difference in plan.differences if difference not in taken]
     _refuse_conflicts(taken, left)
     updates.refuse_mixed_programs(taken, left)
-    lasting = what_lasts(now, earlier)
+    lasting = narrow_to_lasting(now, earlier)
     keys = [change for other in earlier for change in find_key_changes(other, now)]
     equips = any(change.kind in {"members", "services"} for change in keys)
-    regroups = any(reshape_of(cluster, earlier).regroups for cluster in running)
-    files = _asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
-    alone, joint = updates.split_paths(now, updates.outdated_paths(plan, taken))
+    regroups = any(find_member_changes(cluster, earlier).regroups for cluster in running)
+    files = _select_asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
+    alone, joint = updates.split_paths(now, updates.find_outdated_paths(plan, taken))
     files = {name: {**joint.get(name, {}), **files.get(name, {})} for name in {**files, **joint}}
     steps = [
-        *_update_steps(plan, now, taken, left, alone),
+        *_plan_updates(plan, now, taken, left, alone),
         *made,
-        *(step for machine in files if not now.is_node(machine) for step in _write(machine, files[machine])),
+        *(step for machine in files if not now.is_node(machine) for step in _plan_write(machine, files[machine])),
     ]
     for cluster in (cluster for cluster in now.clusters if cluster.name not in plan.new):
         if keys or not _gets_slower_watchdogs(cluster, earlier):  # a longer wait alone is safe beside any timeouts
             _refuse_unknown_timeouts(plan, now, cluster)
-        reshape = reshape_of(cluster, earlier) if cluster in running else Reshape()
-        parts = _parts(plan, cluster, lasting.cluster(cluster.name), files, taken)
+        reshape = find_member_changes(cluster, earlier) if cluster in running else Reshape()
+        parts = _plan_parts(plan, cluster, lasting.cluster(cluster.name), files, taken)
         if cluster in running:
-            parts["nodes"] += _sql(now, lasting.cluster(cluster.name), was)
+            parts["nodes"] += _plan_sql(now, lasting.cluster(cluster.name), was)
         if cluster.traits.sets_watchdog and _gets_slower_watchdogs(cluster, earlier):
             # Updates and migrations write its nodes' files, whose watchdog margin needs the longer lease.
             steps[:0], parts["shared"] = parts["shared"], []
         if reshape:
-            steps += _reshaped(cluster, reshape, parts)
+            steps += _plan_member_changes(cluster, reshape, parts)
         else:
-            order = configuration_of(cluster).order(cluster.name, was, begun, now) if cluster in running else PARTS
+            order = (
+                configuration_of(cluster).order_parts(cluster.name, was, begun, now) if cluster in running else PARTS
+            )
             steps += (step for part in order for step in parts[part])
     steps += (Step("found", name) for name in plan.new)
     witnesses = {other.witness.name for other in earlier if other.witness and not now.witness}
     steps += (Step("retire", name) for name in sorted(witnesses))
-    return _work(plan, now, steps, taken, left)
+    return _assemble_work(plan, now, steps, taken, left)
 
 
 def _gets_slower_watchdogs(cluster: Cluster, earlier: Sequence[Topology]) -> bool:
-    return any(before.reset_factor < cluster.reset_factor for before in versions_of(cluster.name, earlier))
+    return any(before.reset_factor < cluster.reset_factor for before in list_cluster_versions(cluster.name, earlier))
 
 
-def _update_steps(
+def _plan_updates(
     plan: Plan,
     now: Topology,
     taken: Sequence[Difference],
@@ -174,9 +183,9 @@ def _update_steps(
     files: Mapping[str, tuple[str, ...]],
 ) -> Iterator[Step]:
     """Yield the steps that bring the machines up to this version; no migration begins beside programs that stay."""
-    machines = updates.standbys_first(plan, now)
+    machines = updates.order_standbys_first(plan, now)
     for machine in machines:
-        if secrets := updates.new_secrets(taken, machine):
+        if secrets := updates.find_new_secrets(taken, machine):
             yield Step("give secrets", machine, subjects=secrets)
     staying = {difference.where for difference in left if difference.origin == "unknown"}
     for cluster, migration in plan.migrations:
@@ -185,7 +194,7 @@ def _update_steps(
     yield from (Step("update", machine, subjects=files[machine]) for machine in machines if files.get(machine))
 
 
-def _renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[Renewable]) -> Work:
+def _plan_renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[Renewable]) -> Work:
     """Return the work for new passwords or certificates: it is done by itself, and on all machines."""
     if plan.keys or plan.bare or plan.migrations or not clusters:
         raise DeploymentError(
@@ -201,7 +210,7 @@ def _renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[
     return Work(steps, (), plan.differences, tuple(clusters), tuple(clusters))
 
 
-def _work(
+def _assemble_work(
     plan: Plan, now: Topology, steps: Sequence[Step], taken: Sequence[Difference], left: Sequence[Difference]
 ) -> Work:
     secrets = {difference.subject for difference in taken if difference.kind == "secret"}
@@ -223,10 +232,12 @@ def _work(
     return Work(tuple(steps), tuple(taken), tuple(left), clusters(steps), serving)
 
 
-def _replaced(plan: Plan, now: Topology, running: Sequence[Cluster], earlier: Sequence[Topology]) -> Iterator[Step]:
-    """Yield a step for each bare machine that a running cluster has had all the time."""
+def _plan_replacements(
+    plan: Plan, now: Topology, running: Sequence[Cluster], earlier: Sequence[Topology]
+) -> Iterator[Step]:
+    """Yield a step for each machine of a running cluster that was reinstalled."""
     for cluster in running:
-        had = (needed_by(other, versions_of(cluster.name, [other])) for other in (*earlier, now))
+        had = (needed_by(other, list_cluster_versions(cluster.name, [other])) for other in (*earlier, now))
         for name in sorted({*plan.bare}.intersection(*had)):
             if any(find_key_changes(other, now) for other in earlier):
                 hint = "first run 'tuchanka apply' with the last applied topology to rebuild the machine"
@@ -234,8 +245,8 @@ def _replaced(plan: Plan, now: Topology, running: Sequence[Cluster], earlier: Se
             yield Step("replace", name, subjects=(cluster.name,))
 
 
-def _reshaped(cluster: Cluster, reshape: Reshape, parts: Mapping[Part, list[Step]]) -> Iterator[Step]:
-    """Yield the steps of a cluster in which something comes or goes."""
+def _plan_member_changes(cluster: Cluster, reshape: Reshape, parts: Mapping[Part, list[Step]]) -> Iterator[Step]:
+    """Yield the steps for a cluster whose members change."""
     if any(step.action.startswith(("restart", "switchover")) for step in parts["nodes"]):
         what = "a setting requires a restart, and the cluster's members change too"
         raise DeploymentError(what, where=cluster.name, hint="change the setting with a separate apply")
@@ -257,14 +268,14 @@ def _reshaped(cluster: Cluster, reshape: Reshape, parts: Mapping[Part, list[Step
     yield from (Step("retire", node) for node in reshape.going)
 
 
-def _sql(now: Topology, cluster: Cluster, was: Topology) -> Iterator[Step]:
+def _plan_sql(now: Topology, cluster: Cluster, was: Topology) -> Iterator[Step]:
     for instance in cluster.instances:
-        if new_sql(now, was, instance.name, defaultdict(str)):
+        if find_new_sql(now, was, instance.name, defaultdict(str)):
             yield Step("run sql", cluster.name, instance.name)
 
 
-def new_sql(now: Topology, was: Topology, instance: str, passwords: Mapping[str, str]) -> list[Sql]:
-    """Return what services want in an instance, and didn't before."""
+def find_new_sql(now: Topology, was: Topology, instance: str, passwords: Mapping[str, str]) -> list[Sql]:
+    """Return the SQL that the services need in an instance, and did not need before the change."""
     wanted, done = (
         registry.sql(one, one.cluster_with_instance(instance).instance(instance), passwords) for one in (now, was)
     )
@@ -272,7 +283,7 @@ def new_sql(now: Topology, was: Topology, instance: str, passwords: Mapping[str,
 
 
 def is_below_primary(plan: Plan, instance: str) -> bool:
-    """Say whether a standby lacks what its primary has already of ``AT_LEAST``: it replays nothing then."""
+    """Say whether a standby has less of an ``AT_LEAST`` parameter than its primary, which stops its replay."""
     primary = plan.primaries.get(instance)
     low = {
         (difference.where, difference.subject)
@@ -283,16 +294,16 @@ def is_below_primary(plan: Plan, instance: str) -> bool:
 
 
 def is_taken(difference: Difference, *, take_over: bool) -> bool:
-    """Say whether ``apply`` ends a difference: PostgreSQL's, what the user has changed, and what is outdated."""
+    """Say whether ``apply`` ends a difference: in PostgreSQL's settings, in a changed key, or in an outdated file."""
     is_ours = difference.instance or difference.asked or difference.outdated or difference.origin == "given"
     return bool(is_ours) and (take_over or not difference.by_hand)
 
 
 def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> None:
-    if found := obstacles(was, now, plan.new):
+    if found := find_refused_keys(was, now, plan.new):
         (key, instead), more = found[0], f" (nor {len(found) - 1} more)" if found[1:] else ""
         raise DeploymentError(f"apply can't change this key{more}", where=f"{now.source}: {key}", hint=instead)
-    gone = sorted(vip.name for _, vip in standby_vips(was) - standby_vips(now))
+    gone = sorted(vip.name for _, vip in collect_standby_vips(was) - collect_standby_vips(now))
     if gone and not prune:
         hint = "pass --prune to confirm the removal"
         raise DeploymentError(f"clients may still use {' and '.join(gone)}", where=now.source, hint=hint)
@@ -313,13 +324,13 @@ def _refuse_conflicts(taken: Sequence[Difference], left: Sequence[Difference]) -
 
 
 def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -> None:
-    """The order is safe from the timeouts of a topology, and from no others."""
-    nodes, usage_of_key = {node.name for node in cluster.nodes}, configuration_of(cluster).usage_of_key
+    """Refuse to change fencing timeouts that match no topology, since no order is known to be safe then."""
+    nodes, find_key_impact = {node.name for node in cluster.nodes}, configuration_of(cluster).find_key_impact
     fencing = [
         difference
         for difference in plan.differences
-        if (difference.where in nodes and usage_of(topology, difference.where, difference.subject).fences)
-        or (difference.where == cluster.name and usage_of_key(cluster, difference.subject).fences)
+        if (difference.where in nodes and find_impact(topology, difference.where, difference.subject).fences)
+        or (difference.where == cluster.name and find_key_impact(cluster, difference.subject).fences)
     ]
     if not any(difference.asked for difference in fencing):
         return
@@ -334,10 +345,10 @@ def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -
             raise DeploymentError(what, where=difference.where, hint=hint)
 
 
-def _asked_files(
+def _select_asked_files(
     plan: Plan, topology: Topology, lasting: Topology, taken: Sequence[Difference], *, equips: bool, regroups: bool
-) -> dict[str, dict[str, Usage]]:
-    """Return machine → the files to write that no running server reads. One that is written may not be in force yet.
+) -> dict[str, dict[str, ChangeImpact]]:
+    """Return machine → the changed files that no running server reads, whether or not they are written already.
 
     Where the change ``equips`` machines, services may get files that nothing else puts in force.
     """
@@ -347,9 +358,9 @@ def _asked_files(
             what = "is unreachable, so its files can't be changed"
             raise DeploymentError(what, where=machine, hint="run 'tuchanka up' to start it")
         serves = {instance.name for instance in instances_on(lasting, machine)}
-        usages = {path: usage_of(topology, machine, path) for path in paths}
+        usages = {path: find_impact(topology, machine, path) for path in paths}
         found[machine] = {
-            path: Usage("service") if usage.instance else usage
+            path: ChangeImpact("service") if usage.instance else usage
             for path, usage in usages.items()
             if usage.instance not in serves
         }
@@ -358,33 +369,33 @@ def _asked_files(
             if usage.activation is None and not comes_along:
                 raise DeploymentError(f"apply can't change {path}", where=machine, hint=ANEW)
         found[machine] |= {
-            one.subject: Usage("service")
+            one.subject: ChangeImpact("service")
             for one in taken
             if (one.kind, one.where) == ("secret", machine) and not one.outdated
         }
     return {machine: usages for machine, usages in found.items() if machine not in plan.bare}
 
 
-def _parts(
+def _plan_parts(
     plan: Plan,
     cluster: Cluster,
     lasting: Cluster,
-    files: Mapping[str, Mapping[str, Usage]],
+    files: Mapping[str, Mapping[str, ChangeImpact]],
     taken: Sequence[Difference],
 ) -> dict[Part, list[Step]]:
-    """Return the steps of each part. The stack restarts last of its part, for that moves primaries."""
+    """Return the steps of each part. A restart of the stack comes last in its part, since it moves primaries."""
     own = {node.name: files.get(node.name, {}) for node in cluster.nodes}
 
-    def paths(wanted: Callable[[Usage], object]) -> tuple[str, ...]:
+    def paths(wanted: Callable[[ChangeImpact], object]) -> tuple[str, ...]:
         return tuple({path: None for usages in own.values() for path, usage in usages.items() if wanted(usage)})
 
-    on_nodes = [step for node, usages in own.items() for step in _write(node, usages)]
+    on_nodes = [step for node, usages in own.items() for step in _plan_write(node, usages)]
     for instance in lasting.instances:
         of_instance = [difference for difference in taken if difference.instance == instance.name]
         restarts = any(difference.consequence == "restart" for difference in of_instance)
         # For a reload it needn't be known: it may be on a node that goes.
         primary = plan.primaries.get(instance.name, None if restarts else instance.nodes[0])
-        on_nodes += _instance_steps(cluster, instance, of_instance, primary)
+        on_nodes += _plan_instance(cluster, instance, of_instance, primary)
     if away := paths(lambda usage: usage.while_away):
         leaving = tuple(node for node, usages in own.items() if usages.keys() & {*away})
         on_nodes.append(Step("restart stack", cluster.name, subjects=away, nodes=leaving))
@@ -392,18 +403,18 @@ def _parts(
     return {
         "nodes": on_nodes,
         "quorum": [Step("reload stack", cluster.name, subjects=together)] if together else [],
-        "shared": [*_share(cluster, [difference for difference in taken if not difference.instance])],
+        "shared": [*_plan_share(cluster, [difference for difference in taken if not difference.instance])],
     }
 
 
-def _write(machine: str, files: Mapping[str, Usage]) -> Iterator[Step]:
+def _plan_write(machine: str, files: Mapping[str, ChangeImpact]) -> Iterator[Step]:
     alone = {path: usage for path, usage in files.items() if updates.is_written_alone(usage)}
     if alone:
         equips = any(usage.activation is None for usage in alone.values())
         yield Step("equip" if equips else "write", machine, subjects=tuple(alone))
 
 
-def _share(cluster: Cluster, differences: Sequence[Difference]) -> Iterator[Step]:
+def _plan_share(cluster: Cluster, differences: Sequence[Difference]) -> Iterator[Step]:
     own = [
         difference for difference in differences if (difference.kind, difference.where) == ("shared", cluster.name)
     ]
@@ -411,7 +422,7 @@ def _share(cluster: Cluster, differences: Sequence[Difference]) -> Iterator[Step
         yield Step("share", cluster.name, own[0].instance, tuple(difference.subject for difference in own))
 
 
-def _instance_steps(
+def _plan_instance(
     cluster: Cluster, instance: Instance, differences: Sequence[Difference], primary: str | None
 ) -> Iterator[Step]:
     if not differences:
@@ -420,8 +431,8 @@ def _instance_steps(
         hint = f"run 'tuchanka up {cluster.name}' to start it, then run apply again"
         raise DeploymentError("has no primary", where=instance.name, hint=hint)
     standbys = [node for node in instance.nodes if node != primary]
-    lowers = _lowers(instance, differences, primary)
-    yield from _share(cluster, differences)
+    lowers = _must_primary_go_first(instance, differences, primary)
+    yield from _plan_share(cluster, differences)
     for node in [primary, *standbys] if lowers else [*standbys, primary]:
         own = [difference for difference in differences if difference.where == node and difference.kind != "shared"]
         if own:
@@ -437,8 +448,8 @@ def _instance_steps(
                 yield Step("switchover", node, instance.name)
 
 
-def _lowers(instance: Instance, differences: Sequence[Difference], primary: str) -> bool:
-    """Say whether the primary has to go first.
+def _must_primary_go_first(instance: Instance, differences: Sequence[Difference], primary: str) -> bool:
+    """Say whether the primary must be changed before the standbys.
 
     Raises:
         DeploymentError: the standbys have to, too.

@@ -8,16 +8,16 @@ or a node's absence, join the steps of a change of the topology, so that the pri
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from tuchanka.cluster.contract.configuration import Usage
+from tuchanka.cluster.contract.configuration import ChangeImpact
 from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.wanted import PROGRAMS, usage_of
+from tuchanka.manage.apply.wanted import PROGRAMS, find_impact
 from tuchanka.topology.types import Topology
 
 RELOAD_UNITS = "systemctl daemon-reload"
 
 
-def outdated_paths(plan: Plan, taken: Iterable[Difference]) -> dict[str, tuple[str, ...]]:
+def find_outdated_paths(plan: Plan, taken: Iterable[Difference]) -> dict[str, tuple[str, ...]]:
     """Return machine → the outdated files that neither the topology changes nor a migration or PostgreSQL reads.
 
     The files that an interrupted update has not put in force are included.
@@ -33,43 +33,43 @@ def outdated_paths(plan: Plan, taken: Iterable[Difference]) -> dict[str, tuple[s
     }
 
 
-def usage_in_update(topology: Topology, machine: str, path: str) -> Usage:
+def find_update_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
     """Return how a newer version of the file is put in force.
 
     A file that a running stack has read needs the node's absence; a unit's drop-in is for the next start.
     """
-    usage = usage_of(topology, machine, path)
+    usage = find_impact(topology, machine, path)
     if usage.activation is None and usage.consequence == "stack":
         is_read = topology.is_node(machine) and not path.startswith("/etc/systemd/")
         return replace(usage, activation=RELOAD_UNITS, while_away=is_read)
     return usage
 
 
-def is_written_alone(usage: Usage) -> bool:
+def is_written_alone(usage: ChangeImpact) -> bool:
     """Say whether a machine gets the file by itself, while it serves."""
     return not (usage.together or usage.while_away)
 
 
 def split_paths(
     topology: Topology, outdated: Mapping[str, Sequence[str]]
-) -> tuple[dict[str, tuple[str, ...]], dict[str, dict[str, Usage]]]:
+) -> tuple[dict[str, tuple[str, ...]], dict[str, dict[str, ChangeImpact]]]:
     """Return machine → the files that it gets by itself, and machine → those that involve its whole cluster."""
     alone, joint = {}, {}
     for machine, paths in outdated.items():
-        usages = {path: usage_in_update(topology, machine, path) for path in paths}
+        usages = {path: find_update_impact(topology, machine, path) for path in paths}
         alone[machine] = tuple(path for path, usage in usages.items() if is_written_alone(usage))
         joint[machine] = {path: usage for path, usage in usages.items() if not is_written_alone(usage)}
     return alone, joint
 
 
-def standbys_first(plan: Plan, topology: Topology) -> list[str]:
+def order_standbys_first(plan: Plan, topology: Topology) -> list[str]:
     """Return the machines in the order of an update: those that are no nodes, then by their number of primaries."""
     primaries = [*plan.primaries.values()]
     names = (machine.name for machine in topology.machines)
     return sorted(names, key=lambda name: (topology.is_node(name), primaries.count(name)))
 
 
-def new_secrets(taken: Iterable[Difference], machine: str) -> tuple[str, ...]:
+def find_new_secrets(taken: Iterable[Difference], machine: str) -> tuple[str, ...]:
     """Return the secrets and certificates that the machine's version did not have yet."""
     return tuple(one.subject for one in taken if one.outdated and (one.kind, one.where) == ("secret", machine))
 

@@ -14,23 +14,23 @@ from tuchanka.cluster.deployment.record import RECORD, with_record
 from tuchanka.cluster.deployment.revision import REVISION, own_stamp
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply import pending
-from tuchanka.manage.apply.course import Course
 from tuchanka.manage.apply.directories import find_migrations
 from tuchanka.manage.apply.model import Plan
-from tuchanka.manage.apply.node import activate, replace_in_force, write_files
+from tuchanka.manage.apply.node import activate_files, replace_in_force, write_files
 from tuchanka.manage.apply.steps import Step
-from tuchanka.manage.apply.wanted import PROGRAMS, usage_of
+from tuchanka.manage.apply.transition import Transition
+from tuchanka.manage.apply.wanted import PROGRAMS, find_impact
 from tuchanka.manage.install import machines
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.services import registry
 
 
-def _as_applied(course: Course, machine: str) -> Deployment:
-    return course.last_with(machine)[1]
+def _find_applied_deployment(transition: Transition, machine: str) -> Deployment:
+    return transition.find_last_with(machine)[1]
 
 
-async def _give_secrets(course: Course, step: Step, progress: Progress) -> None:
-    deployment = _as_applied(course, step.where)
+async def _give_secrets(transition: Transition, step: Step, progress: Progress) -> None:
+    deployment = _find_applied_deployment(transition, step.where)
     secrets = machines.all_secrets(deployment, step.where)
     if deployment.topology.is_node(step.where):
         secrets |= configuration_of(deployment.topology.cluster_of(step.where)).secret_files(deployment)
@@ -44,8 +44,8 @@ async def _give_secrets(course: Course, step: Step, progress: Progress) -> None:
         await write_files(deployment.machine(step.where), deployment.topology, step.subjects, secrets)
 
 
-async def _migrate(course: Course, step: Step, progress: Progress) -> None:
-    deployment = next(iter(course.earlier.values()))
+async def _migrate(transition: Transition, step: Step, progress: Progress) -> None:
+    deployment = next(iter(transition.earlier.values()))
     cluster = deployment.topology.cluster(step.where)
 
     async def write(machine: str, paths: Collection[str]) -> None:
@@ -56,8 +56,8 @@ async def _migrate(course: Course, step: Step, progress: Progress) -> None:
             await migration.run(deployment, write, progress)
 
 
-async def _update(course: Course, step: Step, progress: Progress) -> None:
-    deployment, name = _as_applied(course, step.where), step.where
+async def _update(transition: Transition, step: Step, progress: Progress) -> None:
+    deployment, name = _find_applied_deployment(transition, step.where), step.where
     topology, machine = deployment.topology, deployment.machine(name)
     with progress.step("update", name) as note:
         if topology.on_servers:
@@ -65,14 +65,14 @@ async def _update(course: Course, step: Step, progress: Progress) -> None:
                 machine, await SYSTEM.installer.find_missing(machine, needs_of(topology, name).packages)
             )
         await replace_in_force(machine, topology, step.subjects)
-        await activate(machine, topology, step.subjects)
-        if any(usage_of(topology, name, path).activation is None for path in step.subjects):
+        await activate_files(machine, topology, step.subjects)
+        if any(find_impact(topology, name, path).activation is None for path in step.subjects):
             configures = any(not path.startswith(PROGRAMS) for path in step.subjects)
             await _refresh_services(deployment, name, restart=configures)
         pending.mark_done(deployment.path, name, step.subjects)
-        if course.lasting.topology.is_node(name):
-            cluster = course.lasting.topology.cluster_of(name)
-            await stack_of(cluster).wait_healthy(course.lasting, cluster, note)
+        if transition.lasting.topology.is_node(name):
+            cluster = transition.lasting.topology.cluster_of(name)
+            await stack_of(cluster).wait_healthy(transition.lasting, cluster, note)
 
 
 async def _refresh_services(deployment: Deployment, name: str, *, restart: bool) -> None:
@@ -84,14 +84,14 @@ async def _refresh_services(deployment: Deployment, name: str, *, restart: bool)
         await machine.run(["systemctl", "restart" if restart else "start", "--no-block", *units])
 
 
-STEPS: Mapping[str, Callable[[Course, Step, Progress], Awaitable[None]]] = {
+STEPS: Mapping[str, Callable[[Transition, Step, Progress], Awaitable[None]]] = {
     "give secrets": _give_secrets,
     "migrate": _migrate,
     "update": _update,
 }
 
 
-async def stamp_current(deployment: Deployment, plan: Plan) -> Plan:
+async def stamp_current_machines(deployment: Deployment, plan: Plan) -> Plan:
     """Give each older machine on which nothing differs a record of this version, and return the plan after that."""
     differing = {difference.where for difference in plan.differences}
     current = [name for name, stamp in plan.stamps.items() if stamp.revision < REVISION and name not in differing]

@@ -1,10 +1,10 @@
-"""What a topology wants on a machine, and what each file is for. Pure."""
+"""The files that a topology wants on a machine, and what it takes to change each of them. Pure."""
 
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from tuchanka.cluster.contract.configuration import Usage, configuration_of
+from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.system import CHRONY
 from tuchanka.files import File
@@ -26,7 +26,7 @@ SETTING = re.compile(r"^([\w.]+) = (?:'(.*)'|(\S+))$", re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """Path → file on one machine: by the topology, its secrets, and by each topology that was applied or begun.
+    """Path → file of one machine: the wanted files, its secrets, and the files of each earlier topology.
 
     Servers aren't asked for the parameters that match ``hidden``: what they answer is logged. The secrets that are
     ``given`` may come from the user's files.
@@ -36,7 +36,7 @@ class Wanted:
     files: Mapping[str, File]
     secrets: Mapping[str, File]
     earlier: tuple[Mapping[str, File], ...]
-    usages: Mapping[str, Usage]
+    usages: Mapping[str, ChangeImpact]
     hidden: str = f"passphrase_command$|[.].*({SECRET_NAME})"
     given: Collection[str] = ()
 
@@ -45,13 +45,15 @@ class Wanted:
         return any(files.get(path) != self.files.get(path) for files in self.earlier)
 
 
-def wanted_on(machine: str, topology: Topology, earlier: Sequence[Topology], secrets: Mapping[str, File]) -> Wanted:
-    """Render the machine's files."""
+def render_wanted(
+    machine: str, topology: Topology, earlier: Sequence[Topology], secrets: Mapping[str, File]
+) -> Wanted:
+    """Render a machine's files for the wanted topology and for each earlier topology."""
     files = _files(topology, machine)
     having = [other for other in earlier if other.has_machine(machine)]
     before = tuple(files if other == topology else _files(other, machine) for other in having or [topology])
     paths = sorted({*files, *secrets}.union(*before))
-    return Wanted(machine, files, secrets, before, {path: usage_of(topology, machine, path) for path in paths})
+    return Wanted(machine, files, secrets, before, {path: find_impact(topology, machine, path) for path in paths})
 
 
 def _files(topology: Topology, machine: str) -> dict[str, File]:
@@ -64,24 +66,24 @@ def instances_on(topology: Topology, machine: str) -> tuple[Instance, ...]:
     return tuple(instance for instance in every if machine in instance.nodes)
 
 
-def usage_of(topology: Topology, machine: str, path: str) -> Usage:
-    """Return what a file is for."""
+def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
+    """Return what it takes to change a file on a machine."""
     if is_storage_file(path) or slot_guard.is_guard_file(path):
         activation = "systemctl daemon-reload" if is_storage_file(path) else slot_guard.ACTIVATION
-        return Usage("nothing", activation=activation)
+        return ChangeImpact("nothing", activation=activation)
     for cluster in [topology.cluster_of(machine)] if topology.is_node(machine) else topology.clusters:
-        if usage := configuration_of(cluster).usage_of_file(cluster, path):
+        if usage := configuration_of(cluster).find_file_impact(cluster, path):
             return usage
     folder, _, name = path.rpartition("/")
     for instance in instances_on(topology, machine):
         if folder == instance.paths.config:
-            return Usage("reload" if name in SERVER_FILES else "nothing", instance.name)
+            return ChangeImpact("reload" if name in SERVER_FILES else "nothing", instance.name)
     if path == CHRONY:
-        return Usage("service", activation="systemctl try-restart chrony")
+        return ChangeImpact("service", activation="systemctl try-restart chrony")
     if path == MONITORED:  # it has whole instances, and the collector reads none of the keys that apply changes
-        return Usage("service", activation="")
+        return ChangeImpact("service", activation="")
     is_read_by_each_run = path.startswith(NODE_COMMANDS) or path in {HOSTS, ARCHIVE_SETTINGS}
-    return Usage("nothing", activation="") if is_read_by_each_run else Usage("service")
+    return ChangeImpact("nothing", activation="") if is_read_by_each_run else ChangeImpact("service")
 
 
 def settings_file(instance: Instance) -> str:
@@ -89,7 +91,7 @@ def settings_file(instance: Instance) -> str:
     return f"{instance.paths.config}/postgresql.conf"
 
 
-def settings_in(files: Mapping[str, File], instance: Instance) -> dict[str, str]:
+def parse_settings(files: Mapping[str, File], instance: Instance) -> dict[str, str]:
     """Return parameter → value in the instance's postgresql.conf as it is rendered; the last line wins."""
     text = files.get(settings_file(instance), File("")).content
     return {name.lower(): bare or quoted.replace("''", "'") for name, quoted, bare in SETTING.findall(text)}

@@ -15,8 +15,8 @@ from tuchanka.cluster.deployment.watchdogs import (
 )
 from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply.model import Obstacle, Plan
-from tuchanka.manage.apply.reshape import reshape_of
-from tuchanka.manage.apply.steps import decide
+from tuchanka.manage.apply.reshape import find_member_changes
+from tuchanka.manage.apply.steps import decide_steps
 from tuchanka.topology.differ import differences
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.traits import NAMES
@@ -51,11 +51,11 @@ def uses_watchdogs(cluster: Cluster) -> bool:
 
 
 def requires_watchdogs(cluster: Cluster) -> bool:
-    """Say whether the cluster does not work without them."""
+    """Say whether the cluster can't work without a watchdog on each node."""
     return cluster.patroni.watchdog == "required" if cluster.traits.sets_watchdog else cluster.fencing.watchdog
 
 
-def probe_timeout_s(topology: Topology, cluster: Cluster) -> int:
+def choose_probe_timeout_s(topology: Topology, cluster: Cluster) -> int:
     """Return the timeout with which the cluster's watchdogs are measured."""
     return PROBE_S if cluster.traits.sets_watchdog else min(PROBE_S, watchdog_s(topology))
 
@@ -71,12 +71,12 @@ def rate_nodes(
             factor = UNMEASURED_FACTOR if requires_watchdogs(cluster) else 1.0
             rated.append(NodeWatchdog(node, cluster.name, None, measurement, factor, None))
         else:
-            rating = rate_device(device, measurement, probe_timeout_s(topology, cluster))
+            rating = rate_device(device, measurement, choose_probe_timeout_s(topology, cluster))
             rated.append(NodeWatchdog(node, cluster.name, device, measurement, *rating))
     return tuple(rated)
 
 
-def needed_factors(
+def find_needed_factors(
     topology: Topology, watchdogs: Sequence[NodeWatchdog], applied: Mapping[str, float]
 ) -> dict[str, float]:
     """Return cluster → the factor of its slowest watchdog; a node that has not answered counts as it did before."""
@@ -91,7 +91,7 @@ def needed_factors(
     }
 
 
-def next_factors(
+def choose_next_factors(
     topology: Topology,
     needed: Mapping[str, float],
     earlier: Sequence[Topology],
@@ -112,7 +112,7 @@ def next_factors(
         before = held.get(cluster.name, needed[cluster.name])
         if begun or postpone:
             factors[cluster.name] = before
-        elif reshape_of(cluster, earlier):
+        elif find_member_changes(cluster, earlier):
             factors[cluster.name] = max(before, needed[cluster.name])
     return factors
 
@@ -122,23 +122,25 @@ def find_refusal(plan: Plan, earlier: Sequence[Topology], now: Topology, *, take
     if not any(difference.by_hand for difference in plan.differences):
         return None
     try:
-        decide(plan, earlier[0], now, earlier[1:], take_over=take_over, prune=True)
+        decide_steps(plan, earlier[0], now, earlier[1:], take_over=take_over, prune=True)
     except DeploymentError as error:
         return Obstacle(error.where, error.what, error.hint)
     return None
 
 
-def failover_s(topology: Topology, cluster: str, factor: float) -> float:
+def predict_failover_s(topology: Topology, cluster: str, factor: float) -> float:
     """Return the predicted time of a failover that no fencing device shortens, with timeouts for this factor."""
     adapted = with_factors(topology, {cluster: factor})
     own = adapted.cluster(cluster)
-    (sheet,) = blueprint_of(own.stack).timing_sheets(adapted, [own], {"unlink": "failover without device"})
+    (sheet,) = blueprint_of(own.stack).make_timing_sheets(adapted, [own], {"unlink": "failover without device"})
     return sheet.predicted["unlink"].seconds
 
 
 def is_too_short(topology: Topology, cluster: str, applied: float, needed: float) -> bool:
     """Say whether the needed factor takes longer timeouts; a value in the topology may be long enough for both."""
-    return applied < needed and failover_s(topology, cluster, applied) < failover_s(topology, cluster, needed)
+    return applied < needed and predict_failover_s(topology, cluster, applied) < predict_failover_s(
+        topology, cluster, needed
+    )
 
 
 def find_holders(node: str, device: Device) -> Iterator[Obstacle]:
@@ -181,7 +183,7 @@ def explain_factors(
     for name in (cluster.name for cluster in topology.clusters if uses_watchdogs(cluster)):
         factor = needed[name]
         was = applied.get(name, factor)
-        exact_s, was_s, needed_s = (failover_s(topology, name, value) for value in (1.0, was, factor))
+        exact_s, was_s, needed_s = (predict_failover_s(topology, name, value) for value in (1.0, was, factor))
         if was_s != needed_s:
             what = f"its timeouts allow for a reset after {was:g} x the watchdog's timeout, not {factor:g} x"
             risk, verb = (", so two primaries are possible", "lengthens") if factor > was else ("", "shortens")

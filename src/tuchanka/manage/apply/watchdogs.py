@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, replace
 
-from tuchanka.cluster.contract.stack import Absence
+from tuchanka.cluster.contract.operate import Absence
 from tuchanka.cluster.deployment.disk_sizes import size_instances
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
@@ -49,14 +49,14 @@ async def rate_watchdogs(servers: Deployment) -> tuple[NodeWatchdog, ...]:
     """Identify and rate the watchdogs that the clusters use; nodes that don't answer are left out."""
 
     async def identify(name: str) -> tuple[str, Device | None]:
-        return name, await watchdog.identify(servers.machine(name))
+        return name, await watchdog.identify_watchdog(servers.machine(name))
 
     clusters = filter(rules.uses_watchdogs, servers.topology.clusters)
     devices, _ = await apart(*(identify(node.name) for cluster in clusters for node in cluster.nodes))
     return rules.rate_nodes(servers.topology, dict(devices), read_record(servers.path).measurements)
 
 
-async def survey(
+async def plan_with_watchdogs(
     deployment: Lab | Servers,
     topology: Topology,
     *,
@@ -71,15 +71,15 @@ async def survey(
     """
     if isinstance(deployment, Lab):
         return Survey(topology, await plan_deployment(deployment, topology))
-    topology, sizings = await size_instances(deployment.at(topology), changes.existing_instances(deployment))
+    topology, sizings = await size_instances(deployment.at(topology), changes.list_existing_instances(deployment))
     watchdogs = await rate_watchdogs(deployment.at(topology))
-    needed = rules.needed_factors(topology, watchdogs, read_record(deployment.path).applied)
+    needed = rules.find_needed_factors(topology, watchdogs, read_record(deployment.path).applied)
     running = {
         one.name: one.reset_factor for one in deployment.topology.clusters if changes.is_set_up(deployment, one)
     }
-    earlier = (deployment.topology, *changes.unfinished_topologies(deployment))
-    wanted = with_factors(topology, rules.next_factors(topology, needed, earlier, running, postpone=postpone))
-    held = with_factors(topology, rules.next_factors(topology, needed, earlier, running, postpone=True))
+    earlier = (deployment.topology, *changes.read_unfinished_topologies(deployment))
+    wanted = with_factors(topology, rules.choose_next_factors(topology, needed, earlier, running, postpone=postpone))
+    held = with_factors(topology, rules.choose_next_factors(topology, needed, earlier, running, postpone=True))
     plan, refusal = await plan_deployment(deployment, wanted), None
     if wanted != held:
         refusal = rules.find_refusal(plan, earlier, wanted, take_over=take_over)
@@ -102,9 +102,9 @@ async def survey(
 
 async def measure_server(servers: Deployment, node: str, progress: Progress) -> Measurement:
     """Measure the watchdog of a server that no cluster needs now, and record the result."""
-    timeout_s = rules.probe_timeout_s(servers.topology, servers.topology.cluster_of(node))
+    timeout_s = rules.choose_probe_timeout_s(servers.topology, servers.topology.cluster_of(node))
     with progress.step("watchdog", node) as note:
-        measurement = await watchdog.measure(servers.machine(node), timeout_s, note)
+        measurement = await watchdog.measure_watchdog(servers.machine(node), timeout_s, note)
     record_measurement(servers.path, node, measurement)
     return measurement
 
@@ -125,7 +125,7 @@ async def plan_measurement(servers: Deployment, node: str) -> Absence:
             raise DeploymentError(f"runs the primary of {instance.name}", where=node, hint=hint)
     if wrong := problems(state, cluster):
         raise DeploymentError(wrong[0], where=cluster.name, hint="tuchanka resets a node only in a healthy cluster")
-    device = await watchdog.identify(servers.machine(node))
+    device = await watchdog.identify_watchdog(servers.machine(node))
     if device is None:
         raise DeploymentError(
             "has no /dev/watchdog", where=node, hint="load the watchdog driver, and configure it to load at boot"
@@ -144,9 +144,9 @@ async def measure_standby(servers: Deployment, node: str, absence: Absence, prog
     async def rejoin() -> None:
         with progress.step("healthy", servers.topology.cluster_of(node).name) as note:
             await absence.rejoin(note)
-        changes.keep_away(servers.path, "")
+        changes.record_absent_node(servers.path, "")
 
-    changes.keep_away(servers.path, node)
+    changes.record_absent_node(servers.path, node)
     await absence.leave(progress)
     try:
         measurement = await measure_server(servers, node, progress)

@@ -1,11 +1,11 @@
-"""A plan and its steps, as lines for people. Pure."""
+"""Describes a plan and its steps for the user. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from tuchanka.cluster.contract.configuration import Consequence, configuration_of
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, own_stamp
-from tuchanka.manage.apply.model import Difference, Origin, Plan, gravest
+from tuchanka.manage.apply.model import Difference, Origin, Plan, find_gravest_consequence
 from tuchanka.manage.apply.steps import AT_LEAST, Step
 from tuchanka.postgres.sizing import Sizing
 from tuchanka.topology.types import Cluster, Topology
@@ -55,22 +55,22 @@ NAMED = 3
 """Of more files a step says only how many: the plan has them."""
 
 
-def plan_lines(plan: Plan, topology: Topology) -> Iterator[str]:
-    """Yield the differences; what is the same on several machines stands once."""
-    yield from _version_lines(plan)
+def describe_plan(plan: Plan, topology: Topology) -> Iterator[str]:
+    """Yield the lines of a plan; a difference that several machines share is shown once."""
+    yield from _describe_versions(plan)
     if plan.keys:
         yield from (topology.source, *(f"    {line}" for line in plan.keys), "")
     if plan.bare:
         yield from (f"{', '.join(plan.bare)}: nothing is installed", "")
     yield from (line for one in plan.obstacles for line in (f"{one.where}: {one.what}", f"  {one.hint}", ""))
     yield from (line for one in plan.warnings for line in (f"warning: {one.where}: {one.what}", f"  {one.hint}", ""))
-    yield from (line for sizing in plan.sizings for line in _sizing_lines(sizing))
+    yield from (line for sizing in plan.sizings for line in _describe_sizings(sizing))
     for cluster, migration in plan.migrations:
         yield from (f"{cluster}: {migration.title}", f"  a new default; {migration.consequence}", "")
     if plan.unfinished:
         yield from (f"{', '.join(plan.unfinished)}: the update to this version has not ended", "")
     alike: dict[tuple[str, str, tuple[str, ...]], list[str]] = {}
-    for difference in _with_shared_joined(plan.differences, topology):
+    for difference in _join_shared_keys(plan.differences, topology):
         of = f" of {difference.instance}" if difference.kind == "setting" else ""
         why = f"{ORIGINS[difference.origin]}; {CONSEQUENCES[difference.consequence]}"
         if difference.kind == "secret" and difference.outdated:
@@ -80,7 +80,7 @@ def plan_lines(plan: Plan, topology: Topology) -> Iterator[str]:
         yield from (f"{', '.join(places)}: {subject}", f"  {why}", *(f"    {line}" for line in lines), "")
 
 
-def _sizing_lines(sizing: Sizing) -> Iterator[str]:
+def _describe_sizings(sizing: Sizing) -> Iterator[str]:
     if sizing.is_applied:
         yield f"{sizing.instance}: settings for {sizing.basis}"
         yield "  to override a value, add it to the instance's settings"
@@ -92,7 +92,7 @@ def _sizing_lines(sizing: Sizing) -> Iterator[str]:
     yield ""
 
 
-def _version_lines(plan: Plan) -> Iterator[str]:
+def _describe_versions(plan: Plan) -> Iterator[str]:
     alike: dict[Stamp, list[str]] = {}
     for machine, stamp in plan.stamps.items():
         alike.setdefault(stamp, []).append(machine)
@@ -103,7 +103,7 @@ def _version_lines(plan: Plan) -> Iterator[str]:
         yield ""
 
 
-def _with_shared_joined(differences: Sequence[Difference], topology: Topology) -> Iterator[Difference]:
+def _join_shared_keys(differences: Sequence[Difference], topology: Topology) -> Iterator[Difference]:
     shared: dict[tuple[str, Origin], list[Difference]] = {}
     for difference in differences:
         if difference.kind == "shared":
@@ -114,13 +114,13 @@ def _with_shared_joined(differences: Sequence[Difference], topology: Topology) -
         yield replace(
             keys[0],
             subject=configuration_of(topology.cluster(cluster)).shared_name,
-            consequence=gravest(key.consequence for key in keys),
+            consequence=find_gravest_consequence(key.consequence for key in keys),
             lines=tuple(line for key in keys for line in key.lines),
         )
 
 
-def step_line(step: Step, topology: Topology) -> str:
-    """Say what a step does."""
+def describe_step(step: Step, topology: Topology) -> str:
+    """Describe a step in one line."""
     names = ", ".join(path.rpartition("/")[2] for path in step.subjects)
     names = names if len(step.subjects) <= NAMED else f"or remove {len(step.subjects)} files"
     resets = ", ".join(name for _, name in step.resets)
@@ -142,18 +142,18 @@ def step_line(step: Step, topology: Topology) -> str:
     return f"{step.where}: {what}"
 
 
-def outages(plan: Plan, steps: Sequence[Step], topology: Topology) -> dict[str, str]:
-    """Return cluster → for how long writes would be away, of each that has differences, where that is known."""
+def predict_outages(plan: Plan, steps: Sequence[Step], topology: Topology) -> dict[str, str]:
+    """Return cluster → the expected write downtime, for each cluster with differences and a prediction."""
     found = {}
     for cluster in topology.clusters:
         places = {cluster.name, *(node.name for node in cluster.nodes)}
         if own := [difference for difference in plan.differences if difference.where in places]:
             mine = [step for step in steps if step.where in places or step.action == "leave"]
-            found[cluster.name] = _outage(plan, own, mine, topology, cluster)
+            found[cluster.name] = _predict_outage(plan, own, mine, topology, cluster)
     return {name: outage for name, outage in found.items() if outage}
 
 
-def _outage(
+def _predict_outage(
     plan: Plan, differences: Sequence[Difference], steps: Sequence[Step], topology: Topology, cluster: Cluster
 ) -> str:
     serving = {cluster.name, *plan.primaries.values()}

@@ -218,6 +218,7 @@ def tree(topology: Topology) -> dict[str, str]:
     }
     for cluster in topology.clusters:
         files |= {
-            f"pcs/{cluster.name}/{name}": text for name, text in stack_of(cluster).scripts(topology, cluster).items()
+            f"pcs/{cluster.name}/{name}": text
+            for name, text in stack_of(cluster).render_scripts(topology, cluster).items()
         }
     return files

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from tuchanka.cluster.contract.blueprint import blueprint_of, clusters_by_stack
+from tuchanka.cluster.contract.blueprint import blueprint_of, group_clusters_by_stack
 from tuchanka.services.zabbix.names import ZABBIX
 from tuchanka.topology.remarks import Remark
 from tuchanka.topology.traits import NAMES, traits_of
@@ -78,17 +78,17 @@ def zabbix_can_read_clusters(topology: Topology) -> Iterator[Remark]:
 
 def stacks_have_votes(topology: Topology) -> Iterator[Remark]:
     """What each stack says of the votes of its clusters."""
-    for name, clusters in clusters_by_stack(topology).items():
+    for name, clusters in group_clusters_by_stack(topology).items():
         yield from blueprint_of(name).lint_votes(topology, clusters)
 
 
 def stacks_keep_instances(topology: Topology) -> Iterator[Remark]:
     """What each stack says of replication, VIPs and failback."""
-    for name, clusters in clusters_by_stack(topology).items():
+    for name, clusters in group_clusters_by_stack(topology).items():
         yield from blueprint_of(name).lint_instances(topology, clusters)
 
 
 def timing_rules_hold(topology: Topology) -> Iterator[Remark]:
     """What each stack says of its timeouts."""
-    for name, clusters in clusters_by_stack(topology).items():
+    for name, clusters in group_clusters_by_stack(topology).items():
         yield from blueprint_of(name).lint_timeouts(topology, clusters)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
-from tuchanka.cluster.contract.blueprint import clusters_by_stack, must_be_whole, timeouts_of
+from tuchanka.cluster.contract.blueprint import group_clusters_by_stack, require_complete_stack, timeouts_of
 from tuchanka.errors import Finding
 from tuchanka.manage.lint.clusters import (
     fencing_holds,
@@ -75,8 +75,8 @@ def lint(topology: Topology) -> tuple[Finding, ...]:
     something the owner should know. Raises TopologyError for an unknown profile or override, like ``usable``,
     and for a stack that isn't whole.
     """
-    for name in clusters_by_stack(topology):
-        must_be_whole(name)
+    for name in group_clusters_by_stack(topology):
+        require_complete_stack(name)
     return tuple(
         Finding(one.severity, topology.source, one.key, one.what, one.instead)
         for check in CHECKS

@@ -77,7 +77,7 @@ async def side_of(deployment: Deployment, name: str) -> Side:
         instance = in_other_version(instance, int(version))
         node = await _writable(deployment, instance)
     else:
-        node = primary_of(await deployment.stack_of(cluster).roles(deployment, cluster, instance))
+        node = primary_of(await deployment.stack_of(cluster).read_roles(deployment, cluster, instance))
     if node is None:
         raise DeploymentError("has no primary", where=name, hint="'tuchanka status' shows why")
     machine = deployment.machine(node)

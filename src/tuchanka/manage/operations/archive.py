@@ -1,4 +1,4 @@
-"""Backups, and what comes back from an archive: an earlier state, beside the cluster or in it, or everything."""
+"""Makes backups, and restores from the archive: to a temporary server, in place (PITR), or after a total loss."""
 
 import time
 from collections.abc import Sequence
@@ -10,7 +10,8 @@ from tuchanka.cluster.archive.contents import ArchiveStatus, archive_status
 from tuchanka.cluster.archive.pgbackrest import Backup
 from tuchanka.cluster.archive.refill import stays_behind
 from tuchanka.cluster.archive.restore import Aside, Target
-from tuchanka.cluster.contract.stack import PlannedStep, Refill, primary_node
+from tuchanka.cluster.contract.restore import PlannedStep, Refill
+from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeploymentError, TuchankaError
@@ -21,8 +22,8 @@ from tuchanka.manage.operations.up import prepare_boot
 from tuchanka.topology.types import Cluster, Instance
 
 
-def archived_instances(deployment: Deployment, name: str | None) -> tuple[tuple[Cluster, Instance], ...]:
-    """Return the instances that are archived, or the one of this name.
+def select_archived_instances(deployment: Deployment, name: str | None) -> tuple[tuple[Cluster, Instance], ...]:
+    """Return the archived instance of this name, or all archived instances.
 
     Raises:
         DeploymentError: it isn't, or none is.
@@ -47,8 +48,8 @@ def archived_instances(deployment: Deployment, name: str | None) -> tuple[tuple[
 async def read_status(
     deployment: Deployment, cluster: Cluster, instance: Instance, *, whole: bool = False
 ) -> ArchiveStatus:
-    """Return what the archive has, as the primary is told; ``whole``: with gaps since the first backup."""
-    node = await primary_node(deployment, cluster, instance)
+    """Return the archive's status as the primary sees it; ``whole`` looks for gaps since the first backup."""
+    node = await find_primary_node(deployment, cluster, instance)
     return await archive_status(deployment.machine(node), node, instance.name, instance.port, whole=whole)
 
 
@@ -71,12 +72,12 @@ class Verification:
     failed: list[TuchankaError]
 
 
-async def verify(deployment: Deployment, name: str | None, progress: Progress) -> Verification:
-    """Read all that the archive has of the instance of this name, or of each."""
+async def verify_archives(deployment: Deployment, name: str | None, progress: Progress) -> Verification:
+    """Verify every file in the archive of the named instance, or of all instances."""
     found = Verification([], {}, [])
-    for cluster, instance in archived_instances(deployment, name):
+    for cluster, instance in select_archived_instances(deployment, name):
         try:
-            node = await primary_node(deployment, cluster, instance)
+            node = await find_primary_node(deployment, cluster, instance)
             with progress.step("verify", instance.name):
                 found.damaged[instance.name] = await verify_files(deployment.machine(node), node, instance.name)
                 found.seen.append(await read_status(deployment, cluster, instance, whole=True))
@@ -86,7 +87,7 @@ async def verify(deployment: Deployment, name: str | None, progress: Progress) -
 
 
 async def check_aside(deployment: Deployment, instance: Instance, target: Target, aside: Aside) -> None:
-    """Refuse a server beside the cluster that the archive or its node can't give; nothing is changed."""
+    """Refuse a recovery to a temporary server that the archive or the node can't provide; nothing is changed."""
     start = await must_reach(deployment, instance, aside.node, target, time.time())
     await restore.check_aside(deployment.machine(aside.node), aside, start.backup.size)
 
@@ -94,17 +95,17 @@ async def check_aside(deployment: Deployment, instance: Instance, target: Target
 async def restore_aside(
     deployment: Deployment, instance: Instance, target: Target, aside: Aside, progress: Progress
 ) -> tuple[str, str]:
-    """Start a server with an earlier state beside the cluster; return its position, and its last commit's time."""
+    """Recover to a temporary server, and return its LSN and the time of its last commit."""
     await check_aside(deployment, instance, target, aside)
     with progress.step("push", instance.name):
-        await _push(deployment, deployment.topology.cluster_with_instance(instance.name), instance)
+        await _push_wal(deployment, deployment.topology.cluster_with_instance(instance.name), instance)
     with progress.step("aside", aside.node) as note:
         subnet = str(deployment.topology.network.subnet)
         return await restore.make_aside(deployment.machine(aside.node), aside, target, subnet, note)
 
 
 async def discard_aside(deployment: Deployment, instance: Instance, node: str, progress: Progress) -> bool:
-    """Delete the server that stands aside on the node, and say whether there was one."""
+    """Delete the temporary server on the node, and say whether there was one."""
     with progress.step("discard", node):
         aside = Aside(instance.name, instance.postgresql, node, 0, instance.paths.found)
         return await restore.discard_aside(deployment.machine(node), aside)
@@ -112,7 +113,7 @@ async def discard_aside(deployment: Deployment, instance: Instance, node: str, p
 
 @dataclass(frozen=True, slots=True)
 class RecoveryPlan:
-    """Copies that are filled from the archive and become primaries: up to ``target``, or with all that it has.
+    """The copies to restore from the archive and promote, up to ``target`` or to the end of the archive.
 
     ``outside`` says what doesn't go back with them.
     """
@@ -125,49 +126,53 @@ class RecoveryPlan:
 
     @property
     def discards(self) -> str:
-        """What is given up."""
+        """A description of the data that the recovery discards."""
         return "; ".join(copy.discards for copy in self.refills if copy.discards) or "what the archive does not have"
 
 
 async def plan_total_loss(
     deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool = False
 ) -> RecoveryPlan:
-    """Switch the machines on, and plan for a cluster of which nothing is left.
+    """Power the machines on, and plan the restore of a cluster that has no copy left.
 
     Raises:
         RestoreRefused: a copy is left; ``force`` gives it up.
     """
     await prepare_boot(deployment, cluster, progress)
     refills = await refill.plan_total_loss(deployment, cluster, force=force, now=time.time())
-    return RecoveryPlan(cluster, refills, _steps(deployment, cluster, refills))
+    return RecoveryPlan(cluster, refills, _list_steps(deployment, cluster, refills))
 
 
 async def plan_point_in_time(
     deployment: Deployment, cluster: Cluster, instance: Instance, target: Target
 ) -> RecoveryPlan:
-    """Plan to set a whole instance back; nothing is changed."""
+    """Plan the point-in-time recovery of a whole instance; nothing is changed."""
     if target != restore.LATEST:
         must_not_undo_hand_over(record.read_all(deployment.path), instance.name, target.at)
     refills = (await refill.plan_point_in_time(deployment, instance, target, time.time()),)
     return RecoveryPlan(
-        cluster, refills, _steps(deployment, cluster, refills), target, await _outside(deployment, cluster, instance)
+        cluster,
+        refills,
+        _list_steps(deployment, cluster, refills),
+        target,
+        await _find_left_behind(deployment, cluster, instance),
     )
 
 
-async def recover(deployment: Deployment, plan: RecoveryPlan, progress: Progress) -> tuple[str, ...]:
-    """Do what was planned, and wait until the cluster is healthy; return what there is to say of its databases."""
+async def recover_from_archive(deployment: Deployment, plan: RecoveryPlan, progress: Progress) -> tuple[str, ...]:
+    """Carry out a recovery, wait until the cluster is healthy, and return notes about its databases."""
     if plan.target is not None:
         for copy in plan.refills:
             instance = plan.cluster.instance(copy.instance)
             with progress.step("push", instance.name):
-                await _push(deployment, plan.cluster, instance)
+                await _push_wal(deployment, plan.cluster, instance)
                 # The last question before anything is stopped: now the archive has all.
                 await must_reach(deployment, instance, copy.node, plan.target, time.time(), whole=True)
-    await deployment.stack_of(plan.cluster).start_from(deployment, plan.cluster, plan.refills, progress)
+    await deployment.stack_of(plan.cluster).start_from_archive(deployment, plan.cluster, plan.refills, progress)
     return await end_revived(deployment, plan.refills[0].instance) if plan.target else ()
 
 
-def _steps(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill]) -> tuple[PlannedStep, ...]:
+def _list_steps(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill]) -> tuple[PlannedStep, ...]:
     whole = deployment.stack_of(cluster).refills_stop_cluster
     stopped = cluster.name if whole else " and ".join(copy.instance for copy in refills)
     filled = [
@@ -186,14 +191,14 @@ def _steps(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill]) 
     )
 
 
-async def _outside(deployment: Deployment, cluster: Cluster, instance: Instance) -> tuple[str, ...]:
-    """Say what doesn't go back with the instance, if there is a primary that knows."""
+async def _find_left_behind(deployment: Deployment, cluster: Cluster, instance: Instance) -> tuple[str, ...]:
+    """List the subscriptions and slots that a recovery doesn't set back, if a primary can be asked."""
     primary = (await deployment.stack_of(cluster).observe(deployment, cluster)).instance(instance.name).primary
     return await stays_behind(deployment.machine(primary), instance.port) if primary else ()
 
 
-async def _push(deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
-    """Have what was written up to now archived, if there is a primary: the target may be in it."""
+async def _push_wal(deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
+    """Archive the primary's current WAL, if there is a primary, since the recovery target may be in it."""
     primary = (await deployment.stack_of(cluster).observe(deployment, cluster)).instance(instance.name).primary
     if primary is not None:
         await push_all(deployment.machine(primary), primary, instance.name, instance.port)

@@ -1,8 +1,9 @@
-"""What is to fence a node is tried, and compared with what the node's provider knows."""
+"""Tests fencing devices and fences nodes, and compares the result with what the node's provider knows."""
 
 from dataclasses import dataclass
 
-from tuchanka.cluster.contract.stack import DeviceAnswer, FencingPlan, require
+from tuchanka.cluster.contract.fence import DeviceAnswer, FencingPlan
+from tuchanka.cluster.contract.stack import require_part
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeploymentError
@@ -14,7 +15,7 @@ from tuchanka.topology.types import Cluster
 
 @dataclass(frozen=True, slots=True)
 class DeviceTest:
-    """What a node's device told the other nodes; ``true`` is the machine's power, where that is known."""
+    """The answers of a node's fencing device to the other nodes; ``true`` is the real power state, if known."""
 
     agent: str
     answers: tuple[DeviceAnswer, ...]
@@ -22,21 +23,23 @@ class DeviceTest:
 
     @property
     def states(self) -> set[str]:
-        """All that it has said."""
+        """The power states that the device has reported."""
         return {answer.says for answer in self.answers if answer.says}
 
     @property
     def holds(self) -> bool:
-        """Whether at least one node reaches it, and each is told what is true."""
+        """Whether at least one node reaches the device, and every answer is the real power state."""
         return bool(self.states) and (not self.true or self.states == {self.true})
 
 
 async def try_device(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> DeviceTest:
     """Ask the node's device for its state; nothing is switched."""
     with progress.step("ask", node):
-        device = device_of(cluster, node)
-        answers = await require(deployment.stack_of(cluster).fencer, cluster).ask_device(deployment, cluster, device)
-        return DeviceTest(device.agent, answers, await _true_state(deployment, node))
+        device = require_device(cluster, node)
+        answers = await require_part(deployment.stack_of(cluster).fencer, cluster).ask_device(
+            deployment, cluster, device
+        )
+        return DeviceTest(device.agent, answers, await _read_power_state(deployment, node))
 
 
 async def plan_fencing(deployment: Deployment, cluster: Cluster, node: str) -> FencingPlan:
@@ -46,22 +49,22 @@ async def plan_fencing(deployment: Deployment, cluster: Cluster, node: str) -> F
         DeploymentError, SwitchoverRefused: the stack can't, or the cluster would not serve on.
     """
     stack = deployment.stack_of(cluster)
-    return require(stack.fencer, cluster).plan(await stack.observe(deployment, cluster), cluster, node)
+    return require_part(stack.fencer, cluster).plan(await stack.observe(deployment, cluster), cluster, node)
 
 
-async def fence(
+async def fence_node(
     deployment: Deployment, cluster: Cluster, node: str, plan: FencingPlan, progress: Progress
 ) -> tuple[Fencing | None, tuple[str, ...] | None]:
     """Fence the node; return what the journals say, and why the machine stopped meanwhile, as far as known."""
     stack = deployment.stack_of(cluster)
-    known, before = (await stack.observe(deployment, cluster)).fenced, _stop_reasons(deployment, node)
+    known, before = (await stack.observe(deployment, cluster)).fenced, _read_stop_reasons(deployment, node)
     with progress.step("fence", node) as note:
-        seen = await require(stack.fencer, cluster).fence(deployment, cluster, node, plan.by, note, known)
-    after = _stop_reasons(deployment, node)
+        seen = await require_part(stack.fencer, cluster).fence(deployment, cluster, node, plan.by, note, known)
+    after = _read_stop_reasons(deployment, node)
     return seen, None if before is None or after is None else after[len(before) :]
 
 
-def device_of(cluster: Cluster, node: str) -> FencingDevice:
+def require_device(cluster: Cluster, node: str) -> FencingDevice:
     """Return the node's fencing device.
 
     Raises:
@@ -74,13 +77,13 @@ def device_of(cluster: Cluster, node: str) -> FencingDevice:
     return device
 
 
-async def _true_state(deployment: Deployment, node: str) -> str:
+async def _read_power_state(deployment: Deployment, node: str) -> str:
     """Return whether the machine is on, where its provider knows."""
     machine = deployment.machine(node)
     return await machine.power_state() if isinstance(machine, Power) else ""
 
 
-def _stop_reasons(deployment: Deployment, node: str) -> tuple[str, ...] | None:
-    """Return why the machine stopped, each time, the oldest first; ``None`` where its provider doesn't know."""
+def _read_stop_reasons(deployment: Deployment, node: str) -> tuple[str, ...] | None:
+    """Return the reason for each stop of the machine, the oldest first; ``None`` if the provider can't tell."""
     machine = deployment.machine(node)
     return tuple(stop.reason for stop in machine.stops()) if isinstance(machine, PowerLog) else None

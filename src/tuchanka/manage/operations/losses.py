@@ -1,4 +1,4 @@
-"""What failovers have lost, as soon as the former primary's node can be reached again."""
+"""Finds the commits that failovers have lost, as soon as the former primary's node can be reached."""
 
 from dataclasses import replace
 
@@ -33,13 +33,13 @@ async def find_unrestored(deployment: Deployment, state: ClusterState, instance:
 
 
 async def find_losses(deployment: Deployment, state: ClusterState, instance: Instance, since: float) -> list[Loss]:
-    """Return those commits, and the commits that restores have discarded since a time, in seconds since 1970."""
+    """Return the commits that only stopped copies have, and those discarded by restores since a Unix time."""
     nodes = [] if instance.found else _reachable(state, instance)
     saved, _ = await apart(*(count_saved_losses(deployment.machine(node), instance.paths, since) for node in nodes))
     return [*(loss for of_node in saved for loss in of_node), *await find_unrestored(deployment, state, instance)]
 
 
-async def with_losses(deployment: Deployment, cluster: Cluster, state: ClusterState) -> ClusterState:
+async def add_loss_findings(deployment: Deployment, cluster: Cluster, state: ClusterState) -> ClusterState:
     """Return the state with a finding for each stopped copy that has commits which the primary has not."""
 
     def with_finding(copy: Copy, losses: list[Loss]) -> Copy:

@@ -1,4 +1,4 @@
-"""Databases go to another instance, or another version, while they serve; and back."""
+"""Moves databases to another instance or version while they serve, and moves them back."""
 
 from dataclasses import dataclass, replace
 
@@ -13,8 +13,8 @@ from tuchanka.manage.moves.record import Move
 from tuchanka.manage.upgrade import in_place, logical, vip_exchange
 
 
-async def start(deployment: Deployment, what: str, to: str | None, progress: Progress) -> Move:
-    """Copy ``what`` to the instance ``to``, or go on with that, until the copy follows.
+async def start_move(deployment: Deployment, what: str, to: str | None, progress: Progress) -> Move:
+    """Copy ``what`` to the instance ``to``, or resume the copy, until the target replicates from the source.
 
     Raises:
         InputError: the move is new, and ``to`` is missing.
@@ -24,14 +24,14 @@ async def start(deployment: Deployment, what: str, to: str | None, progress: Pro
         if to is None:
             raise InputError("is to be moved, but not where", where=what, hint="say --to INSTANCE")
         move = await begin_move(deployment, await find_request(deployment, what, to))
-    deployment, move = await settle(deployment, move, progress)
+    deployment, move = await settle_move(deployment, move, progress)
     if move.upgrades:
         move = await logical.ensure(deployment, move, progress)
     return await engine.follow(deployment, move, progress)
 
 
-async def settle(deployment: Deployment, move: Move, progress: Progress) -> tuple[Deployment, Move]:
-    """Bring what was interrupted to its end; an upgrade may have changed what the lab's topology says."""
+async def settle_move(deployment: Deployment, move: Move, progress: Progress) -> tuple[Deployment, Move]:
+    """Finish an interrupted step of a move; after an upgrade the deployment may have another topology."""
     if place := in_place.endpoint_of(deployment, move):
         return await in_place.settle(deployment, move, place, progress)
     return deployment, await engine.settle(deployment, move)
@@ -39,7 +39,7 @@ async def settle(deployment: Deployment, move: Move, progress: Progress) -> tupl
 
 @dataclass(frozen=True, slots=True)
 class Cutover:
-    """The lab and the move afterwards, and what it cost; nothing was ``handed`` where that side served already."""
+    """The deployment and the move after a cutover, and its outage; ``handed`` is empty if nothing had to change."""
 
     deployment: Deployment
     move: Move
@@ -55,12 +55,12 @@ async def cut_over(
     back: bool = False,
     take_vip: bool = False,
 ) -> Cutover:
-    """Let the target serve, or with ``back`` the source, and compare both.
+    """Make the target serve, or with ``back`` the source, and compare both sides.
 
     Raises:
         DeadlineExceeded: over budget; who served goes on.
     """
-    deployment, move = await settle(deployment, record.find(deployment.path, what), progress)
+    deployment, move = await settle_move(deployment, record.find(deployment.path, what), progress)
     if move.serving == (move.source if back else move.target):
         return Cutover(deployment, move, None)
     if not back and not move.upgrades:
@@ -73,7 +73,7 @@ async def cut_over(
     return Cutover(deployment, *await engine.hand(deployment, move, budget_s, progress))
 
 
-async def finish(deployment: Deployment, move: Move, progress: Progress) -> None:
-    """End a move that is settled, and remove the copy that doesn't serve."""
+async def finish_move(deployment: Deployment, move: Move, progress: Progress) -> None:
+    """End a settled move, and remove the side that doesn't serve."""
     with progress.step("finish", move.name) as note:
         await (logical.finish if move.upgrades else engine.finish)(deployment, move, note)

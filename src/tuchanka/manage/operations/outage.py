@@ -1,4 +1,4 @@
-"""Follows the heartbeat: is the service there, has it stayed there, and what did a planned operation cost?"""
+"""Follows the heartbeat, to tell whether the service is stable, and to measure the outage of a planned operation."""
 
 import time
 from collections.abc import Awaitable, Callable, Iterable
@@ -26,7 +26,7 @@ STEADY_BEATS = 20
 
 
 class ServiceWatch:
-    """Fed with events, it knows how long writes and fresh reads have been good without a break."""
+    """Tracks, from the heartbeat's events, since when an instance's writes and fresh reads have succeeded."""
 
     def __init__(self, instance: str, vips: tuple[str, ...]) -> None:
         self.instance = instance
@@ -35,7 +35,7 @@ class ServiceWatch:
         self.beats = OpenBeats()
 
     def feed(self, event: Event) -> None:
-        """Take in one event."""
+        """Update the watch with an event of the heartbeat."""
         match event:
             case Write(instance=self.instance):
                 good = event.outcome == "acknowledged"
@@ -56,31 +56,31 @@ class ServiceWatch:
         """Whether the heartbeat has started well: enough beats in a row, and every reader reads."""
         return self.good_beats >= STEADY_BEATS and all(since is not None for since in self.good_since.values())
 
-    def stable(self, now: float) -> bool:
+    def is_stable(self, now: float) -> bool:
         """Whether writes and fresh reads have all been good for STABLE_S."""
         return all(since is not None and now - since >= STABLE_S for since in self.good_since.values())
 
-    def missing(self) -> str:
-        """Say in words what isn't good."""
+    def describe_missing(self) -> str:
+        """Describe the writes and reads that fail."""
         bad = [name for name, since in self.good_since.items() if since is None]
         names = [f"reads through {name}" if name else "writes" for name in bad]
         return f"no {' and no '.join(names)}" if names else "not stable yet"
 
 
-def steady(watches: Iterable[ServiceWatch]) -> bool:
+def are_steady(watches: Iterable[ServiceWatch]) -> bool:
     """Whether the heartbeat of every instance has started well."""
     return all(watch.steady for watch in watches)
 
 
-def stable(watches: Iterable[ServiceWatch], now: float) -> bool:
+def are_stable(watches: Iterable[ServiceWatch], now: float) -> bool:
     """Whether the service of every instance is good and has stayed so."""
-    return all(watch.stable(now) for watch in watches)
+    return all(watch.is_stable(now) for watch in watches)
 
 
-def missing(watches: Iterable[ServiceWatch]) -> str:
-    """Say in words what isn't good, instance by instance."""
+def describe_missing(watches: Iterable[ServiceWatch]) -> str:
+    """Describe the writes and reads that fail, instance by instance."""
     bad = [watch for watch in watches if any(since is None for since in watch.good_since.values())]
-    return "; ".join(f"{watch.instance}: {watch.missing()}" for watch in bad) or "not stable yet"
+    return "; ".join(f"{watch.instance}: {watch.describe_missing()}" for watch in bad) or "not stable yet"
 
 
 # The outage that a planned operation caused: the heartbeat runs from before its begin until the service is back.
@@ -93,7 +93,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """What the heartbeat saw. Seconds are exact to a beat, 0.05 s unless the topology has another rate.
+    """The outage that the heartbeat saw. Times are exact to one beat, which is 0.05 s at the default rate.
 
     ``write_s`` (0 where no write was refused) and ``read_s`` (of the standby VIP that had the longest) are from the
     first beat due that failed to the first good answer after it, the longest if there were several; None where the
@@ -111,7 +111,7 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class Watched(Generic[T]):
-    """What an act returned, when it ``began`` on the monotonic clock, and what it cost, if that was measured."""
+    """The result of an operation, when it ``began`` on the monotonic clock, and its outage, if that was measured."""
 
     result: T
     began: float
@@ -128,7 +128,7 @@ async def watch_outage(
     measure: bool = True,
     must_measure: bool = False,
 ) -> Watched[T]:
-    """Do something to the cluster while the heartbeat of the instance runs, and return what it cost.
+    """Run an operation while the instance's heartbeat runs, and return its result with its outage.
 
     Without ``measure`` it is only done: a trial has its own heartbeat. So it is where no way leads to the servers.
 
@@ -150,11 +150,11 @@ async def watch_outage(
         return watch.steady
 
     async def back() -> bool:
-        return watch.stable(time.monotonic())
+        return watch.is_stable(time.monotonic())
 
     def why_not() -> str:
         error = next((event.error for event in reversed(events) if isinstance(event, Write)), "")
-        return watch.missing() + (f" ({error})" if error else "")
+        return watch.describe_missing() + (f" ({error})" if error else "")
 
     config = configure(deployment, [(cluster, instance)], rate=2 * deployment.topology.heartbeat.rate)
     async with AsyncExitStack() as recorder:
@@ -172,17 +172,17 @@ async def watch_outage(
         result = await act()
         with progress.step("service", instance.name):
             await wait_until(back, deadline_s=BACK_S, what="the recovery of the service", why_not=why_not)
-    primary = primary_of(await deployment.stack_of(cluster).roles(deployment, cluster, instance))
+    primary = primary_of(await deployment.stack_of(cluster).read_roles(deployment, cluster, instance))
     if primary is None:
         raise DeploymentError(f"{instance.name} has no primary to count commits on", where=cluster.name)
     counted = await count_commits(
         deployment, cluster, instance, primary=primary, run=config.run, trial=0, up_to=watch.beats.settled
     )
-    return Watched(result, since, gap_of(events, since, counted))
+    return Watched(result, since, measure_gap(events, since, counted))
 
 
-def gap_of(events: Iterable[Event], since: float, counted: CommitsCounted) -> Gap:
-    """Return the gap in a heartbeat of one instance, of what was known after ``since`` (monotonic seconds). Pure."""
+def measure_gap(events: Iterable[Event], since: float, counted: CommitsCounted) -> Gap:
+    """Return the outage in one instance's heartbeat after the monotonic time ``since``. Pure."""
     every = list(events)
     writes = tuple(sorted((event for event in every if isinstance(event, Write)), key=lambda write: write.seq))
     away = [outage for outage in outages(writes) if outage.known >= since]
@@ -191,9 +191,12 @@ def gap_of(events: Iterable[Event], since: float, counted: CommitsCounted) -> Ga
     )
     acknowledged = [write.seq for write in writes if write.outcome == "acknowledged"]
     return Gap(
-        write_s=_longest([None if outage.over is None else outage.over - outage.began for outage in away]),
-        read_s=_longest(
-            [_unread([read for read in reads if read.vip == vip]) for vip in {read.vip for read in reads}]
+        write_s=_find_longest([None if outage.over is None else outage.over - outage.began for outage in away]),
+        read_s=_find_longest(
+            [
+                _measure_read_outage([read for read in reads if read.vip == vip])
+                for vip in {read.vip for read in reads}
+            ]
         ),
         acknowledged=len(acknowledged),
         lost=length(find_lost(to_ranges(acknowledged), counted.ranges)),
@@ -202,26 +205,26 @@ def gap_of(events: Iterable[Event], since: float, counted: CommitsCounted) -> Ga
     )
 
 
-def _longest(gaps: list[float | None]) -> float | None:
-    """Return the longest; None, an outage that did not end, is longer than any."""
+def _find_longest(gaps: list[float | None]) -> float | None:
+    """Return the longest outage; ``None``, an outage that did not end, is longer than any other."""
     known = [gap for gap in gaps if gap is not None]
     return None if len(known) < len(gaps) else round(max(known, default=0.0), 3)
 
 
-def _unread(reads: list[Read]) -> float | None:
+def _measure_read_outage(reads: list[Read]) -> float | None:
     return longest_without(reads, is_fresh)
 
 
 async def count_commits(
     deployment: Deployment, cluster: Cluster, instance: Instance, *, primary: str, run: str, trial: int, up_to: int
 ) -> CommitsCounted:
-    """Ask the primary which beats of the run it has."""
+    """Ask the primary which beats of a heartbeat run it has."""
     machine = deployment.machine(cluster.node(primary).name)
-    ranges = await found_ranges(machine, instance.port, ranges_query(run) + ";\n", DATABASE)
+    ranges = await query_ranges(machine, instance.port, ranges_query(run) + ";\n", DATABASE)
     return CommitsCounted(time.monotonic(), trial, instance.name, primary, up_to, ranges)
 
 
-async def found_ranges(machine: Node, port: int, query: str, database: str) -> list[list[int]]:
-    """Return the closed ranges that a query finds, one a row."""
+async def query_ranges(machine: Node, port: int, query: str, database: str) -> list[list[int]]:
+    """Run a query that returns one closed range of numbers in each row, and return the ranges."""
     found = await psql(machine, port, query, database=database)
     return [[int(number) for number in row.split("|")] for row in found.stdout.split()]

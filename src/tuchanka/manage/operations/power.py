@@ -1,4 +1,4 @@
-"""A lab's machines are switched on and off."""
+"""Powers a lab's machines on and off."""
 
 from collections.abc import Awaitable, Callable, Sequence
 
@@ -7,7 +7,7 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import InputError
 from tuchanka.machines.base import Machine, make_ready
 from tuchanka.manage.install import pipeline
-from tuchanka.manage.operations.up import stop
+from tuchanka.manage.operations.up import stop_cluster
 from tuchanka.waiting import together
 
 
@@ -30,7 +30,7 @@ async def shut_down(lab: Lab, machines: Sequence[Machine], progress: Progress) -
     names = {machine.name for machine in machines}
     for cluster in lab.topology.clusters:
         if on := [node for node in lab.nodes(cluster) if node.name in names and await node.power_state() == "on"]:
-            await stop(lab, cluster, progress, on)
+            await stop_cluster(lab, cluster, progress, on)
     await _on_each(machines, "shut down", lambda machine: machine.shut_down(), progress)
 
 

@@ -66,15 +66,15 @@ async def wait_for_boot(machine: Node, old_boot: str, note: Note, *, then: str) 
     await machine.wait_ready()
 
 
-def clusters_needing(deployment: Deployment, machine: str) -> tuple[Cluster, ...]:
-    """Return the clusters that are made, and need the machine."""
+def list_dependent_clusters(deployment: Deployment, machine: str) -> tuple[Cluster, ...]:
+    """Return the created clusters that depend on the machine."""
     made = (cluster for cluster in deployment.topology.clusters if deployment.made(cluster.nodes[0].name))
     return tuple(cluster for cluster in made if machine in needed_by(deployment.topology, [cluster]))
 
 
 async def refuse_without_spare_vote(deployment: Deployment, witness: str) -> None:
     """Raise ``DeploymentError`` unless each cluster of the witness is healthy, and so keeps its quorum without it."""
-    for cluster in clusters_needing(deployment, witness):
+    for cluster in list_dependent_clusters(deployment, witness):
         if wrong := problems(await deployment.stack_of(cluster).observe(deployment, cluster), cluster):
             raise DeploymentError(
                 f"{cluster.name} may need its vote: {wrong[0]}", where=witness, hint="correct that first"
@@ -83,5 +83,5 @@ async def refuse_without_spare_vote(deployment: Deployment, witness: str) -> Non
 
 async def wait_for_clusters(deployment: Deployment, machine: str, progress: Progress) -> None:
     """Wait until the clusters that use the machine are healthy."""
-    for cluster in clusters_needing(deployment, machine):
+    for cluster in list_dependent_clusters(deployment, machine):
         await up.wait_healthy(deployment, cluster, progress)

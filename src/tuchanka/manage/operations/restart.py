@@ -1,4 +1,4 @@
-"""An instance's servers are restarted by their stack."""
+"""Restarts an instance's servers through their stack."""
 
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Deployment
@@ -9,10 +9,10 @@ from tuchanka.manage.operations.up import wait_healthy
 from tuchanka.topology.types import Cluster, Instance
 
 
-async def restart(
+async def restart_instance(
     deployment: Deployment, cluster: Cluster, instance: Instance, progress: Progress, *, node: str | None = None
 ) -> None:
-    """Restart the server on one node, or on all; after a kill ``standby.take_back`` removes what that has left."""
+    """Restart the server on one node, or on all; after a kill, ``standby.end_planned_work`` cleans up."""
     with progress.step("restart", node or instance.name):
         await deployment.stack_of(cluster).restart(deployment, cluster, instance, node)
 
@@ -23,10 +23,10 @@ async def restart_rolling(
     """Restart the standbys one by one, switch over, and restart the old primary; return the switchover's outage."""
 
     async def restart_on(node: str) -> None:
-        await restart(deployment, cluster, instance, progress, node=node)
+        await restart_instance(deployment, cluster, instance, progress, node=node)
         await wait_healthy(deployment, cluster, progress)
 
-    primary = primary_of(await deployment.stack_of(cluster).roles(deployment, cluster, instance))
+    primary = primary_of(await deployment.stack_of(cluster).read_roles(deployment, cluster, instance))
     for node in instance.nodes:
         if node != primary:
             await restart_on(node)

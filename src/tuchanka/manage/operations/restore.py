@@ -1,8 +1,9 @@
-"""Failed nodes become standbys again; a cluster of which no copy serves gets its primaries first."""
+"""Makes failed nodes standbys again; a cluster without a running copy gets its primaries first."""
 
 from dataclasses import dataclass
 
-from tuchanka.cluster.contract.stack import ColdStart, PlannedStep, Restore, require
+from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Restore
+from tuchanka.cluster.contract.stack import require_part
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import InputError, UnknownName
@@ -16,7 +17,7 @@ from tuchanka.topology.types import Cluster, Instance
 
 
 @dataclass(frozen=True, slots=True)
-class RestoreWish:
+class RestoreRequest:
     """What to restore: an instance on a node, all on a node, or all nodes that need it.
 
     ``force``: also over data that may be the only copy.
@@ -32,13 +33,13 @@ class RestoreWish:
 class RestorePlan:
     """What is known before a restore. Somebody has to agree to ``cold``; nodes can be planned for only after it."""
 
-    wish: RestoreWish
+    wish: RestoreRequest
     cold: ColdStart | None = None
     of_node: Restore | None = None
 
 
-async def plan_restore(deployment: Deployment, wish: RestoreWish, progress: Progress) -> RestorePlan:
-    """Look at the cluster; no data is changed, but machines are switched on, and get passwords that they owe.
+async def plan_restore(deployment: Deployment, wish: RestoreRequest, progress: Progress) -> RestorePlan:
+    """Plan a restore. No data is changed, but machines are powered on and get pending passwords.
 
     Raises:
         InputError: the node hasn't the instance, or the stack leaves no such choice.
@@ -49,7 +50,7 @@ async def plan_restore(deployment: Deployment, wish: RestoreWish, progress: Prog
     return await _plan(deployment, wish, progress)
 
 
-async def _plan(deployment: Deployment, wish: RestoreWish, progress: Progress) -> RestorePlan:
+async def _plan(deployment: Deployment, wish: RestoreRequest, progress: Progress) -> RestorePlan:
     cluster, stack = wish.cluster, deployment.stack_of(wish.cluster)
     if wish.force or wish.instance:
         _must_plan_restores(deployment, wish)
@@ -65,8 +66,10 @@ async def _plan(deployment: Deployment, wish: RestoreWish, progress: Progress) -
     )
 
 
-async def preview(deployment: Deployment, wish: RestoreWish, progress: Progress) -> tuple[PlannedStep, ...]:
-    """Return the steps of a restore, as far as they can be known; refuses like ``plan_restore``."""
+async def preview_restore(
+    deployment: Deployment, wish: RestoreRequest, progress: Progress
+) -> tuple[PlannedStep, ...]:
+    """Return the steps of a restore, as far as they are known; refuse in the same cases as ``plan_restore``."""
     _must_plan_restores(deployment, wish)
     plan = await _plan(deployment, wish, progress)
     if first := plan.cold or plan.of_node:
@@ -74,8 +77,8 @@ async def preview(deployment: Deployment, wish: RestoreWish, progress: Progress)
     return await deployment.stack_of(wish.cluster).plan_restore_all(deployment, wish.cluster, force=wish.force)
 
 
-async def restore(deployment: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
-    """Do what was planned, and return the steps that the nodes needed."""
+async def restore_copies(deployment: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
+    """Carry out a planned restore, and return the steps that the nodes needed."""
     wish, stack = plan.wish, deployment.stack_of(plan.wish.cluster)
     if plan.cold is not None:
         await plan.cold.carry_out(progress)
@@ -92,7 +95,7 @@ async def restore(deployment: Deployment, plan: RestorePlan, progress: Progress)
 
 
 async def _save_discarded_wal(
-    deployment: Deployment, wish: RestoreWish, progress: Progress
+    deployment: Deployment, wish: RestoreRequest, progress: Progress
 ) -> tuple[PlannedStep, ...]:
     """Save the WAL of former primaries before they are started under a stack that rewinds them by itself."""
     state, steps = await deployment.stack_of(wish.cluster).observe(deployment, wish.cluster), []
@@ -113,15 +116,15 @@ async def _save_discarded_wal(
     return tuple(steps)
 
 
-async def reinitialise(
+async def reinitialise_standby(
     deployment: Deployment, cluster: Cluster, instance: Instance, node: str, progress: Progress
 ) -> None:
-    """Have the stack delete a standby's data, and copy it anew."""
+    """Have the stack delete a standby's data, and copy it again from the primary."""
     with progress.step("base backup", node):
-        await require(deployment.stack_of(cluster).reinitialise, cluster)(deployment, cluster, instance, node)
+        await require_part(deployment.stack_of(cluster).reinitialise, cluster)(deployment, cluster, instance, node)
 
 
-def _must_plan_restores(deployment: Deployment, wish: RestoreWish) -> None:
+def _must_plan_restores(deployment: Deployment, wish: RestoreRequest) -> None:
     if not deployment.stack_of(wish.cluster).plans_restores:
         name = wish.node or wish.cluster.name
         what = f"{wish.cluster.stack.capitalize()} itself chooses how it restores a copy"

@@ -2,7 +2,7 @@
 
 import time
 
-from tuchanka.cluster.contract.stack import Switch
+from tuchanka.cluster.contract.operate import Switch
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import Runner

@@ -1,8 +1,8 @@
-"""Clusters are brought up from wherever they are, started, and stopped."""
+"""Creates, starts and stops clusters, whatever state they are in."""
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from tuchanka.cluster.contract.stack import ColdStart
+from tuchanka.cluster.contract.restore import ColdStart
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment, Lab, needed_by
 from tuchanka.cluster.deployment.progress import Progress
@@ -14,14 +14,14 @@ from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
 
 
-async def up(
+async def create_and_start(
     lab: Lab,
     clusters: tuple[Cluster, ...],
     progress: Progress,
     *,
     heal: Callable[[Lab, tuple[Cluster, ...]], Awaitable[None]] | None = None,
 ) -> None:
-    """Do all stages, have ``heal`` take back what a killed command has injected, start, and wait until healthy.
+    """Create a lab's machines and clusters, have ``heal`` undo leftover faults, and make the clusters healthy.
 
     The services come last: they boot beside the clusters, and no cluster waits for them.
     """
@@ -32,11 +32,11 @@ async def up(
         await heal(lab, clusters)
     await together(*(bring_up(lab, cluster, progress) for cluster in clusters))
     await together(*(record_shared(lab, cluster) for cluster in new))
-    await together(*(serve(lab, machine.name, progress) for machine in lab.topology.services))
+    await together(*(start_service_machine(lab, machine.name, progress) for machine in lab.topology.services))
 
 
-async def serve(lab: Lab, machine: str, progress: Progress) -> None:
-    """Bring a machine for services up."""
+async def start_service_machine(lab: Lab, machine: str, progress: Progress) -> None:
+    """Start a service machine, and wait until its services are healthy."""
     with progress.step("healthy", machine) as note:
         await service_health.serve(lab, machine, note)
 
@@ -54,7 +54,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
 
 
 async def wait_healthy(deployment: Deployment, cluster: Cluster, progress: Progress) -> ClusterState:
-    """Wait until the cluster is healthy by itself."""
+    """Wait until the cluster is healthy, without repairing anything."""
     with progress.step("healthy", cluster.name) as note:
         return await deployment.stack_of(cluster).wait_healthy(deployment, cluster, note)
 
@@ -67,13 +67,13 @@ async def prepare_boot(deployment: Deployment, cluster: Cluster, progress: Progr
 
 
 async def plan_start(deployment: Deployment, cluster: Cluster, progress: Progress) -> ColdStart | None:
-    """Return how to start where not every copy can simply be started: one is of an older timeline, or away."""
+    """Plan a cold start if a copy is on an older timeline or unreachable; otherwise return ``None``."""
     await prepare_boot(deployment, cluster, progress)
     return await deployment.stack_of(cluster).plan_cold_start(deployment, cluster, "start", progress)
 
 
-async def start(deployment: Deployment, cluster: Cluster, cold: ColdStart | None, progress: Progress) -> None:
-    """Start the cluster as ``plan_start`` has said, and wait until its standbys stream."""
+async def start_cluster(deployment: Deployment, cluster: Cluster, cold: ColdStart | None, progress: Progress) -> None:
+    """Start the cluster, by the ``cold`` plan if there is one, and wait until its standbys stream."""
     stack = deployment.stack_of(cluster)
     if cold is None:
         with progress.step("start", cluster.name) as note:
@@ -84,10 +84,10 @@ async def start(deployment: Deployment, cluster: Cluster, cold: ColdStart | None
     await renewal.catch_up(deployment, cluster, progress)
 
 
-async def stop(
+async def stop_cluster(
     deployment: Deployment, cluster: Cluster, progress: Progress, nodes: Sequence[Node] | None = None
 ) -> None:
-    """Stop the cluster on these nodes, or on all, as far as they are on; the machines stay on."""
+    """Stop the cluster on these nodes, or on all nodes that are powered on; the machines stay on."""
     with progress.step("stop", cluster.name):
         meant = deployment.nodes(cluster) if nodes is None else nodes
         on = [node for node in meant if not isinstance(node, Power) or await node.power_state() == "on"]

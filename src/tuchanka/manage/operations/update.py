@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
 
-from tuchanka.cluster.contract.stack import Absence
+from tuchanka.cluster.contract.operate import Absence
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
@@ -31,7 +31,7 @@ from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import apart, together
 
 
-def order(state: ClusterState, begun: str | None = None) -> tuple[str, ...]:
+def order_nodes(state: ClusterState, begun: str | None = None) -> tuple[str, ...]:
     """Return the nodes in the order in which they are updated. Pure."""
     primaries = [instance.primary for instance in state.instances]
     return tuple(sorted((node.name for node in state.nodes), key=lambda name: (name != begun, primaries.count(name))))
@@ -40,26 +40,26 @@ def order(state: ClusterState, begun: str | None = None) -> tuple[str, ...]:
 async def plan_update(
     deployment: Deployment, cluster: Cluster, progress: Progress, *, reboot: bool = False
 ) -> dict[str, tuple[Change, ...]]:
-    """Return node → what would change there, in the order of the update; nothing is changed.
+    """Return node → the packages that would change, in the order of the update; nothing is changed.
 
     Nodes without a change are left out, unless their update was begun, or they need the ``reboot`` that is asked for.
 
     Raises:
         HostError: no mirror can be asked.
     """
-    begun = node_under_way(deployment, cluster)
+    begun = read_unfinished_node(deployment, cluster)
 
     async def ask_mirror(name: str) -> tuple[Change, ...]:
         with progress.step("packages", name):
             return await _upgrades(deployment, name).find_changes(deployment.machine(name))
 
-    names = order(await deployment.stack_of(cluster).observe(deployment, cluster), begun)
+    names = order_nodes(await deployment.stack_of(cluster).observe(deployment, cluster), begun)
     found = dict(zip(names, await together(*map(ask_mirror, names)), strict=True))
     due = await find_reboots_due(deployment, names) if reboot else []
     return {name: changes for name, changes in found.items() if changes or name in {begun, *due}}
 
 
-async def update(
+async def update_cluster(
     deployment: Deployment,
     cluster: Cluster,
     planned: Collection[str] | None,
@@ -68,7 +68,7 @@ async def update(
     measure: bool = True,
     reboot: bool = False,
 ) -> dict[str, Gap]:
-    """Update the nodes that ``plan_update`` has named, and return what that cost each instance.
+    """Update the nodes that ``plan_update`` has named, and return the outage of each instance.
 
     Without a plan every node goes through the same with the packages that it has. A cluster that isn't healthy,
     because a run was killed, is updated to its end without a measurement. With ``reboot`` each of the nodes is
@@ -78,7 +78,9 @@ async def update(
         SwitchoverRefused: no standby could take over what a node has.
         CommandFailed: the installation failed; its node is in standby, and the next run goes on there.
     """
-    names = order(await deployment.stack_of(cluster).observe(deployment, cluster)) if planned is None else planned
+    names = (
+        order_nodes(await deployment.stack_of(cluster).observe(deployment, cluster)) if planned is None else planned
+    )
     gaps: dict[str, Gap] = {}
 
     async def update_nodes(leave: Callable[[Absence], Awaitable[object]]) -> None:
@@ -90,7 +92,9 @@ async def update(
             await _update_node(deployment, cluster, name, leave, progress, fetch=planned is not None, reboot=reboot)
 
     async def leave_measured(absence: Absence) -> None:
-        for name, gap in (await _measured(deployment, cluster, partial(absence.leave, progress), progress)).items():
+        for name, gap in (
+            await _measure_work(deployment, cluster, partial(absence.leave, progress), progress)
+        ).items():
             gaps[name] = max(gap, gaps.get(name, gap), key=lambda one: (one.lost, one.write_s or math.inf))
 
     unmeasured = partial(update_nodes, lambda absence: absence.leave(progress))
@@ -99,25 +103,25 @@ async def update(
     elif reboot:  # on servers the heartbeat goes through a node, so only the hand-overs can be measured
         await update_nodes(leave_measured)
     else:
-        gaps = await _measured(deployment, cluster, unmeasured, progress)
+        gaps = await _measure_work(deployment, cluster, unmeasured, progress)
     return gaps
 
 
 async def reboot_node(deployment: Deployment, cluster: Cluster, name: str, progress: Progress) -> dict[str, Gap]:
-    """Reboot a node while the others serve, and return what its hand-over cost each instance.
+    """Reboot a node while the others serve, and return the outage of each instance.
 
     Raises:
         SwitchoverRefused: no standby could take over what the node has.
     """
     absence = await deployment.stack_of(cluster).plan_absence(deployment, cluster, name)
-    gaps = await _measured(deployment, cluster, partial(absence.leave, progress), progress)
+    gaps = await _measure_work(deployment, cluster, partial(absence.leave, progress), progress)
     await reboot_machine(deployment.machine(name), progress)
     with progress.step("healthy", cluster.name) as note:
         await absence.rejoin(note)
     return gaps
 
 
-async def _measured(
+async def _measure_work(
     deployment: Deployment, cluster: Cluster, work: Callable[[], Awaitable[object]], progress: Progress
 ) -> dict[str, Gap]:
     """Do the work while the heartbeat writes to each instance, if the cluster is healthy."""
@@ -191,13 +195,13 @@ async def update_repository_host(deployment: Deployment, progress: Progress) -> 
 
 
 async def plan_witness(deployment: Deployment, name: str, progress: Progress) -> tuple[Change, ...]:
-    """Return what would change on the witness; nothing is changed."""
+    """Return the packages that would change on the witness; nothing is changed."""
     with progress.step("packages", name):
         return await _upgrades(deployment, name).find_changes(deployment.machine(name))
 
 
 async def update_witness(deployment: Deployment, name: str, progress: Progress, *, reboot: bool) -> None:
-    """Install what ``plan_witness`` has named, while every cluster of the witness can do without its vote."""
+    """Install the packages that ``plan_witness`` has named, if no cluster needs the witness's vote now."""
     machine = deployment.machine(name)
     with progress.step("fetch", name):
         await _upgrades(deployment, name).fetch(machine)
@@ -216,7 +220,7 @@ async def reboot_witness(deployment: Deployment, name: str, progress: Progress) 
 
 
 async def find_reboots_due(deployment: Deployment, names: Sequence[str]) -> list[str]:
-    """Return those of the machines that need a reboot."""
+    """Return the machines, of those named, that need a reboot."""
     due = await together(*(needs_reboot(deployment.machine(name)) for name in names))
     return [name for name, needs in zip(names, due, strict=True) if needs]
 
@@ -225,8 +229,8 @@ def _upgrades(deployment: Deployment, node: str) -> Upgrades:
     return SYSTEM.installer.upgrades(None if deployment.topology.on_servers else deployment.path / "packages" / node)
 
 
-def node_under_way(deployment: Deployment, cluster: Cluster) -> str | None:
-    """Return the node whose update was begun, and not ended."""
+def read_unfinished_node(deployment: Deployment, cluster: Cluster) -> str | None:
+    """Return the node whose update was begun and not finished."""
     file = _memory(deployment, cluster)
     return str(json.loads(file.read_text())) if file.exists() else None
 

@@ -1,4 +1,4 @@
-"""An instance goes to a newer major version: while it serves, or by ``pg_upgrade --link``."""
+"""Upgrades an instance to a newer major version: by logical replication, or by ``pg_upgrade --link``."""
 
 import time
 from dataclasses import dataclass, replace
@@ -24,8 +24,8 @@ from tuchanka.topology.types import Cluster, Instance
 
 
 @dataclass(frozen=True, slots=True)
-class UpgradeWish:
-    """Which instance goes ``to`` which version, how, and how long its cutover may take."""
+class UpgradeRequest:
+    """The instance to upgrade, the version ``to``, the method, and the time limit of the cutover."""
 
     cluster: Cluster
     instance: Instance
@@ -34,15 +34,15 @@ class UpgradeWish:
     budget_s: float = 2.0
 
 
-async def find_set_by_hand(deployment: Deployment, wish: UpgradeWish) -> ByHand:
-    """Return what was set by hand, and whether the new version has it, too."""
-    _move_under_way(deployment, wish)
+async def find_set_by_hand(deployment: Deployment, wish: UpgradeRequest) -> ByHand:
+    """Return the parameters that were set outside the topology, and whether the new version has each."""
+    _find_begun_move(deployment, wish)
     if wish.to <= wish.instance.postgresql:
         return ByHand((), ())
     return await set_by_hand(deployment, wish.instance, replace(wish.instance, postgresql=wish.to).paths)
 
 
-def _move_under_way(deployment: Deployment, wish: UpgradeWish) -> Move | None:
+def _find_begun_move(deployment: Deployment, wish: UpgradeRequest) -> Move | None:
     """Return the move of this upgrade, if it was begun.
 
     Raises:
@@ -56,34 +56,34 @@ def _move_under_way(deployment: Deployment, wish: UpgradeWish) -> Move | None:
     return move
 
 
-def _new_topology(deployment: Deployment, wish: UpgradeWish) -> str:
-    """Return the text that the lab keeps afterwards; asked first, as what can't be written down isn't begun."""
+def _render_new_topology(deployment: Deployment, wish: UpgradeRequest) -> str:
+    """Return the topology's text after the upgrade; it is rendered first, so that a failure begins nothing."""
     text = deployment.folder.topology_file.read_text(encoding="utf-8")
     return with_version(text, wish.cluster.name, replace(wish.instance, postgresql=wish.to))
 
 
-async def _begin(deployment: Deployment, wish: UpgradeWish, progress: Progress) -> Move:
+async def _begin(deployment: Deployment, wish: UpgradeRequest, progress: Progress) -> Move:
     if wish.method == "physical":
         await logical.check_data_files(deployment, wish.instance, wish.to)
     await link.plan(deployment, wish.cluster, wish.instance, wish.to)
-    _new_topology(deployment, wish)
+    _render_new_topology(deployment, wish)
     return await logical.begin_upgrade(deployment, wish.instance, wish.to, progress)
 
 
-async def check_online(deployment: Deployment, wish: UpgradeWish, progress: Progress) -> None:
-    """Refuse what ``upgrade_online`` would refuse, and leave nothing of that."""
-    if _move_under_way(deployment, wish) is None:
+async def check_online(deployment: Deployment, wish: UpgradeRequest, progress: Progress) -> None:
+    """Refuse an upgrade that ``upgrade_online`` would refuse; the check leaves nothing behind."""
+    if _find_begun_move(deployment, wish) is None:
         await logical.finish(deployment, await _begin(deployment, wish, progress))
 
 
 async def upgrade_online(
-    deployment: Deployment, wish: UpgradeWish, progress: Progress, *, measure: bool = True
+    deployment: Deployment, wish: UpgradeRequest, progress: Progress, *, measure: bool = True
 ) -> Watched[tuple[Move, Handed]]:
-    """Copy everything into the new version while the old one serves, let it take the place, and compare both.
+    """Replicate an instance into the new version, switch the clients over, and compare both versions.
 
     The old version follows then; ``move`` has the way back, and the end.
     """
-    move = _move_under_way(deployment, wish) or await _begin(deployment, wish, progress)
+    move = _find_begun_move(deployment, wish) or await _begin(deployment, wish, progress)
     deployment, move = await in_place.settle(deployment, move, logical.versions(deployment, move), progress)
     if move.serving == move.target:
         cutover = Watched((deployment, move, 0.0), time.monotonic(), None)
@@ -103,18 +103,18 @@ async def upgrade_online(
 
 @dataclass(frozen=True, slots=True)
 class LinkPlan:
-    """An upgrade that pg_upgrade has checked, or that was begun; ``lost`` is what it doesn't bring along."""
+    """An upgrade that pg_upgrade has checked, or that was begun; ``lost`` lists what the upgrade doesn't keep."""
 
-    wish: UpgradeWish
+    wish: UpgradeRequest
     upgrade: Upgrade
     lost: tuple[str, ...]
 
 
-async def plan_link(deployment: Deployment, wish: UpgradeWish, progress: Progress) -> LinkPlan:
+async def plan_link(deployment: Deployment, wish: UpgradeRequest, progress: Progress) -> LinkPlan:
     """Have pg_upgrade check the running server; ``upgrade_by_link`` or ``drop_link`` has to follow."""
-    _move_under_way(deployment, wish)
+    _find_begun_move(deployment, wish)
     upgrade = await link.plan(deployment, wish.cluster, wish.instance, wish.to)
-    _new_topology(deployment, wish)
+    _render_new_topology(deployment, wish)
     if upgrade.begun:
         return LinkPlan(wish, upgrade, ())
     await link.check(deployment, wish.cluster, wish.instance, upgrade, progress)
@@ -122,15 +122,15 @@ async def plan_link(deployment: Deployment, wish: UpgradeWish, progress: Progres
 
 
 async def drop_link(deployment: Deployment, plan: LinkPlan) -> None:
-    """Remove what the check has left; an upgrade that was begun stays."""
+    """Remove what ``plan_link`` has left; an upgrade that was begun is kept."""
     if not plan.upgrade.begun:
         await link.forget(deployment, plan.wish.instance, plan.upgrade)
 
 
 async def upgrade_by_link(deployment: Deployment, plan: LinkPlan, progress: Progress) -> Gap | None:
-    """Make a backup, and upgrade without a way back; return the outage, unless an earlier call had begun it."""
+    """Make a backup, and upgrade irreversibly; return the outage, unless an earlier call began the upgrade."""
     cluster, instance, upgrade = plan.wish.cluster, plan.wish.instance, plan.upgrade
-    text = _new_topology(deployment, plan.wish)
+    text = _render_new_topology(deployment, plan.wish)
     if not upgrade.begun and deployment.topology.archive is not None and instance.archive:
         await back_up(deployment, instance, upgrade.node, "diff", progress)
     act = partial(link.carry_out, deployment, cluster, instance, upgrade, progress)

@@ -35,7 +35,7 @@ def read_script(name: str) -> str:
     return resources.files("tuchanka.manage.operations").joinpath(name).read_text(encoding="utf-8")
 
 
-async def identify(server: Node) -> Device | None:
+async def identify_watchdog(server: Node) -> Device | None:
     """Return the server's watchdog, if it has one; the device is not opened."""
     return parse_device((await ask(server, read_script("watchdog_identity.sh"), timeout=LOOK_S, check=True)).stdout)
 
@@ -57,14 +57,14 @@ def parse_device(text: str) -> Device | None:
     )
 
 
-async def measure(server: Node, timeout_s: int, note: Note) -> Measurement:
+async def measure_watchdog(server: Node, timeout_s: int, note: Note) -> Measurement:
     """Have the watchdog reset a server that no cluster needs now, and wait until the server is back.
 
     Raises:
         DeploymentError: the watchdog is missing or in use, or something else has reset the server.
         DeadlineExceeded: the server has not come back.
     """
-    device = await identify(server)
+    device = await identify_watchdog(server)
     if device is None:
         raise DeploymentError(
             f"has no {DEVICE}", where=server.name, hint="load the watchdog driver, and configure it to load at boot"
@@ -85,12 +85,12 @@ async def measure(server: Node, timeout_s: int, note: Note) -> Measurement:
                 f"the watchdog can't be measured: {why}", where=server.name, hint="check its driver"
             )
         await wait_for_boot(server, boot, note, then="repeat the command")
-        reset_s = reset_after_s(output, (await server.run(["cat", REPORT], check=False)).stdout)
+        reset_s = bound_reset_time_s(output, (await server.run(["cat", REPORT], check=False)).stdout)
     await server.run(["rm", "-f", REPORT])
     if reset_s is not None and reset_s < timeout_s - EARLY_S:
         what = f"was reset after {reset_s:g} s, before the watchdog's timeout of {timeout_s} s"
         raise DeploymentError(what, where=server.name, hint="find the cause, and measure again")
-    if reset_s is not None and await identify(server) is None:
+    if reset_s is not None and await identify_watchdog(server) is None:
         raise DeploymentError(
             f"has no {DEVICE} after a boot", where=server.name, hint="add its driver to /etc/modules"
         )
@@ -98,7 +98,7 @@ async def measure(server: Node, timeout_s: int, note: Note) -> Measurement:
     return Measurement(device.identity, device.fingerprint, timeout_s, reset_s, today)
 
 
-def reset_after_s(*reports: str) -> float:
+def bound_reset_time_s(*reports: str) -> float:
     """Return an upper bound of the time until the reset, from the reports of ``watchdog_reset.pl``. Pure."""
     return round(max(float(line) for report in reports for line in SECONDS.findall(report)) + RESOLUTION_S, 2)
 

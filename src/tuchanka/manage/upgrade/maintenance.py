@@ -2,7 +2,8 @@
 
 from typing import Literal
 
-from tuchanka.cluster.contract.stack import Reconfigurer, require
+from tuchanka.cluster.contract.operate import Reconfigurer
+from tuchanka.cluster.contract.stack import require_part
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.state import ClusterState
@@ -15,7 +16,7 @@ def reconfigurer_of(deployment: Deployment, cluster: Cluster) -> Reconfigurer:
     Raises:
         DeploymentError: it can't.
     """
-    return require(deployment.stack_of(cluster).reconfigurer, cluster)
+    return require_part(deployment.stack_of(cluster).reconfigurer, cluster)
 
 
 async def set_maintenance(

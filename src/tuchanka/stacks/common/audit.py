@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from tuchanka.cluster.archive.contents import archive_status
-from tuchanka.cluster.contract.stack import Unsettled
+from tuchanka.cluster.contract.audit import Unsettled
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import DeadlineExceeded, MachineError, TuchankaError
 from tuchanka.machines.base import Node, PowerLog, Watchdog

@@ -30,7 +30,7 @@ class PacemakerBlueprint:
     read_timeouts = staticmethod(deployed)
     fencing_files = staticmethod(password_files)
 
-    def timing_sheets(
+    def make_timing_sheets(
         self, topology: Topology, clusters: Sequence[Cluster], faults: Mapping[str, Reaction]
     ) -> Iterator[TimingSheet]:
         """Predict with the helpers in force, and with none."""

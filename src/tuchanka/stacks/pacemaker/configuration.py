@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
 
-from tuchanka.cluster.contract.configuration import Configuration, Members, Migration, Part, Usage
+from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Part
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import DeploymentError
@@ -62,18 +62,22 @@ OF_HELPERS = (
 )
 USAGES = {
     # Nodes with different tokens lose each other. The device keeps its heartbeat until it is restarted.
-    COROSYNC: Usage("qdevice", together=RELOAD, activation="systemctl restart corosync-qdevice", fences=True),
-    f"{PATHS.environments}/corosync-qnetd": Usage("qdevice", activation="systemctl try-restart corosync-qnetd"),
-    f"{PATHS.environments}/corosync-q": Usage("qdevice", activation=""),
-    "/etc/corosync/": Usage("stack"),
+    COROSYNC: ChangeImpact("qdevice", together=RELOAD, activation="systemctl restart corosync-qdevice", fences=True),
+    f"{PATHS.environments}/corosync-qnetd": ChangeImpact(
+        "qdevice", activation="systemctl try-restart corosync-qnetd"
+    ),
+    f"{PATHS.environments}/corosync-q": ChangeImpact("qdevice", activation=""),
+    "/etc/corosync/": ChangeImpact("stack"),
     # sbd can't be restarted without corosync.
-    f"{PATHS.environments}/sbd": Usage("stack", activation="", while_away=True, fences=True),
-    f"{helpers.UNITS}/corosync.service.d/died.conf": Usage("nothing", activation="systemctl daemon-reload"),
-    f"{helpers.UNITS}/corosync.service.d/{LATE_ADDRESS}": Usage("nothing", activation="systemctl daemon-reload"),
-    f"{helpers.UNITS}/corosync.service.d/": Usage("stack"),
-    **dict.fromkeys(OF_HELPERS, Usage("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)),
-    NONLOCAL_BIND: Usage("nothing", activation=APPLY_NONLOCAL_BIND),
-    node_command.SETTINGS: Usage("nothing", activation=""),
+    f"{PATHS.environments}/sbd": ChangeImpact("stack", activation="", while_away=True, fences=True),
+    f"{helpers.UNITS}/corosync.service.d/died.conf": ChangeImpact("nothing", activation="systemctl daemon-reload"),
+    f"{helpers.UNITS}/corosync.service.d/{LATE_ADDRESS}": ChangeImpact(
+        "nothing", activation="systemctl daemon-reload"
+    ),
+    f"{helpers.UNITS}/corosync.service.d/": ChangeImpact("stack"),
+    **dict.fromkeys(OF_HELPERS, ChangeImpact("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)),
+    NONLOCAL_BIND: ChangeImpact("nothing", activation=APPLY_NONLOCAL_BIND),
+    node_command.SETTINGS: ChangeImpact("nothing", activation=""),
 }
 """By the beginning of a path."""
 BAN = re.compile(r"location node=\S+ rsc=(\S+)-clone score=-INFINITY")
@@ -148,26 +152,26 @@ class PacemakerConfiguration:
         """Return the migrations that the cluster has not completed."""
         return await replication_tls.find_migrations(deployment, cluster)
 
-    def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
+    def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
         """Look it up."""
         if path == COROSYNC and not cluster.witness:
-            return Usage("service", together=RELOAD, activation="", fences=True)
+            return ChangeImpact("service", together=RELOAD, activation="", fences=True)
         return next((usage for begin, usage in USAGES.items() if path.startswith(begin)), None)
 
-    def usage_of_key(self, cluster: Cluster, key: str) -> Usage:
+    def find_key_impact(self, cluster: Cluster, key: str) -> ChangeImpact:
         """Pacemaker restarts a resource whose parameters change; the rest holds at once, but for another agent."""
         match = re.fullmatch(r"resource (\S+)( parameter .*)?", key)
         if match and any(instance.name == match[1] for instance in cluster.instances):
-            return Usage("restart" if match[2] else "maintenance")
+            return ChangeImpact("restart" if match[2] else "maintenance")
         is_vip = match and match[1].endswith("-vip")
-        return Usage("vip" if is_vip else "nothing", fences=key == "property stonith-watchdog-timeout")
+        return ChangeImpact("vip" if is_vip else "nothing", fences=key == "property stonith-watchdog-timeout")
 
     def server_settings(self, instance: Instance) -> Mapping[str, str | None]:
         """Return none: PAF starts a server with its files."""
         del instance
         return {}
 
-    def order(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
+    def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
         """Have the rules between the timeouts judge each state on the way."""
         first, *others, last = (timing_of(topology, topology.cluster(cluster)) for topology in (was, *begun, now))
         return between.order(cluster, first, others, last)

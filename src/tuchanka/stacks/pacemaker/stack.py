@@ -1,26 +1,15 @@
-"""The stack as faults and campaigns use it: see ``lab.stack``."""
+"""Pacemaker's implementation of ``cluster.contract.stack.Stack``."""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 from tuchanka.cluster.alarms import figures, judged
-from tuchanka.cluster.contract.stack import (
-    Absence,
-    ColdStart,
-    Fencer,
-    FinishAudit,
-    Operation,
-    PlannedStep,
-    Purpose,
-    Reconfigurer,
-    Refill,
-    Restore,
-    Stack,
-    Switch,
-    Unfinished,
-    Unsettled,
-)
+from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
+from tuchanka.cluster.contract.fence import Fencer
+from tuchanka.cluster.contract.operate import Absence, Operation, Reconfigurer, Switch, Unfinished
+from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Refill, Restore
+from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
@@ -59,7 +48,7 @@ else:  # to look at a cluster takes none of them
 
 
 class Pacemaker:
-    """Pacemaker, Corosync, sbd and PAF, with what is added to them."""
+    """Pacemaker, Corosync, sbd and PAF, with tuchanka's helpers."""
 
     packages: Sequence[str] = SYSTEM.packages.stacks["pacemaker"].measured
     evidence: Mapping[str, str] = EVIDENCE
@@ -71,11 +60,11 @@ class Pacemaker:
     reconfigurer: Reconfigurer = reconfigure
     reinitialise = None
 
-    def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return those of the quorum device, or of a node."""
+    def render_files(self, topology: Topology, machine: str) -> Mapping[str, File]:
+        """Render the files of a node, or of the quorum device's server."""
         return files.files_of(topology, machine)
 
-    def scripts(self, topology: Topology, cluster: Cluster) -> Mapping[str, str]:
+    def render_scripts(self, topology: Topology, cluster: Cluster) -> Mapping[str, str]:
         """Return the pcs scripts."""
         return pcs.scripts(topology, cluster)
 
@@ -109,7 +98,7 @@ class Pacemaker:
         await bring_up.bring_up(deployment, cluster, progress)
 
     async def start(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
-        """Start it on every node at once."""
+        """Start the cluster on every node at once, and wait until it is healthy."""
         await control.start(deployment, cluster)
         await control.wait_healthy(deployment, cluster, note=note)
 
@@ -120,13 +109,13 @@ class Pacemaker:
         await control.stop_nodes(cluster, nodes)
 
     async def wait_healthy(self, deployment: Deployment, cluster: Cluster, note: Note) -> PacemakerState:
-        """Look again and again."""
+        """Poll Pacemaker and PostgreSQL until the cluster is healthy."""
         return await control.wait_healthy(deployment, cluster, note=note)
 
     async def plan_switchover(
         self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
     ) -> Switch:
-        """Look at the cluster and choose."""
+        """Choose the new primary from the cluster's current state."""
         return await switchover.plan(deployment, cluster, instance, to)
 
     async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
@@ -160,12 +149,12 @@ class Pacemaker:
         """Ask Pacemaker, Corosync and PostgreSQL on every node."""
         return await observe(deployment, cluster, thorough=thorough)
 
-    async def roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
+    async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return the roles as Pacemaker sees them."""
         state = await observe(deployment, cluster)
         return {copy.node: copy.role for copy in state.instance(instance.name).copies}
 
-    async def alarms(self, deployment: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
+    async def read_alarms(self, deployment: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
         """Return what ``tuchanka alarms`` and ``tuchanka status`` say; a lost node isn't asked about its services."""
         state = await observe(deployment, cluster, thorough=True)
         away = {node.name for node in state.nodes if not node.online}
@@ -208,17 +197,17 @@ class Pacemaker:
         await planned_work.restart(deployment, cluster, instance, node)
 
     async def plan_absence(self, deployment: Deployment, cluster: Cluster, node: str) -> Absence:
-        """Switch over, put it in standby, and stop the cluster there."""
+        """Plan a switchover, then standby mode, then the stop of the cluster software on the node."""
         return await planned_work.plan_absence(deployment, cluster, node)
 
-    async def take_back(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
+    async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
         """Change Pacemaker's configuration, and wait for nothing."""
         return await planned_work.take_back(deployment, cluster, work, node)
 
-    async def start_from(
+    async def start_from_archive(
         self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
     ) -> None:
-        """Start the cluster as one of which no copy serves."""
+        """Restore the copies, and make a cold start of the cluster with them."""
         await from_archive.start_from(deployment, cluster, refills, progress)
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:

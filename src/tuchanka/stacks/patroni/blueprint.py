@@ -19,7 +19,7 @@ class PatroniBlueprint:
     lint_instances = staticmethod(lint.lint_instances)
     lint_timeouts = staticmethod(lint.lint_timeouts)
 
-    def timing_sheets(
+    def make_timing_sheets(
         self, topology: Topology, clusters: Sequence[Cluster], faults: Mapping[str, Reaction]
     ) -> Iterator[TimingSheet]:
         """Predict where something can be said."""

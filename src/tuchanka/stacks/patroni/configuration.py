@@ -9,7 +9,7 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
-from tuchanka.cluster.contract.configuration import Configuration, Members, Migration, Needs, Part, Port, Usage
+from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Needs, Part, Port
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.files import File
 from tuchanka.machines.systems import SYSTEM
@@ -52,7 +52,7 @@ TAKEN = f"""\
 ls {ETCD_DATA}/member/wal/*.wal > /dev/null 2>&1 && echo "it has the data of an etcd in {ETCD_DATA}"
 pgrep -x patroni > /dev/null && echo "a Patroni runs there"
 """
-OF_VIP = Usage("service", own_lines=("VIP_INTERFACE=",))
+OF_VIP = ChangeImpact("service", own_lines=("VIP_INTERFACE=",))
 NEW_VIP_CONFIG = """\
 [ -e {file} ] || exit 0
 . {file}
@@ -79,13 +79,15 @@ RESTART_ETCD_AFTERWARDS = f"""\
 {etcd_tls.restart_functions()}
 if systemctl is-active --quiet etcd; then hand_over_lead; trap restart_etcd EXIT; fi
 """
-READ_AT_EACH_USE = Usage("nothing", activation="")
-OF_SYSTEMD = Usage("nothing", activation="systemctl daemon-reload")
-OF_RELAY = Usage("service", activation="systemctl daemon-reload; systemctl try-restart 'patroni-http@*.service'")
+READ_AT_EACH_USE = ChangeImpact("nothing", activation="")
+OF_SYSTEMD = ChangeImpact("nothing", activation="systemctl daemon-reload")
+OF_RELAY = ChangeImpact(
+    "service", activation="systemctl daemon-reload; systemctl try-restart 'patroni-http@*.service'"
+)
 USAGES = {
-    ETCD_CONFIG: Usage("service", of_voters=True, guard=RESTART_ETCD_AFTERWARDS),
-    SECRETS: Usage("stack"),
-    NONLOCAL_BIND: Usage("nothing", activation=APPLY_NONLOCAL_BIND),
+    ETCD_CONFIG: ChangeImpact("service", of_voters=True, guard=RESTART_ETCD_AFTERWARDS),
+    SECRETS: ChangeImpact("stack"),
+    NONLOCAL_BIND: ChangeImpact("nothing", activation=APPLY_NONLOCAL_BIND),
     **dict.fromkeys((ETCDCTL_ENV, render.VIP_CHECK), READ_AT_EACH_USE),
     **dict.fromkeys((render.HTTP_RELAY, render.HTTP_UNIT), OF_RELAY),
     **{f"{render.UNITS}/{unit}": OF_SYSTEMD for unit in ("etcd.service", "patroni@", "vip-manager@", "vip-check@")},
@@ -131,16 +133,18 @@ class PatroniConfiguration:
             *await etcd_tls.find_migrations(deployment, cluster),
         ]
 
-    def usage_of_file(self, cluster: Cluster, path: str) -> Usage | None:
+    def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
         """Patroni writes a postgresql.conf of its own, which includes ours under another name."""
         for instance in cluster.instances:
             names = InstanceNames(instance)
             relay = {"relay": names.http_relay, "relay_config": names.http_config}
             reload = RELOAD_PATRONI.format(unit=names.patroni, **relay)
             usages = {
-                f"{instance.paths.config}/postgresql.conf": Usage("reload", instance.name, new_path=_base(path)),
-                names.config: Usage("service", activation=reload),
-                names.http_config: Usage("service", activation=reload),
+                f"{instance.paths.config}/postgresql.conf": ChangeImpact(
+                    "reload", instance.name, new_path=_base(path)
+                ),
+                names.config: ChangeImpact("service", activation=reload),
+                names.http_config: ChangeImpact("service", activation=reload),
                 names.vip_config: replace(
                     OF_VIP,
                     activation=NEW_VIP_CONFIG.format(
@@ -151,23 +155,23 @@ class PatroniConfiguration:
             if path in usages:
                 return usages[path]
         if path.endswith((".vip", "/postgresql.conf")):  # of an instance that goes
-            return OF_VIP if path.endswith(".vip") else Usage("service", new_path=_base(path))
+            return OF_VIP if path.endswith(".vip") else ChangeImpact("service", new_path=_base(path))
         if path.endswith((".http", ".pg_isready")):
             return READ_AT_EACH_USE
         return next((usage for begin, usage in USAGES.items() if path.startswith(begin)), None)
 
-    def usage_of_key(self, cluster: Cluster, key: str) -> Usage:
+    def find_key_impact(self, cluster: Cluster, key: str) -> ChangeImpact:
         """Patroni takes all of it with its next loop; which parameters need a restart, the servers say."""
         del cluster
         instance, _, path = key.partition(" ")
-        return Usage("reload", instance) if path.startswith(PARAMETER) else Usage("nothing")
+        return ChangeImpact("reload", instance) if path.startswith(PARAMETER) else ChangeImpact("nothing")
 
     def server_settings(self, instance: Instance) -> Mapping[str, str | None]:
         """Return what comes from the DCS and patroni.yml, and what follows from a server's role."""
         listen = {"listen_addresses": instance.settings.get("listen_addresses", "*")}
         return {**DEFAULTS, **listen, **render.dcs_parameters(instance), **dict.fromkeys(AT_WILL)}
 
-    def order(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
+    def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
         """The timeouts are one value in the DCS, which each Patroni takes whole, but for the watchdog's margin."""
         earlier = [own for topology in (was, *begun) for own in topology.clusters if own.name == cluster]
         return lease.order_parts(earlier, now.cluster(cluster))

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from tuchanka.cluster.archive.refill import put_others_aside
-from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.errors import RestoreRefused

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Literal
 
-from tuchanka.cluster.contract.stack import Switch, Unfinished, unfit_to_take_over
+from tuchanka.cluster.contract.operate import Switch, Unfinished, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
@@ -47,7 +47,7 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
     fit = [copy for copy in others if why[copy.node] is None]
     if not fit:
         reasons = ", ".join(f"{node} {reason.says}" for node, reason in why.items() if reason) or "it has none"
-        raise unfit_to_take_over(instance, reasons)
+        raise make_switchover_refusal(instance, reasons)
     best = min(
         fit,
         key=lambda one: (

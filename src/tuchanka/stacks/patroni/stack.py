@@ -1,23 +1,13 @@
-"""The stack as the rest of the program uses it: see ``lab.stack``."""
+"""Patroni's implementation of ``cluster.contract.stack.Stack``."""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Literal
 
-from tuchanka.cluster.contract.stack import (
-    Absence,
-    ColdStart,
-    FinishAudit,
-    Operation,
-    PlannedStep,
-    Purpose,
-    Refill,
-    Restore,
-    Stack,
-    Switch,
-    Unfinished,
-    Unsettled,
-)
+from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
+from tuchanka.cluster.contract.operate import Absence, Operation, Switch, Unfinished
+from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Refill, Restore
+from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
@@ -46,14 +36,14 @@ class Patroni:
     reconfigurer = None
     reinitialise = staticmethod(planned_work.reinitialise)
 
-    def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return those of a member of etcd, and of a node."""
+    def render_files(self, topology: Topology, machine: str) -> Mapping[str, File]:
+        """Render the files of a node, or of another member of etcd."""
         if topology.is_node(machine) and topology.cluster_of(machine).stack == "patroni":
             return render.node_files(topology, topology.cluster_of(machine), machine)
         return render.etcd_files(topology, machine)
 
-    def scripts(self, topology: Topology, cluster: Cluster) -> Mapping[str, str]:
-        """Return none: Patroni configures itself from its files."""
+    def render_scripts(self, topology: Topology, cluster: Cluster) -> Mapping[str, str]:
+        """Return no scripts, since Patroni configures itself from its files."""
         del topology, cluster
         return {}
 
@@ -81,7 +71,7 @@ class Patroni:
         await operate.bring_up(deployment, cluster, progress)
 
     async def start(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
-        """Start it on every node at once."""
+        """Start the cluster on every node at once, and wait until it is healthy."""
         await operate.start(deployment, cluster, note)
         await operate.wait_healthy(deployment, cluster, note=note)
 
@@ -90,13 +80,13 @@ class Patroni:
         await operate.stop(deployment, cluster, nodes)
 
     async def wait_healthy(self, deployment: Deployment, cluster: Cluster, note: Note) -> PatroniState:
-        """Look again and again."""
+        """Poll etcd and PostgreSQL until the cluster is healthy."""
         return await operate.wait_healthy(deployment, cluster, note=note)
 
     async def plan_switchover(
         self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
     ) -> Switch:
-        """Look at the cluster and choose."""
+        """Choose the new primary from the cluster's current state."""
         return planned_work.choose(await operate.observe(deployment, cluster, thorough=True), instance, to)
 
     async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
@@ -108,12 +98,12 @@ class Patroni:
         await planned_work.switch_over(deployment, cluster, switch, note)
 
     async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
-        """Move its primaries, and stop Patroni there."""
+        """Move the node's primaries away, and stop Patroni on the node."""
         switches = planned_work.switches_away(await planned_work.running(deployment, cluster), cluster, node)
         return partial(planned_work.put_in_standby, deployment, cluster, node, switches)
 
     async def take_out_of_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
-        """Start Patroni there again."""
+        """Start Patroni on the node again."""
         await planned_work.running(deployment, cluster)
         return partial(planned_work.take_out_of_standby, deployment, cluster, node)
 
@@ -129,12 +119,12 @@ class Patroni:
         """Look at PostgreSQL, etcd and the addresses."""
         return await operate.observe(deployment, cluster, thorough=thorough)
 
-    async def roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
+    async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return the roles as etcd has them."""
         state = await operate.observe(deployment, cluster)
         return {copy.node: copy.role for copy in state.instance(instance.name).copies}
 
-    async def alarms(self, deployment: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
+    async def read_alarms(self, deployment: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
         """Return what ``tuchanka alarms`` and ``tuchanka status`` say."""
         return await on_duty.alarms(deployment, cluster, await operate.observe(deployment, cluster, thorough=True))
 
@@ -146,7 +136,7 @@ class Patroni:
     async def plan_cold_start(
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
-        """Return none: Patroni compares the copies itself."""
+        """Return no plan, since Patroni compares the copies itself."""
         del deployment, cluster, purpose, progress
         return None
 
@@ -160,7 +150,7 @@ class Patroni:
     async def plan_restore_all(
         self, deployment: Deployment, cluster: Cluster, *, force: bool
     ) -> tuple[PlannedStep, ...]:
-        """Return none: they are Patroni's."""
+        """Return no steps, since Patroni decides how to restore a node."""
         del deployment, cluster, force
         return ()
 
@@ -177,7 +167,7 @@ class Patroni:
         await planned_work.restart(deployment, cluster, instance, node)
 
     async def plan_absence(self, deployment: Deployment, cluster: Cluster, node: str) -> Absence:
-        """A standby is all that it takes."""
+        """Plan standby mode for the node, which stops Patroni there."""
         standby = await self.put_in_standby(deployment, cluster, node)
 
         async def leave(progress: Progress) -> None:
@@ -186,14 +176,14 @@ class Patroni:
 
         return Absence(leave, partial(planned_work.take_out_of_standby, deployment, cluster, node))
 
-    async def take_back(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
+    async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
         """End the standby or the pause; a restart leaves nothing."""
         return await planned_work.take_back(deployment, cluster, work, node)
 
-    async def start_from(
+    async def start_from_archive(
         self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
     ) -> None:
-        """Stop only the instances that go back."""
+        """Restore the copies from the archive; the cluster's other instances keep running."""
         await from_archive.start_from(deployment, cluster, refills, progress)
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:

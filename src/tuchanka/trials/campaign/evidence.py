@@ -159,7 +159,7 @@ async def ask_primary(
 
     async def answered() -> list[T]:
         nonlocal trouble
-        primary = primary_of(await deployment.stack_of(cluster).roles(deployment, cluster, instance))
+        primary = primary_of(await deployment.stack_of(cluster).read_roles(deployment, cluster, instance))
         if primary is None:
             return []
         try:
@@ -249,7 +249,7 @@ async def _look_at_alarms(
     async def as_wanted() -> bool:
         nonlocal seen
         try:
-            alarms, wrong = await deployment.stack_of(cluster).alarms(deployment, cluster)
+            alarms, wrong = await deployment.stack_of(cluster).read_alarms(deployment, cluster)
         except (DeadlineExceeded, MachineError) as error:
             alarms, wrong = (), (str(error),)
         seen = AlarmsSeen(time.monotonic(), trial, list(alarms), list(wrong))

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.manage.heartbeat import running
-from tuchanka.manage.operations.outage import found_ranges
+from tuchanka.manage.operations.outage import query_ranges
 from tuchanka.measure.events import Event, LoadCounted
 from tuchanka.measure.load import schema
 from tuchanka.measure.load.config import Config, Load, to_json
@@ -54,7 +54,7 @@ async def loaded(
     async def count(primary: str) -> LoadCounted:
         machine = deployment.machine(primary)
         there = (await psql(machine, instance.port, schema.IS_THERE)).stdout.strip()
-        found = await found_ranges(machine, instance.port, schema.FOUND, schema.DATABASE) if there else []
+        found = await query_ranges(machine, instance.port, schema.FOUND, schema.DATABASE) if there else []
         return LoadCounted(time.monotonic(), trial, instance.name, primary, found)
 
     async def drop(primary: str) -> None:

@@ -131,7 +131,7 @@ async def _without_storage(machine: Machine, seconds: float) -> float:
 
 async def _primary(lab: Lab, cluster: Cluster, instance: Instance) -> str:
     async def found() -> str | None:
-        return primary_of(await lab.stack_of(cluster).roles(lab, cluster, instance))
+        return primary_of(await lab.stack_of(cluster).read_roles(lab, cluster, instance))
 
     # Under a load that takes all processors a node may be too busy for one look.
     what, hint = f"a primary of {instance.name}", "run 'tuchanka status' for the cause"

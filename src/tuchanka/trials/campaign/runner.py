@@ -168,7 +168,7 @@ class _Campaign:
 
     async def _arrange(self, cluster: Cluster, planned: Planned, fault: Fault) -> Trial:
         deployment, instance = self.deployment, cluster.instance(planned.instance)
-        copies = await deployment.stack_of(cluster).roles(deployment, cluster, instance)
+        copies = await deployment.stack_of(cluster).read_roles(deployment, cluster, instance)
         draw = dice(self.todo.options.seed, planned)
         name = resolve(fault, deployment.topology, cluster, instance.name, planned.target, copies, draw)
         target: Spot

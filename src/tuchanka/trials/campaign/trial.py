@@ -12,7 +12,7 @@ from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.errors import DeadlineExceeded, TuchankaError
 from tuchanka.machines.base import Node, OwnClock, Pause
 from tuchanka.manage.heartbeat import configure, recording
-from tuchanka.manage.operations.outage import ServiceWatch, count_commits, missing, stable, steady
+from tuchanka.manage.operations.outage import ServiceWatch, are_stable, are_steady, count_commits, describe_missing
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.checks.audit import unsettled
 from tuchanka.measure.events import (
@@ -195,7 +195,7 @@ async def _break_and_repair(
             waiting_log_sampled(deployment, cluster, history.add),
         ):
             with progress.step("heartbeat", cluster.name):
-                await wait_until(truth(lambda: steady(watches)), deadline_s=STEADY_S, what="a steady heartbeat")
+                await wait_until(truth(lambda: are_steady(watches)), deadline_s=STEADY_S, what="a steady heartbeat")
             with progress.step(trial.fault.name, trial.target.name) as note:
                 returned = await _break(deployment, trial, state, watches, history, note)
                 if returned:
@@ -278,15 +278,15 @@ async def _service_returns(
 
     async def back() -> bool:
         now = time.monotonic()
-        note(missing(watches) if not stable(watches, now) else f"back for {now - began:.0f} s")
-        return stable(watches, now) and now - began >= quiet_s
+        note(describe_missing(watches) if not are_stable(watches, now) else f"back for {now - began:.0f} s")
+        return are_stable(watches, now) and now - began >= quiet_s
 
     await wait_until(
         back,
         deadline_s=SERVICE_S,
         interval_s=0.1,
         what="the recovery of the service",
-        why_not=lambda: missing(watches),
+        why_not=lambda: describe_missing(watches),
     )
     history.add(ServiceStable(time.monotonic(), number))
 

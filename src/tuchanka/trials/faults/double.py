@@ -3,11 +3,11 @@
 import asyncio
 import contextlib
 
-from tuchanka.cluster.contract.stack import pair_of
+from tuchanka.cluster.contract.stack import find_standby_and_primary
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import TuchankaError
 from tuchanka.machines.base import Power
-from tuchanka.manage.operations.restore import RestoreWish, plan_restore, restore
+from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.conditions import needs_standby, serves
 from tuchanka.trials.faults.etcd import QUORUM_LOST
@@ -22,8 +22,8 @@ LOST_S = 90.0
 async def lose_standby(target: Target, cluster: Cluster) -> tuple[str, str]:
     """Cut the first standby's power, and wait until it is fenced; returns its name and the primary's."""
     instance = target.instance or cluster.instances[0]
-    roles = await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance)
-    standby, primary = pair_of(cluster, instance, roles)
+    roles = await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance)
+    standby, primary = find_standby_and_primary(cluster, instance, roles)
     await target.deployment.machine(standby).power_off()
 
     async def has_settled() -> bool:
@@ -51,8 +51,8 @@ async def primary_during_restore(target: Target) -> float:
     """Lose a standby, begin to restore it, and cut the primary's power meanwhile; returns when that went."""
     (cluster,) = target.clusters
     standby, primary = await lose_standby(target, cluster)
-    plan = await plan_restore(target.deployment, RestoreWish(cluster, standby), Silent())
-    work = asyncio.create_task(restore(target.deployment, plan, Silent()))
+    plan = await plan_restore(target.deployment, RestoreRequest(cluster, standby), Silent())
+    work = asyncio.create_task(restore_copies(target.deployment, plan, Silent()))
     try:
         # Where the restore fails before that, its reason is the trial's.
         await asyncio.wait({work}, timeout=INTO_RESTORE_S)

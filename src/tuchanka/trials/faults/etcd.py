@@ -26,7 +26,7 @@ async def _others(target: Target) -> list[Machine]:
     for cluster in _of_patroni(target):
         voters = [member.name for member in members(target.deployment.topology, cluster)]
         roles = [
-            await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance)
+            await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance)
             for instance in cluster.instances
         ]
         primaries = {primary_of(copies) for copies in roles}

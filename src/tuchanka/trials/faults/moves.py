@@ -117,7 +117,7 @@ async def remove_database(target: Target) -> None:
             continue
         for move in record.read_all(deployment.path):
             if move.databases == (DATABASE,) and move.source in names:
-                await moving.finish(deployment, move, Silent())
+                await moving.finish_move(deployment, move, Silent())
         for side in sides:
             await remove(side, (DATABASE,))
         unmark(deployment, MARK, cluster.name)
@@ -126,7 +126,7 @@ async def remove_database(target: Target) -> None:
 async def refuse_cut(target: Target) -> float:
     """Stop what the target applies, and cut over within a second; afterwards let it go on, and compare."""
     deployment = target.deployment
-    move = await moving.start(deployment, *await create_database(target), Silent())
+    move = await moving.start_move(deployment, *await create_database(target), Silent())
     side = await side_of(deployment, move.target)
 
     async def apply(verb: str) -> None:
@@ -149,7 +149,7 @@ async def refuse_cut(target: Target) -> float:
 async def lose_source(target: Target) -> float:
     """Cut the power of the primary that a database is copied from, and bring the move to its end."""
     name, to = await create_database(target)
-    copying = asyncio.create_task(moving.start(target.deployment, name, to, Silent()))
+    copying = asyncio.create_task(moving.start_move(target.deployment, name, to, Silent()))
     try:
         await wait_for_middle(target.deployment, name, copying)
         lost = min(await together(*(machine.power_off() for machine in target.machines)))
@@ -166,7 +166,7 @@ async def lose_target(target: Target) -> float:
     """Cut the power of the primary that a database is copied to, and bring the move to its end."""
     cluster, _, other = both(target)
     if (
-        primary_of(await target.deployment.stack_of(cluster).roles(target.deployment, cluster, other))
+        primary_of(await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, other))
         not in target.machine_names
     ):
         await switch_over(target.deployment, cluster, other, Silent(), measure=False)

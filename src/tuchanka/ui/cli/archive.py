@@ -15,11 +15,11 @@ from tuchanka.api.running import run
 from tuchanka.cluster.archive import pgbackrest
 from tuchanka.cluster.archive.contents import ArchiveStatus
 from tuchanka.cluster.archive.restore import Aside, Target, make_target
-from tuchanka.cluster.contract.stack import primary_node
+from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import InputError, TuchankaError
 from tuchanka.manage.operations import archive
-from tuchanka.manage.operations.archive import archived_instances
+from tuchanka.manage.operations.archive import select_archived_instances
 from tuchanka.sizes import size
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.ui.cli.context import call_of, tell
@@ -45,7 +45,7 @@ def archive_status(context: typer.Context, instance: AnyInstance = None) -> None
     """Show what the archive has, what waits for it, and its gaps; exit status 1 if it isn't whole."""
     deployment = open_as_deployed(call_of(context))
     seen, failed = run(
-        apart(*(archive.read_status(deployment, *pair) for pair in archived_instances(deployment, instance)))
+        apart(*(archive.read_status(deployment, *pair) for pair in select_archived_instances(deployment, instance)))
     )
     _print(context, seen, failed)
 
@@ -107,8 +107,8 @@ def archive_backup(
     """Make a backup now: [bold]tuchanka archive backup krogan2 --full[/]."""
     # The lab isn't held: a backup may take hours, and a node may have to be repaired meanwhile.
     deployment = open_as_deployed(call_of(context))
-    cluster, kept = archived_instances(deployment, instance)[0]
-    node = run(primary_node(deployment, cluster, kept))
+    cluster, kept = select_archived_instances(deployment, instance)[0]
+    node = run(find_primary_node(deployment, cluster, kept))
     kind: pgbackrest.Kind = "full" if full else "diff"
     if dry_run:
         show(f"would make a {kind} backup of {instance}, by {node}")
@@ -127,7 +127,7 @@ def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None
     """Read everything that the archive has, compare it with its hashes, and look for gaps; exit status 1 if any."""
     deployment = open_as_deployed(call_of(context))
     with TerminalProgress() as progress:
-        found = run(archive.verify(deployment, instance, progress))
+        found = run(archive.verify_archives(deployment, instance, progress))
     seen, damaged, failed = found.seen, found.damaged, found.failed
     if not settings(context).json:
         for name, lines in damaged.items():
@@ -172,7 +172,7 @@ def archive_restore(
     ):
         zone = deployment.topology.timezone
         target = make_target(at=at, position=lsn, latest=latest, timezone=zone, timeline=timeline)
-        cluster, kept = archived_instances(deployment, instance)[0]
+        cluster, kept = select_archived_instances(deployment, instance)[0]
         if aside is not None:
             place = _aside(cluster, kept, aside)
             with deployment.folder.part_locked(f"{place.unit}-{place.node}", f"archive restore {instance} --aside"):
@@ -236,7 +236,7 @@ def _restore_all(
         return
     sure(f"{steps[0].text} and set {instance.name} back to {target}; this gives up {plan.discards}", yes=yes)
     with TerminalProgress() as progress:
-        remarks = run(archive.recover(deployment, plan, progress))
+        remarks = run(archive.recover_from_archive(deployment, plan, progress))
     for line in remarks:
         typer.echo(f"{instance.name}: {line}", err=True)
     if settings(context).json:

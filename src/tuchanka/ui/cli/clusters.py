@@ -9,7 +9,7 @@ import typer
 from tuchanka.api.opening import lock_deployment
 from tuchanka.api.operating import confirm_cold_start, report_absent_nodes, restore_target
 from tuchanka.api.running import run
-from tuchanka.cluster.contract.stack import PlannedStep
+from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.manage.operations import up
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
@@ -77,7 +77,7 @@ def cluster_start(
             cold = run(up.plan_start(deployment, chosen, progress))
         confirm_cold_start(call_of(context, yes=yes), chosen, cold)
         with TerminalProgress() as progress:
-            run(up.start(deployment, chosen, cold, progress))
+            run(up.start_cluster(deployment, chosen, cold, progress))
         report_absent_nodes(call_of(context), chosen, cold)
     if settings(context).json:
         show_json({"cluster": cluster, "running": True})
@@ -89,6 +89,6 @@ def cluster_stop(context: typer.Context, cluster: Annotated[str, typer.Argument(
     with lock_deployment(call_of(context)) as deployment:
         chosen = deployment.topology.cluster(cluster)
         with TerminalProgress() as progress:
-            run(up.stop(deployment, chosen, progress))
+            run(up.stop_cluster(deployment, chosen, progress))
     if settings(context).json:
         show_json({"cluster": cluster, "running": False})

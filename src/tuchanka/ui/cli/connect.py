@@ -8,7 +8,7 @@ import typer
 
 from tuchanka.api.opening import load_topology, open_as_deployed
 from tuchanka.api.running import run
-from tuchanka.cluster.contract.stack import primary_node
+from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.errors import InputError
 from tuchanka.machines.base import ENVIRONMENT
 from tuchanka.postgres.clients import Place
@@ -69,7 +69,7 @@ def psql(
     deployment = open_as_deployed(call_of(context))
     cluster = deployment.topology.cluster_with_instance(instance)
     found = cluster.instance(instance)
-    node = deployment.machine(run(primary_node(deployment, cluster, found)))
+    node = deployment.machine(run(find_primary_node(deployment, cluster, found)))
     words = (arguments or [])[1:] if (arguments or [])[:1] == ["--"] else arguments or []
     there = [
         *AS_POSTGRES.split(),

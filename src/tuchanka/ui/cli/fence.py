@@ -9,7 +9,7 @@ from rich.text import Text
 
 from tuchanka.api.opening import lock_deployment
 from tuchanka.api.running import run
-from tuchanka.cluster.contract.stack import DeviceAnswer
+from tuchanka.cluster.contract.fence import DeviceAnswer
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.operations import fence as fencing
 from tuchanka.measure.events.journal import Fencing
@@ -68,7 +68,7 @@ def _fence(context: typer.Context, deployment: Deployment, node: str, *, yes: bo
     plan = run(fencing.plan_fencing(deployment, cluster, node))
     sure(f"fence {node}{_cost(deployment, plan.primaries, node)}", yes=yes)
     with TerminalProgress() as progress:
-        seen, stopped = run(fencing.fence(deployment, cluster, node, plan, progress))
+        seen, stopped = run(fencing.fence_node(deployment, cluster, node, plan, progress))
     if settings(context).json:
         show_json({"node": node, "by": plan.by, "stopped": stopped, "fencing": _as_data(seen)})
     else:

@@ -26,7 +26,7 @@ def forget(
 ) -> None:
     """Delete the data that [bold]apply[/] has kept aside, and a lab's machines that have left."""
     with lock_deployment(call_of(context)) as deployment:
-        found = run(kept.find(deployment))
+        found = run(kept.find_leftovers(deployment))
         if settings(context).json:
             copies = [{"machine": one.machine, "folder": one.folder, "bytes": one.size_bytes} for one in found.copies]
             show_json({"copies": copies, "machines": found.machines, "not_asked": [*map(str, found.silent)]})
@@ -39,4 +39,4 @@ def forget(
             if found.copies or found.machines:
                 sure("delete that for good", yes=yes)
             with TerminalProgress() as progress:
-                run(kept.delete(deployment, found, progress))
+                run(kept.delete_leftovers(deployment, found, progress))

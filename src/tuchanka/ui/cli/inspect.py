@@ -15,7 +15,7 @@ from tuchanka import __version__
 from tuchanka.api.checking import check_topology
 from tuchanka.api.opening import borrow_files, load_applied, load_topology, locate_lab
 from tuchanka.api.running import run
-from tuchanka.cluster.contract.blueprint import blueprint_of, clusters_by_stack
+from tuchanka.cluster.contract.blueprint import blueprint_of, group_clusters_by_stack
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.recorded import with_recorded_factors
 from tuchanka.errors import Finding, InputError, TopologyError
@@ -48,8 +48,8 @@ def timing(context: typer.Context) -> None:
         )
     sheets = [
         sheet
-        for name, clusters in clusters_by_stack(read).items()
-        for sheet in blueprint_of(name).timing_sheets(read, clusters, reactions(name))
+        for name, clusters in group_clusters_by_stack(read).items()
+        for sheet in blueprint_of(name).make_timing_sheets(read, clusters, reactions(name))
     ]
     if settings(context).json:
         data = {name: as_data(sheet) for sheet in sheets for name in sheet.clusters}

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from tuchanka.api.opening import open_as_deployed
 from tuchanka.api.running import run
-from tuchanka.cluster.contract.stack import primary_node
+from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import DeploymentError
 from tuchanka.postgres.jobs import JobStatus
@@ -37,7 +37,7 @@ def jobs(
     chosen = _chosen(deployment, instance)
 
     async def one(cluster: Cluster, kept: Instance) -> tuple[JobStatus, ...]:
-        primary = deployment.machine(await primary_node(deployment, cluster, kept))
+        primary = deployment.machine(await find_primary_node(deployment, cluster, kept))
         return await look(primary, kept.port, kept.name, ZoneInfo(deployment.topology.timezone))
 
     answers, failed = run(apart(*(one(*which) for which in chosen)))

@@ -77,7 +77,7 @@ def move_start(
 ) -> None:
     """Copy the databases, and keep the copy up to date: [bold]tuchanka move start krogan2.shop --to krogan4[/]."""
     with _held_in_turn(context) as held, TerminalProgress() as progress:
-        move = run(moving.start(held, what, to, progress))
+        move = run(moving.start_move(held, what, to, progress))
     _print(context, move, f"{what}: {move.following} follows {move.serving}")
 
 
@@ -190,9 +190,9 @@ def show_comparison(rows: int, differences: Sequence[Difference]) -> None:
 def move_finish(context: typer.Context, what: What, yes: Yes = False) -> None:
     """End the move, and remove the copy that does not serve: [bold]tuchanka move finish krogan2.shop[/]."""
     with lock_deployment(call_of(context)) as held, TerminalProgress() as progress:
-        deployment, move = run(moving.settle(held, record.find(held.path, what), progress))
+        deployment, move = run(moving.settle_move(held, record.find(held.path, what), progress))
         sure(f"remove {', '.join(move.databases)} from {move.following}; {move.serving} serves on", yes=yes)
-        run(moving.finish(deployment, move, progress))
+        run(moving.finish_move(deployment, move, progress))
     _print(context, move, f"{what}: {move.serving} has it alone")
 
 

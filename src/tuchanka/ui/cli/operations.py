@@ -8,7 +8,7 @@ import typer
 from tuchanka.api.opening import lock_deployment
 from tuchanka.api.operating import switch_primary
 from tuchanka.api.running import run
-from tuchanka.cluster.contract.stack import Switch
+from tuchanka.cluster.contract.operate import Switch
 from tuchanka.manage.operations.outage import Gap, Watched
 from tuchanka.manage.operations.standby import put_in_standby, set_maintenance, take_out_of_standby
 from tuchanka.ui.cli.context import call_of

@@ -71,8 +71,8 @@ def plan_data(proposal: Proposal) -> dict[str, Any]:
             for cluster, migration in found.migrations
         ],
         "not_compared": proposal.list_uncompared(),
-        "steps": [words.step_line(step, topology) for step in steps],
-        "writes": words.outages(found, steps, topology),
+        "steps": [words.describe_step(step, topology) for step in steps],
+        "writes": words.predict_outages(found, steps, topology),
     }
 
 
@@ -85,13 +85,13 @@ def differences_data(differences: Iterable[Difference]) -> list[dict[str, Any]]:
 def show_plan(proposal: Proposal) -> None:
     """Print the differences, the steps, and what clients would notice."""
     found, steps, topology = proposal.plan, proposal.steps, proposal.topology
-    _show_lines(words.plan_lines(found, topology))
+    _show_lines(words.describe_plan(found, topology))
     if steps:
-        numbered = (f"  {number}. {words.step_line(step, topology)}" for number, step in enumerate(steps, 1))
+        numbered = (f"  {number}. {words.describe_step(step, topology)}" for number, step in enumerate(steps, 1))
         _show_lines(("steps of apply", *numbered, ""))
     for line in proposal.list_uncompared():
         show(Text(f"not compared: {line}", "yellow"))
-    for cluster, outage in words.outages(found, steps, topology).items():
+    for cluster, outage in words.predict_outages(found, steps, topology).items():
         show(f"{cluster}: {outage}")
     if found.empty and not steps:
         show("nothing differs" + (" in what was compared" if proposal.list_uncompared() else ""))

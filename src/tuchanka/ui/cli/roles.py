@@ -7,7 +7,7 @@ import typer
 
 from tuchanka.api.opening import open_as_deployed
 from tuchanka.api.running import run
-from tuchanka.cluster.contract.stack import primary_node
+from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment import secrets
 from tuchanka.errors import DeploymentError, InputError
 from tuchanka.files import write_atomically
@@ -42,7 +42,7 @@ def sync(
         raise DeploymentError(
             "there is no directory", where=deployment.topology.source, hint="see docs/how-to/accounts.md"
         )
-    primary = deployment.machine(run(primary_node(deployment, cluster, cluster.instance(instance))))
+    primary = deployment.machine(run(find_primary_node(deployment, cluster, cluster.instance(instance))))
     command = [
         "python3",
         "-I",

@@ -44,7 +44,7 @@ def update(
         others = {name: run(rolling_update.plan_witness(deployment, name, progress)) for name in included}
         others = {name: changes for name, changes in others.items() if changes or name in due}
         if nodes and not dry_run:
-            gaps = run(rolling_update.update(deployment, chosen, nodes, progress, reboot=reboot))
+            gaps = run(rolling_update.update_cluster(deployment, chosen, nodes, progress, reboot=reboot))
         for name in () if dry_run else others:
             run(rolling_update.update_witness(deployment, name, progress, reboot=reboot))
         due = run(rolling_update.find_reboots_due(deployment, [*(node.name for node in chosen.nodes), *included]))

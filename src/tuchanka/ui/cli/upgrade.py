@@ -12,7 +12,7 @@ from tuchanka.api.running import run
 from tuchanka.cluster.deployment.folder import version_key
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.operations import upgrade as upgrading
-from tuchanka.manage.operations.upgrade import UpgradeWish
+from tuchanka.manage.operations.upgrade import UpgradeRequest
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.moves import show_comparison
 from tuchanka.ui.cli.operations import words
@@ -51,7 +51,7 @@ def upgrade(
     """Upgrade an instance to a newer major version: [bold]tuchanka upgrade shop1 --to 17[/]."""
     with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
-        wish = UpgradeWish(cluster, cluster.instance(instance), to, method, budget)
+        wish = UpgradeRequest(cluster, cluster.instance(instance), to, method, budget)
         if not settings(context).json:
             by_hand = run(upgrading.find_set_by_hand(deployment, wish))
             for line in by_hand.kept:
@@ -68,7 +68,9 @@ def upgrade(
             _online(context, deployment, wish)
 
 
-def _by_link(context: typer.Context, deployment: Deployment, wish: UpgradeWish, *, dry_run: bool, yes: bool) -> None:
+def _by_link(
+    context: typer.Context, deployment: Deployment, wish: UpgradeRequest, *, dry_run: bool, yes: bool
+) -> None:
     began = time.monotonic()
     with TerminalProgress() as progress:
         plan = run(upgrading.plan_link(deployment, wish, progress))
@@ -96,7 +98,7 @@ def _by_link(context: typer.Context, deployment: Deployment, wish: UpgradeWish, 
         raise typer.Exit(1)
 
 
-def _online(context: typer.Context, deployment: Deployment, wish: UpgradeWish) -> None:
+def _online(context: typer.Context, deployment: Deployment, wish: UpgradeRequest) -> None:
     began, name = time.monotonic(), wish.instance.name
     with TerminalProgress() as progress:
         done = run(upgrading.upgrade_online(deployment, wish, progress))
@@ -114,6 +116,6 @@ def _online(context: typer.Context, deployment: Deployment, wish: UpgradeWish) -
         raise typer.Exit(1)
 
 
-def _remind(wish: UpgradeWish) -> None:
+def _remind(wish: UpgradeRequest) -> None:
     key = version_key(wish.cluster.name, wish.instance.name)
     show(f"  write it into your own topology file, too: {key} = {wish.to}")

@@ -15,7 +15,7 @@ from tuchanka.cluster.deployment.watchdogs import factors_of, read_record
 from tuchanka.errors import InputError
 from tuchanka.manage.apply import watchdog_rules as rules
 from tuchanka.manage.apply import watchdogs
-from tuchanka.manage.apply.apply import settle
+from tuchanka.manage.apply.apply import settle_earlier_change
 from tuchanka.manage.apply.watchdog_rules import NodeWatchdog
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings, worded
@@ -50,7 +50,7 @@ def show_watchdogs(
         return
     with lock_deployment(call_of(context)) as servers:
         with TerminalProgress() as progress:
-            run(settle(servers, progress, only_wait=dry_run))
+            run(settle_earlier_change(servers, progress, only_wait=dry_run))
             absence = run(watchdogs.plan_measurement(servers, measure))
         if not dry_run:
             sure(f"reset {measure} without a shutdown", yes=yes)
@@ -63,7 +63,10 @@ def show_watchdogs(
 
 def _report(context: typer.Context, servers: Deployment) -> None:
     topology, found = servers.topology, run(watchdogs.rate_watchdogs(servers))
-    applied, needed = factors_of(topology), rules.needed_factors(topology, found, read_record(servers.path).applied)
+    applied, needed = (
+        factors_of(topology),
+        rules.find_needed_factors(topology, found, read_record(servers.path).applied),
+    )
     used = [node.name for cluster in topology.clusters if rules.uses_watchdogs(cluster) for node in cluster.nodes]
     silent = [name for name in used if name not in {watchdog.node for watchdog in found}]
     conflicts = [

@@ -6,7 +6,7 @@ Source: the FenceAgentAPI of fence-agents (status of ``status``: 0 on, 2 off, an
 import time
 from typing import Literal
 
-from tuchanka.cluster.contract.stack import DeviceAnswer, FencingPlan
+from tuchanka.cluster.contract.fence import DeviceAnswer, FencingPlan
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.state import ClusterState

@@ -1,6 +1,6 @@
 """Restarts, a node's absence for an update, and the end of planned work that was interrupted."""
 
-from tuchanka.cluster.contract.stack import Absence, Unfinished
+from tuchanka.cluster.contract.operate import Absence, Unfinished
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.errors import DeadlineExceeded, DeploymentError

@@ -10,7 +10,7 @@ import time
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from tuchanka.cluster.contract.stack import Switch, unfit_to_take_over
+from tuchanka.cluster.contract.operate import Switch, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
@@ -54,10 +54,10 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
         )
     unfit = {copy.node: unfitness(state, instance.name, copy) for copy in seen.copies if copy is not source}
     if to is not None and unfit[to]:
-        raise unfit_to_take_over(instance, f"{to} {unfit[to]}")
+        raise make_switchover_refusal(instance, f"{to} {unfit[to]}")
     fit = [copy for copy in seen.copies if not unfit.get(copy.node, "it is the primary")]
     if not fit:
-        raise unfit_to_take_over(
+        raise make_switchover_refusal(
             instance, ", ".join(f"{node} {reason}" for node, reason in unfit.items()) or "it has no standby"
         )
     best = to or min(fit, key=lambda one: _rank(one, instance)).node

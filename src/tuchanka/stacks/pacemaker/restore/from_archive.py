@@ -8,7 +8,7 @@ further than what was filled, and a node that isn't started at all would be fenc
 from collections.abc import Sequence
 
 from tuchanka.cluster.archive.refill import put_others_aside
-from tuchanka.cluster.contract.stack import Refill
+from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import RestoreRefused

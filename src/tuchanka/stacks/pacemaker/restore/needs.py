@@ -2,7 +2,7 @@
 
 from typing import Literal
 
-from tuchanka.cluster.contract.stack import Purpose
+from tuchanka.cluster.contract.restore import Purpose
 from tuchanka.cluster.state import ClusterState
 from tuchanka.errors import DeploymentError
 

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
 
-from tuchanka.cluster.contract.stack import ColdStart, PlannedStep, Purpose, Restore
+from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Restore
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeadlineExceeded

@@ -9,7 +9,7 @@ from functools import partial
 from tuchanka.cluster.archive.contents import ArchiveSeen, look_at_archive
 from tuchanka.cluster.archive.lineage import Lineage
 from tuchanka.cluster.archive.restore import delta_restore
-from tuchanka.cluster.contract.stack import primary_node
+from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
@@ -162,16 +162,16 @@ async def _do(deployment: Deployment, cluster: Cluster, machine: Node, step: Res
     paths = instance.paths
     match step.action:
         case "rewind":
-            source = await primary_node(deployment, cluster, instance)
+            source = await find_primary_node(deployment, cluster, instance)
             archived = deployment.topology.archive is not None and instance.archive
             address, primary = _address(deployment, source), deployment.machine(source)
             await rewind(machine, primary, paths, address=address, port=instance.port, archived=archived, note=note)
         case "delta":
-            address = _address(deployment, await primary_node(deployment, cluster, instance))
+            address = _address(deployment, await find_primary_node(deployment, cluster, instance))
             await handle(machine, paths, "prepare", await tablespaces(machine, address, instance.port))
             await delta_restore(machine, paths, note)
         case "base-backup":
-            source = await primary_node(deployment, cluster, instance)
+            source = await find_primary_node(deployment, cluster, instance)
             # The copy begins with a checkpoint, whose progress can't be seen from its own node.
             await checkpoint(deployment.machine(source), paths, instance.port)
             await copy_data(machine, paths, primary=_address(deployment, source), port=instance.port, note=note)
@@ -179,7 +179,10 @@ async def _do(deployment: Deployment, cluster: Cluster, machine: Node, step: Res
         case "restart":  # also after a rewind that has ended unattended, and left its role
             await change_data(machine, paths, step)
             await tidy(
-                machine, deployment.machine(await primary_node(deployment, cluster, instance)), paths, instance.port
+                machine,
+                deployment.machine(await find_primary_node(deployment, cluster, instance)),
+                paths,
+                instance.port,
             )
         case "forget-score" | "clean-up":
             await _tell_pacemaker(deployment, cluster, machine.name, step)
@@ -202,7 +205,9 @@ async def _tell_pacemaker(deployment: Deployment, cluster: Cluster, node: str, s
         if step.action == "forget-score"
         else ["crm_resource", "--cleanup", "--resource", step.instance, "--node", node]
     )
-    await deployment.machine(await primary_node(deployment, cluster, cluster.instance(step.instance))).run(command)
+    await deployment.machine(await find_primary_node(deployment, cluster, cluster.instance(step.instance))).run(
+        command
+    )
 
 
 async def _wait_streaming(

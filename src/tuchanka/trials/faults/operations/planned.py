@@ -5,7 +5,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Literal
 
-from tuchanka.cluster.contract.stack import Unfinished, primary_of
+from tuchanka.cluster.contract.operate import Unfinished
+from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import SwitchoverRefused
 from tuchanka.machines.base import Power, Runner
@@ -49,14 +50,14 @@ async def take_back(target: Target) -> None:
     deployment = target.deployment
     for cluster in target.clusters:
         if has_mark(deployment, "update", cluster.name):
-            node = updates.node_under_way(deployment, cluster)
-            if node is None or await standby.take_back(deployment, cluster, "standby", node):
+            node = updates.read_unfinished_node(deployment, cluster)
+            if node is None or await standby.end_planned_work(deployment, cluster, "standby", node):
                 unmark(deployment, "update", cluster.name)
         possible: list[tuple[Unfinished, str]] = [("standby", node) for node in nodes(target, cluster)]
         possible += [("maintenance", cluster.name), ("restart", cluster.name)]
         for work, hit in possible:
             # Where the cluster runs nowhere, the mark stays for the next healing.
-            if has_mark(deployment, work, hit) and await standby.take_back(deployment, cluster, work, hit):
+            if has_mark(deployment, work, hit) and await standby.end_planned_work(deployment, cluster, work, hit):
                 unmark(deployment, work, hit)
 
 
@@ -64,8 +65,8 @@ async def stop_and_start(target: Target) -> float:
     """Stop the cluster on every node in good order, and start it again; returns when the stop began."""
     began = time.monotonic()
     for cluster in target.clusters:
-        await up.stop(target.deployment, cluster, Silent())
-        await up.start(
+        await up.stop_cluster(target.deployment, cluster, Silent())
+        await up.start_cluster(
             target.deployment, cluster, await up.plan_start(target.deployment, cluster, Silent()), Silent()
         )
     return began
@@ -85,7 +86,7 @@ async def restart(target: Target) -> float:
     for cluster in target.clusters:
         for instance in instances(target, cluster):
             mark(target.deployment, "restart", cluster.name)
-            await restarts.restart(target.deployment, cluster, instance, Silent())
+            await restarts.restart_instance(target.deployment, cluster, instance, Silent())
         unmark(target.deployment, "restart", cluster.name)
     return began
 
@@ -107,11 +108,11 @@ async def reinitialise(target: Target) -> float:
     for cluster in target.clusters:
         for instance in instances(target, cluster):
             primary = primary_of(
-                await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance)
+                await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance)
             )
             for node in nodes(target, cluster):
                 if node in instance.nodes and node != primary:
-                    await restore.reinitialise(target.deployment, cluster, instance, node, Silent())
+                    await restore.reinitialise_standby(target.deployment, cluster, instance, node, Silent())
     return began
 
 
@@ -148,7 +149,7 @@ async def update(target: Target) -> float:
     began = time.monotonic()
     for cluster in target.clusters:
         mark(target.deployment, "update", cluster.name)
-        await updates.update(target.deployment, cluster, None, Silent(), measure=False)
+        await updates.update_cluster(target.deployment, cluster, None, Silent(), measure=False)
         unmark(target.deployment, "update", cluster.name)
     return began
 

@@ -6,7 +6,7 @@ from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import DeploymentError
 from tuchanka.manage.moves import record
 from tuchanka.manage.operations import move as moving
-from tuchanka.manage.operations.upgrade import UpgradeWish, upgrade_online
+from tuchanka.manage.operations.upgrade import UpgradeRequest, upgrade_online
 from tuchanka.manage.upgrade.new_version import with_instance
 from tuchanka.topology.types import OWN_VERSION, Cluster, Instance
 from tuchanka.trials.faults.fault import Fault, HealRank, Target
@@ -35,7 +35,7 @@ async def upgrade(target: Target) -> float:
     (cluster,) = target.clusters
     old = choose_instance(cluster, target.instance)
     mark(target.deployment, MARK, cluster.name)
-    wish = UpgradeWish(cluster, old, OWN_VERSION, budget_s=BUDGET_S)
+    wish = UpgradeRequest(cluster, old, OWN_VERSION, budget_s=BUDGET_S)
     done = await upgrade_online(target.deployment, wish, Silent(), measure=False)
     record_move(target, *done.result)
     return done.began
@@ -57,7 +57,7 @@ async def go_back(target: Target) -> None:
                 back = await moving.cut_over(deployment, move.name, BUDGET_S, Silent(), back=True)
             except DeploymentError:  # a version has no primary now; the mark stays for the next healing
                 return
-            await moving.finish(back.deployment, back.move, Silent())
+            await moving.finish_move(back.deployment, back.move, Silent())
         unmark(target.deployment, MARK, cluster.name)
 
 

@@ -3,11 +3,11 @@
 import asyncio
 import time
 
-from tuchanka.cluster.contract.stack import pair_of, primary_of
+from tuchanka.cluster.contract.stack import find_standby_and_primary, primary_of
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Power, Runner, make_ready
-from tuchanka.manage.operations.restore import RestoreWish, plan_restore, restore
+from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
 from tuchanka.measure.events import RestoreStarted
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.faults.conditions import needs_standby, survives
@@ -49,7 +49,7 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
         DeploymentError: there is no primary.
         DeadlineExceeded: no standby takes over.
     """
-    old = primary_of(await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance))
+    old = primary_of(await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance))
     if old is None:
         raise DeploymentError(f"{instance.name} has no primary", where=cluster.name, hint="see 'tuchanka status'")
     await target.deployment.machine(old).power_off()
@@ -57,7 +57,7 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
 
     async def taken_over() -> bool:
         nonlocal new
-        new = primary_of(await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance))
+        new = primary_of(await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance))
         return new not in {None, old}
 
     await wait_until(taken_over, deadline_s=TAKEN_OVER_S, interval_s=0.5, what=f"a new primary of {instance.name}")
@@ -79,8 +79,8 @@ async def promote_standby(target: Target) -> float:
     """Promote a standby by hand, beside the primary, and write there; return when it had taken that."""
     (cluster,) = target.clusters
     instance = target.instance or cluster.instances[0]
-    roles = await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance)
-    standby, _ = pair_of(cluster, instance, roles)
+    roles = await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance)
+    standby, _ = find_standby_and_primary(cluster, instance, roles)
     mark(target.deployment, PROMOTED, standby)
     await run_script(target, standby, instance, PROMOTE)
     return time.monotonic()
@@ -101,13 +101,13 @@ async def _restore_marked(target: Target, name: str) -> None:
             kept = [instance for instance in cluster.instances if node in instance.nodes]
             for instance in kept:
                 await run_script(target, node, instance, STOP)
-            primaries = {primary_of(await stack.roles(deployment, cluster, instance)) for instance in kept}
+            primaries = {primary_of(await stack.read_roles(deployment, cluster, instance)) for instance in kept}
             if None in primaries:
                 continue  # there is nothing to restore it from; the mark stays for the next healing
             if node not in primaries:
                 target.record(RestoreStarted(time.monotonic(), target.trial, node))
-                plan = await plan_restore(deployment, RestoreWish(cluster, node, force=True), Silent())
-                await restore(deployment, plan, Silent())
+                plan = await plan_restore(deployment, RestoreRequest(cluster, node, force=True), Silent())
+                await restore_copies(deployment, plan, Silent())
             unmark(deployment, name, node)
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Literal
 
-from tuchanka.cluster.contract.stack import pair_of
+from tuchanka.cluster.contract.stack import find_standby_and_primary
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.instance_paths import PG_SOCKETS
 from tuchanka.machines.base import Power, Runner
@@ -61,8 +61,8 @@ class Mistake:
 
 
 async def _do(target: Target, cluster: Cluster, instance: Instance, mistake: Mistake) -> float:
-    roles = await target.deployment.stack_of(cluster).roles(target.deployment, cluster, instance)
-    standby, primary = pair_of(cluster, instance, roles)
+    roles = await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance)
+    standby, primary = find_standby_and_primary(cluster, instance, roles)
     nodes = {"primary": (primary,), "standby": (standby,), "all": instance.nodes}
     began = monotonic()
     for who, script in mistake.steps:

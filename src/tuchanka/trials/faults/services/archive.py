@@ -12,7 +12,7 @@ from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import DeploymentError, MachineError, RestoreRefused
 from tuchanka.instance_paths import PG_SOCKETS
 from tuchanka.machines.base import Machine, Pause, Power, Runner, make_ready
-from tuchanka.manage.operations.archive import plan_total_loss, recover
+from tuchanka.manage.operations.archive import plan_total_loss, recover_from_archive
 from tuchanka.measure.events import CopiesLost, RestoreStarted
 from tuchanka.topology.types import STORE, Instance
 from tuchanka.trials.faults.conditions import needs_standby, survives
@@ -270,7 +270,7 @@ async def bring_back(target: Target) -> None:
         await on_data(DELETE)(nodes)
         target.record(RestoreStarted(time.monotonic(), target.trial, cluster.name))
         with contextlib.suppress(RestoreRefused):  # the loss was cut short: a copy is left
-            await recover(deployment, await plan_total_loss(deployment, cluster, Silent()), Silent())
+            await recover_from_archive(deployment, await plan_total_loss(deployment, cluster, Silent()), Silent())
         unmark(deployment, TOTAL_LOSS, cluster.name)
 
 

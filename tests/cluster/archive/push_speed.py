@@ -1,6 +1,6 @@
 """How fast a backlog of WAL reaches an archive, by the real pgBackRest; as root, from the project's root.
 
-    .venv/bin/python -m benchmarks.archive_push
+    .venv/bin/python -m tests.cluster.archive.push_speed
 
 It needs no lab. The WAL is pgbench's. The repository host is this machine, behind a proxy that adds latency.
 """
@@ -16,7 +16,6 @@ import threading
 import time
 
 from tests.cluster.archive.plain import STANZA, Archived, archived
-
 from tuchanka.services.archive import paths
 
 SEGMENT_MB, SCALE = 16.8, 25

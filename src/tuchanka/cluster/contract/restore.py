@@ -1,0 +1,120 @@
+"""How a stack restores failed nodes, and starts a cluster that has no running copy."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Literal, Protocol
+
+from tuchanka.cluster.contract.operate import Work
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.topology.types import Cluster, Instance
+
+if TYPE_CHECKING:
+    from tuchanka.cluster.deployment.model import Deployment
+
+
+Purpose = Literal["up", "restore", "start"]
+"""The command for which a cold start is planned."""
+
+
+Reinitialise = Callable[["Deployment", Cluster, Instance, str], Awaitable[None]]
+"""Deletes the data of the standby on this node, copies it anew, and returns when it streams."""
+
+
+@dataclass(frozen=True, slots=True)
+class PlannedStep:
+    """A step of a restore, as shown to the user or in JSON. ``why`` is the reason for choosing the step."""
+
+    action: str
+    instance: str
+    text: str
+    why: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Restore:
+    """The plan for restoring a node; ``steps`` is empty if the stack doesn't plan its restores."""
+
+    steps: tuple[PlannedStep, ...]
+    carry_out: Work
+
+
+@dataclass(frozen=True, slots=True)
+class ColdStart:
+    """The plan for promoting copies in a cluster without a running copy; commits only on other copies are lost.
+
+    ``choice`` says which copies are promoted, and why. ``away`` are the nodes that can't be reached.
+    """
+
+    steps: tuple[PlannedStep, ...]
+    choice: str
+    away: tuple[str, ...]
+    carry_out: Work
+
+
+@dataclass(frozen=True, slots=True)
+class Refill:
+    """The copy of an instance on ``node``, which ``fill`` restores from the archive while the instance is stopped.
+
+    ``until`` describes the recovery target, and ``discards`` the data that is lost. With ``alone``, the copies on
+    other nodes are not used any more, even if they look newer.
+    """
+
+    instance: str
+    node: str
+    until: str
+    fill: Callable[[Note], Awaitable[None]]
+    alone: bool = False
+    discards: str = ""
+
+
+class Restorer(Protocol):
+    """The members of a stack that restore copies, from each other or from the archive."""
+
+    @property
+    def plans_restores(self) -> bool:
+        """Whether the stack lists the steps of a restore beforehand, and accepts an instance and ``force``."""
+
+    @property
+    def refills_stop_cluster(self) -> bool:
+        """Whether a restore from the archive stops the whole cluster, not only the restored instances."""
+
+    @property
+    def reinitialise(self) -> Reinitialise | None:
+        """The stack's own command for rebuilding a standby; ``None`` if it has none."""
+
+    async def plan_cold_start(
+        self, deployment: "Deployment", cluster: Cluster, purpose: Purpose, progress: Progress
+    ) -> ColdStart | None:
+        """Power the machines on, and plan which copies to promote; ``None`` if no choice can lose data."""
+
+    async def plan_restore(
+        self,
+        deployment: "Deployment",
+        cluster: Cluster,
+        node: str,
+        instance: str | None = None,
+        *,
+        force: bool = False,
+    ) -> Restore:
+        """Plan the restore of a failed node; with ``force``, also over data that no other copy has."""
+
+    async def plan_restore_all(
+        self, deployment: "Deployment", cluster: Cluster, *, force: bool
+    ) -> tuple[PlannedStep, ...]:
+        """Return the steps that ``restore_all`` would begin with now."""
+
+    async def restore_all(
+        self, deployment: "Deployment", cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
+    ) -> tuple[PlannedStep, ...]:
+        """Restore every node that needs it, except the nodes that are ``away``, and return the steps."""
+
+    async def start_from_archive(
+        self, deployment: "Deployment", cluster: Cluster, refills: Sequence[Refill], progress: Progress
+    ) -> None:
+        """Stop the instances, restore their copies from the archive, and make the cluster healthy with them.
+
+        After an interruption, the call can be repeated.
+
+        Raises:
+            DeploymentError: the WAL ends before what was asked for.
+        """

@@ -1,0 +1,75 @@
+"""A deployment between two topologies: as it was, as it is wanted, and the part that exists throughout."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from tuchanka.cluster.contract.blueprint import with_topology
+from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.cluster.health import problems
+from tuchanka.manage.apply import changes
+from tuchanka.manage.apply.reshape import list_cluster_versions, narrow_to_lasting
+from tuchanka.manage.apply.wanted import instances_on
+from tuchanka.topology.types import Topology
+
+
+@dataclass(frozen=True, slots=True)
+class Transition:
+    """The ``deployment`` with the wanted topology, and by their texts with the ``earlier`` topologies."""
+
+    deployment: Lab | Servers
+    earlier: Mapping[str, Lab | Servers]
+
+    @property
+    def topologies(self) -> list[Topology]:
+        """The earlier topologies; the first is the topology that was applied last."""
+        return [other.topology for other in self.earlier.values()]
+
+    @property
+    def lasting(self) -> Lab | Servers:
+        """The deployment without what is added or removed; this part must stay healthy throughout."""
+        return with_topology(self.deployment, narrow_to_lasting(self.deployment.topology, self.topologies))
+
+    def find_last_with(self, machine: str, instance: str = "") -> tuple[str, Lab | Servers]:
+        """Return the text and the deployment of the last topology that had the machine, with this instance."""
+        return next(
+            (text, other)
+            for text, other in self.earlier.items()
+            if other.topology.has_machine(machine)
+            and instance in {"", *(one.name for one in instances_on(other.topology, machine))}
+        )
+
+    def narrow_with(self, machine: str, instance: str = "") -> Lab | Servers:
+        """Return the lasting part of the deployment, plus a machine or a copy that is being removed."""
+        had = self.find_last_with(machine, instance)[1].topology
+        return with_topology(
+            self.deployment, narrow_to_lasting(had, (*self.topologies, self.deployment.topology), but=[machine])
+        )
+
+    async def find_problems(self, cluster: str) -> tuple[str, ...]:
+        """Return the problems of a cluster; none if it is healthy by any topology of the transition."""
+        found = []
+        for deployment in {
+            repr(one.topology): one for one in (self.lasting, *self.earlier.values(), self.deployment)
+        }.values():
+            for own in list_cluster_versions(cluster, [deployment.topology]):
+                found.append(problems(await stack_of(own).observe(deployment, own), own))
+                if not found[-1]:
+                    return ()
+        return found[0]
+
+
+def make_transition(deployment: Lab | Servers, topology: Topology) -> Transition:
+    """Return the transition of a deployment from its applied and unfinished topologies to a new topology."""
+    text = (
+        deployment.folder.topology_file.read_text(encoding="utf-8")
+        if deployment.folder.topology_file.exists()
+        else ""
+    )
+    earlier = {text: deployment.topology} | {
+        begun: one for begun, one in changes.read_unfinished_texts(deployment).items() if begun != text
+    }
+    return Transition(
+        with_topology(deployment, topology), {text: with_topology(deployment, one) for text, one in earlier.items()}
+    )
