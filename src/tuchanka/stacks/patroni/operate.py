@@ -18,6 +18,7 @@ from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, Ma
 from tuchanka.machines.base import Completed, Node, Power, make_ready
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.trial_start import NOT_THE_DATA
+from tuchanka.postgres.work_state import Measurement
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.common.transitions import Transitions
 from tuchanka.stacks.patroni import etcd_tls
@@ -479,7 +480,8 @@ async def wait_healthy(
         last = problems(state, cluster) if node is None else missing(state, node)
         reached = state.reached
         await transitions.measure(state)
-        note(last[0] if last else "")
+        work = [work for seen in state.nodes if node in {None, seen.name} for work in seen.work]
+        note(Measurement(work[0]) if work else last[0] if last else "")
         return None if last else state
 
     return await wait_until(

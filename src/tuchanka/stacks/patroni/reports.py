@@ -19,7 +19,7 @@ from tuchanka.postgres.work_state import WorkState, read_running
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.sizes import size
 from tuchanka.stacks.common import readiness
-from tuchanka.stacks.common.copies import Answer, copies, read_answers
+from tuchanka.stacks.common.copies import Answer, copies, find_base_backups, read_answers
 from tuchanka.stacks.common.copies import sections as of_copies
 from tuchanka.stacks.patroni.api import as_keys, ask_api, read_api
 from tuchanka.stacks.patroni.names import (
@@ -291,6 +291,10 @@ def join_reports(topology: Topology, cluster: Cluster, reports: Mapping[str, Nod
     stores = {at: store for report in reports.values() for at, store in report.stores.items()}
     full = fullness(stores, min(report.quota for report in reports.values()))
     stuck = any(store.alarms for store in stores.values())
+    # Patroni makes its copies itself, so only the primary knows how far they are.
+    answers = [report.answers for report in reports.values()]
+    copying = {node.name: find_base_backups(answers, str(node.address)) for node in cluster.nodes}
+    reports = {name: replace(report, work=report.work or copying.get(name, ())) for name, report in reports.items()}
     return PatroniState(
         name=cluster.name,
         nodes=tuple(_node(cluster, node.name, node.site, reports[node.name], keys, whole) for node in cluster.nodes),
