@@ -153,10 +153,10 @@ async def equip_machine(
     await write_files(machine, topology, {*paths, *consumed, *other}, secrets)
     await machines.prepare(topology, machine)
     await machine.run(["systemctl", "daemon-reload"])
-    if units:
-        await machine.run(["systemctl", "start", "--no-block", *units])
     for server in {SERVER, repository.UNIT}.intersection(units):  # it reads its configuration when it starts
         await machine.run(["systemctl", "try-restart", server])
+    if units:
+        await machine.run(["systemctl", "start", "--no-block", *units])
 
 
 async def retire_node(deployment: Deployment, name: str, change: int) -> None:
