@@ -99,6 +99,41 @@ def bob(tmp_path: Path, ann: Administrator) -> Administrator:
     return Administrator(tmp_path / "bob", ann.servers)
 
 
+API_CALLS = """
+import sys
+from tuchanka import api
+from tuchanka.api import operating
+
+async def switch_over(*_, **__):
+    try:
+        servers.restore("pg1")
+    except api.DeploymentBusy as busy:
+        print(busy.what, flush=True)
+    input()
+    raise api.InputError("failed")
+
+operating.switch_over, servers = switch_over, api.open_deployment(sys.argv[1])
+for _ in range(2):
+    try:
+        servers.switchover("shop")
+    except api.InputError as error:
+        print(error, flush=True)
+    input()
+"""
+
+
+def test_the_api_holds_the_lock_only_during_a_call(ann: Administrator, bob: Administrator) -> None:
+    argv, pipe = [sys.executable, "-c", API_CALLS, ann.file], subprocess.PIPE
+    with subprocess.Popen(argv, env=ann.environment, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as program:
+        tell(program, "", "another call of this process is working on this deployment")
+        assert "'tuchanka switchover' of" in bob.do(status=3)
+        tell(program, "continue", "failed")
+        bob.do("change second")
+        tell(program, "continue", "another call of this process is working on this deployment")
+        program.communicate("\n\n", timeout=HANGS_S)
+    assert log_on(ann.servers["pg1"]) == ["first", "second"]
+
+
 def test_a_suspended_command_stops_and_overwrites_nothing(ann: Administrator, bob: Administrator) -> None:
     pg1 = ann.servers["pg1"]
     with ann.start() as sleeper:

@@ -33,6 +33,8 @@ def test_without_a_known_command_all_are_there(asked: str):
     ("typed", "understood"),
     [
         ("rejoin tuchanka2a --dry-run", "restore tuchanka2a --dry-run"),
+        ("purge --dry-run", "forget --dry-run"),
+        ("pause-test tuchanka2", "patience tuchanka2"),
         ("start tuchanka2", "cluster start tuchanka2"),
         ("power down tuchanka2a", "shut-down tuchanka2a"),
         ("snapshot take before", "snapshot before"),
