@@ -63,7 +63,7 @@ def test_sigterm_heals_and_writes_every_report(disturbed: RealLab, tmp_path: Pat
     running.wait_for(lambda: cut_off(disturbed), "a link is cut", seconds=SECONDS)
     running.process.send_signal(signal.SIGTERM)
     assert running.end() == 3
-    assert f"'tuchanka test --resume --out {out}' goes on" in running.output
+    assert f"'tuchanka test --resume --out {out}' continues the run" in running.output
     assert cut_off(disturbed) == []
     assert {"history.jsonl", "summary.json", "report.html", "junit.xml"} <= {file.name for file in out.iterdir()}
     (interrupted,) = trials(out)

@@ -48,7 +48,7 @@ def test_neighbours_are_named_and_nodes_are_rebooted(stack: str, tmp_path_factor
             bed.on("pg1", "touch /run/reboot-required")
             said = bed.tuchanka("update", "prod").stdout
             assert "pg1 needs a reboot" in said
-            assert "the witness qw was left out" in said
+            assert "the witness qw was skipped" in said
             bed.on("qw", "touch /run/reboot-required")
             updated = bed.json("update", "prod", "--reboot", "--witness")
             assert ({"pg1", "qw"} <= {*updated["nodes"]}, updated["needs_reboot"]) == (True, [])

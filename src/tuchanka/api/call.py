@@ -70,6 +70,6 @@ def by_hand(text: str) -> str:
     text = re.sub(r"^a server that failed is tried again[^;]*; ", "", text)  # by a lab's failure-timeout
     return re.sub(
         r"(?:\brun )?'tuchanka (?:restore|up|unstandby|maintenance|switchover|fence)\b[^']*'[^;\n]*",
-        "put that right by hand",
+        "fix that manually",
         text,
     )

@@ -151,7 +151,7 @@ def select_clusters(topology: Topology, names: Sequence[str] | None) -> tuple[Cl
 def refuse_servers(call: Call, topology: Topology) -> None:
     """Raise ``DeploymentError`` unless the topology describes a lab."""
     if topology.adopted:
-        what = f"'{call.command}' needs a lab: servers without a [network] are adopted, and only read"
+        what = f"'{call.command}' needs a lab: servers without a [network] are adopted, and can't be changed"
         raise DeploymentError(
             what, where=topology.source, hint="see docs/how-to/servers.md for the supported commands"
         )
@@ -195,7 +195,7 @@ def _require_deployed(call: Call, servers: Servers, wanted: Topology) -> Servers
             "nothing is deployed on these servers", where=wanted.source, hint="run 'tuchanka apply'"
         )
     if differing := differences(servers.topology, replace(wanted, ssh=servers.topology.ssh)):
-        call.frontend.warn(f"{wanted.source} waits for 'apply': {in_short(differing)}")
+        call.frontend.warn(f"{wanted.source} has changes that aren't applied yet: {in_short(differing)}")
     return servers
 
 

@@ -93,7 +93,7 @@ def _restore_from_archive(
     with call.frontend.show_progress() as progress:
         plan = run(archive.plan_total_loss(deployment, wish.cluster, progress, force=wish.force))
     if not dry_run:
-        call.frontend.confirm(f"restore {wish.cluster.name} from its archive; this gives up {plan.discards}")
+        call.frontend.confirm(f"restore {wish.cluster.name} from its archive; this discards {plan.discards}")
         with call.frontend.show_progress() as progress:
             run(archive.recover_from_archive(deployment, plan, progress))
     return RestoreResult(tuple(plan.steps))

@@ -97,7 +97,7 @@ def test_a_login_that_fails_says_why(said: str, words: str) -> None:
 
 
 def test_no_repair_of_a_lab_is_suggested() -> None:
-    assert by_hand("pg1 is away: 'tuchanka restore pg1' brings it back") == "pg1 is away: put that right by hand"
+    assert by_hand("pg1 is away: 'tuchanka restore pg1' brings it back") == "pg1 is away: fix that manually"
 
 
 def test_the_topology_says_where_to_connect_unless_the_user_does() -> None:

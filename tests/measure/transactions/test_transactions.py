@@ -68,7 +68,7 @@ def test_two_primaries_are_an_anomaly(tmp_path: Path):
             assert measurement.end() == 1
             (judged,) = measurement.events("transactions-judged")
             assert [anomaly["name"] for anomaly in judged["anomalies"]] == ["two-primaries"]
-            assert re.search(r"not as it should be: .*\(two-primaries\)", measurement.printed)
+            assert re.search(r"problem: .*\(two-primaries\)", measurement.printed)
 
 
 def test_all_levels_leave_nothing_though_their_commits_hang(tmp_path: Path):

@@ -139,10 +139,12 @@ def test_ctrl_c_writes_every_report_and_resuming_goes_on(tuchanka: Tuchanka, pla
     played.problems = ["", None]
     interrupted = tuchanka("test", "tuchanka2", "--fault", "power-off", "--rounds", 3, "--seed", 5, "--out", out)
     assert interrupted.status == 3
-    assert interrupted.err.endswith(f"tuchanka: interrupted; 'tuchanka test --resume --out {out}' goes on\n")
+    assert interrupted.err.endswith(
+        f"tuchanka: interrupted; 'tuchanka test --resume --out {out}' continues the run\n"
+    )
     assert {file.name for file in out.iterdir()} >= REPORTS
     assert len(json.loads((out / "summary.json").read_text())["trials"]) == 2
-    tuchanka("test", "--out", out).refused(2, "is not an empty folder", "--resume")
+    tuchanka("test", "--out", out).refused(2, "is not an empty directory", "--resume")
 
     before = (out / "history.jsonl").read_text()
     left = json.loads(tuchanka("test", "--resume", "--out", out, "--dry-run", "--json").out)
@@ -163,7 +165,7 @@ def test_ctrl_c_writes_every_report_and_resuming_goes_on(tuchanka: Tuchanka, pla
 def test_what_cannot_be_resumed(tuchanka: Tuchanka, tmp_path: Path):
     out = tmp_path / "out"
     tuchanka("test", "--resume").refused(2, "--out")
-    tuchanka("test", "--resume", "--out", out, "--rounds", 2).refused(2, "leave what was to be done out")
+    tuchanka("test", "--resume", "--out", out, "--rounds", 2).refused(2, "omit the options that define a plan")
     tuchanka("test", "--resume", "--out", out).refused(2, "can't be read", "No such file")
     out.mkdir()
     (out / "history.jsonl").write_text("".join(to_json(event) + "\n" for event in power_loss()))

@@ -133,7 +133,7 @@ def test_a_measurement_is_never_overwritten(tuchanka: Tuchanka, command: str, tm
     tuchanka(command, "--out", tmp_path / "out").refused(2, str(tmp_path / "out"), "--out")
     file = tmp_path / "out" / "history.jsonl"
     tuchanka(command, "--out", file).refused(2, str(file), "--out")
-    tuchanka(command, "--out", file / "below" / "that").refused(2, str(file), "not a folder")
+    tuchanka(command, "--out", file / "below" / "that").refused(2, str(file), "not a directory")
     assert (file.read_text(), lab.exists()) == ("measured", False)
 
 
@@ -214,7 +214,7 @@ def made(tuchanka: Tuchanka, fake: FakeProvider, lab: Path, template: Template) 
         (["fault", "inject", "split-sites", "dc1"], "split-sites: acts on a cluster, and dc1 is a site"),
         (["fault", "heal", "nosuch"], "no machine, site or cluster called"),
         (["rollback", "nosuch", "--yes"], "no snapshot called"),
-        (["snapshot", "two words"], "no name for a snapshot"),
+        (["snapshot", "two words"], "not a valid snapshot name"),
         (["snapshot", "setup"], "already"),
         (["power-on", "tuchanka4a"], "not been created"),
     ],

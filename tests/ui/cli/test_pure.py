@@ -161,7 +161,7 @@ def test_render(tuchanka: Tuchanka, tmp_path: Path):
     (tmp_path / "empty").mkdir()
     assert set(json.loads(tuchanka("render", tmp_path / "empty", "--json").out)) == files
     before = everything(new)
-    tuchanka("render", new).refused(2, str(new), "not an empty folder")
+    tuchanka("render", new).refused(2, str(new), "not an empty directory")
     assert everything(new) == before
 
 
@@ -220,7 +220,7 @@ def test_several_runs_are_merged_or_compared(tuchanka: Tuchanka, measured: Path,
     tuchanka("report", measured, "--other-systems", others).refused(2, str(others), "name should be a text")
     tuchanka("report", measured, "--other-systems", tmp_path / "missing").refused(2, "can't be read")
     tuchanka("report", "--compare", measured).refused(2, "two runs")
-    tuchanka("report", measured, other, "--out", tmp_path / "merged").refused(2, "not an empty folder")
+    tuchanka("report", measured, other, "--out", tmp_path / "merged").refused(2, "not an empty directory")
     tuchanka("report", measured, measured).refused(2, "given twice")
 
 

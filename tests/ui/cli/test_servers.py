@@ -71,7 +71,7 @@ def test_servers_that_cannot_be_reached_are_a_finding(tuchanka: Tuchanka, file: 
 def test_adopt_prints_nothing_without_a_cluster(tuchanka: Tuchanka, file: Path) -> None:
     config = file.with_name("ssh_config")
     tuchanka("adopt", "--ssh-config", config, "pg1").refused(3, "pg1: can't be reached", f"ssh -F {config} pg1")
-    tuchanka("adopt", "--ssh-config", config, "pg1:22").refused(2, "is no host")
+    tuchanka("adopt", "--ssh-config", config, "pg1:22").refused(2, "is not a valid host name")
     tuchanka("adopt", "--ssh-config", "gone", "pg1").refused(2, "gone: can't be read")
 
 

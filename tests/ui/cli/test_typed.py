@@ -91,9 +91,7 @@ def test_a_refusal_says_what_to_write(tuchanka: Tuchanka, typed: Typed, old: str
 
 @pytest.mark.parametrize("command", ["check", "timing", "up"])
 def test_a_topology_without_its_option(tuchanka: Tuchanka, command: str):
-    tuchanka(command, "my.toml", "--lab", "/nowhere").refused(
-        2, "; a topology file is named with --topology my.toml\n"
-    )
+    tuchanka(command, "my.toml", "--lab", "/nowhere").refused(2, "; pass a topology file as --topology my.toml\n")
 
 
 def test_programs_are_told_the_line_of_an_error_in_the_syntax(tuchanka: Tuchanka, typed: Typed):
@@ -159,7 +157,7 @@ def test_a_full_disk_is_told_with_its_file_and_leaves_nothing(
         outcome = tuchanka(*command, tmp_path / "new")
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
-    outcome.refused(2, f"{tmp_path}/new/", ": can't be written: File too large; make room")
+    outcome.refused(2, f"{tmp_path}/new/", ": can't be written: File too large; free disk space")
     assert not (tmp_path / "new").exists()
 
 

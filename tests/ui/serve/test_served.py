@@ -141,7 +141,7 @@ def test_what_keeps_it_from_starting_is_one_line(served: Served, home: Path, cap
     for arguments, status, words in (
         (["--listen", urlsplit(served.address).netloc], 3, "can't listen on this address"),
         (["--listen", "127.0.0.1:0", "--certificate", str(home / "none")], 2, "can't be used"),
-        (["--key", "key"], 2, "name both"),
+        (["--key", "key"], 2, "--key needs --certificate"),
     ):
         assert main(["serve", "--runs-only", *arguments]) == status
         (line,) = capsys.readouterr().err.splitlines()

@@ -19,7 +19,7 @@ from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
 
-Node = Annotated[str, typer.Argument(help="A machine.")]
+Node = Annotated[str, typer.Argument(help="The name of a machine.")]
 
 
 def add_to(app: typer.Typer) -> None:
@@ -40,12 +40,15 @@ def _words(command: list[str]) -> list[str]:
 def execute(
     context: typer.Context,
     node: Node,
-    command: Annotated[list[str], typer.Argument(help="A command and its arguments, after --.")],
+    command: Annotated[list[str], typer.Argument(help="The command and its arguments, after --.")],
 ) -> None:
-    """Run a command as root on a machine and pass its exit status on: [bold]tuchanka exec witness -- uptime[/]."""
+    """Run a command as root on a machine, and exit with its status.
+
+    Example: [bold]tuchanka exec witness -- uptime[/]
+    """
     words = _words(command)
     if not words:
-        raise InputError("there is no command after --", hint="tuchanka exec NODE -- COMMAND…")
+        raise InputError("there is no command after --", hint="use tuchanka exec NODE -- COMMAND…")
     deployment = open_as_described(call_of(context))
     environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
     inside = run(deployment.machine(node).command(words))
@@ -64,14 +67,16 @@ def _config(lab: Lab) -> str:
 def ssh(
     context: typer.Context,
     node: Node,
-    command: Annotated[list[str] | None, typer.Argument(help="A command, after --.", show_default="a shell")] = None,
+    command: Annotated[
+        list[str] | None, typer.Argument(help="The command to run, after --.", show_default="a shell")
+    ] = None,
 ) -> None:
-    """Log in to a machine with the lab's key, in a terminal of its own."""
+    """Log in to a lab's machine by SSH, with the lab's key."""
     lab = open_lab(call_of(context))
     lab.machine(node)
     config = lab.folder.ssh / "config"
     if not (lab.folder.ssh / "id_ed25519").exists():
-        raise InputError("the lab has no keys yet", where=str(lab.folder.ssh), hint="make it with 'tuchanka up'")
+        raise InputError("the lab has no SSH keys yet", where=str(lab.folder.ssh), hint="run 'tuchanka up'")
     write_atomically(config, _config(lab), mode=0o600)
     sys.stdout.flush()
     os.execvp("ssh", ["ssh", "-F", str(config), node, *_words(command or [])])  # noqa: S606 - becomes ssh
@@ -80,10 +85,15 @@ def ssh(
 def logs(
     context: typer.Context,
     node: Node,
-    console: Annotated[bool, typer.Option("--console", help="Its console instead of its journal.")] = False,
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on showing new lines.")] = False,
+    console: Annotated[
+        bool, typer.Option("--console", help="Show the console instead of the journal (labs only).")
+    ] = False,
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new lines.")] = False,
 ) -> None:
-    """Show a machine's journal: [bold]tuchanka logs tuchanka2a --follow[/]."""
+    """Show the systemd journal of a machine.
+
+    Example: [bold]tuchanka logs tuchanka2a --follow[/]
+    """
     if console:
         typer.echo(open_lab(call_of(context)).machine(node).console_log(), nl=False)
         return
@@ -93,7 +103,7 @@ def logs(
 
 
 def hosts(context: typer.Context) -> None:
-    """Print the lab's names and addresses in the format of /etc/hosts."""
+    """Print the deployment's names and addresses in the format of /etc/hosts."""
     topology, _ = load_topology(call_of(context))
     if settings(context).json:
         vips = [vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips]
@@ -103,5 +113,8 @@ def hosts(context: typer.Context) -> None:
 
 
 def ssh_config(context: typer.Context) -> None:
-    """Print an ssh_config for the lab's machines: [bold]tuchanka ssh-config >> ~/.ssh/config[/]."""
+    """Print an SSH client configuration for the lab's machines.
+
+    Example: [bold]tuchanka ssh-config >> ~/.ssh/config[/]
+    """
     typer.echo(_config(open_lab(call_of(context))), nl=False)

@@ -22,18 +22,23 @@ def add_to(app: typer.Typer) -> None:
 
 def adopt(
     context: typer.Context,
-    hosts: Annotated[list[str], typer.Argument(metavar="HOST...", help="The nodes, as ssh calls them.")],
+    hosts: Annotated[list[str], typer.Argument(metavar="HOST...", help="The nodes' host names for ssh.")],
     ssh_config: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="As for ssh -F.", show_default="~/.ssh/config")
+        Path | None,
+        typer.Option(metavar="FILE", help="The SSH configuration, as for ssh -F.", show_default="~/.ssh/config"),
     ] = None,
 ) -> None:
-    """Read your cluster by SSH, change nothing, and print its topology: [bold]tuchanka adopt pg1 pg2 > my.toml[/].
+    """Read an existing cluster by SSH and print its topology; nothing is changed.
 
-    Exit status 1 if a part of it could not be seen.
+    The exit status is 1 if a part of the cluster could not be read.
+
+    Example: [bold]tuchanka adopt pg1 pg2 > my.toml[/]
     """
     for host in hosts:
         if not SSH_HOST.fullmatch(host):
-            raise InputError(f"{host!r} is no host", hint="write NAME or USER@NAME; a port belongs in ~/.ssh/config")
+            raise InputError(
+                f"{host!r} is not a valid host name", hint="pass NAME or USER@NAME, and set the port in ~/.ssh/config"
+            )
     with TerminalProgress().console.status(f"reading {', '.join(hosts)}"):
         adoption = run(survey(hosts, str(ssh_config.absolute()) if ssh_config else None))
     if settings(context).json:

@@ -36,7 +36,9 @@ def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None
     first = next(iter(instances))
     if not name and len(instances) > 1:
         what = f"has the instances {', '.join(instances)}"
-        raise InputError(what, where=topology.source, hint=f'name one first, as in "{first} user=app"')
+        raise InputError(
+            what, where=topology.source, hint=f'begin with the name of an instance, as in "{first} user=app"'
+        )
     instance = instances[name or first]
     addresses = {node: str(topology.machine(node).address) for node in instance.nodes}
     each = [f"{node}={make_conninfo(rest, host=address, port=instance.port)}" for node, address in addresses.items()]

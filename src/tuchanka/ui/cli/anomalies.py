@@ -23,15 +23,16 @@ def add_to(app: typer.Typer) -> None:
 def anomalies(
     context: typer.Context,
     histories: Annotated[
-        list[Path], typer.Argument(metavar="HISTORY...", help="JSON lines or Jepsen's EDN, packed by gzip or not.")
+        list[Path],
+        typer.Argument(metavar="HISTORY...", help="Files in JSON lines or Jepsen's EDN, optionally gzipped."),
     ],
     model: Annotated[
-        str, typer.Option(metavar="MODEL", help=f"What the database promises: {', '.join(MODELS)}.")
+        str, typer.Option(metavar="MODEL", help=f"The consistency model to check: {', '.join(MODELS)}.")
     ] = "strict-serializable",
 ) -> None:
-    """Say whether recorded transactions keep a database's promise, and show those that don't.
+    """Check recorded transactions against a consistency model, and show the anomalies.
 
-    Exit status 1 if one doesn't.
+    The exit status is 1 if there is an anomaly.
     """
     if model not in MODELS:
         raise UnknownName("model", model, list(MODELS))
@@ -39,7 +40,7 @@ def anomalies(
     for path in histories:
         with Console(stderr=True).status("reading the history") as status:
             history = read_history(path)
-            status.update(f"judging {len(history.transactions):,} transactions")
+            status.update(f"checking {len(history.transactions):,} transactions")
             found = Judge(history).check(model)
         held &= not found
         if settings(context).json:

@@ -29,25 +29,30 @@ def add_to(app: typer.Typer) -> None:
 def apply(
     context: typer.Context,
     yes: Agreed = None,
-    take_over: Annotated[bool, typer.Option("--take-over", help="Replace what was changed by hand, too.")] = False,
+    take_over: Annotated[bool, typer.Option("--take-over", help="Also overwrite manual changes (drift).")] = False,
     prune: Annotated[
-        bool, typer.Option("--prune", help="Remove nodes, instances and VIPs that are no longer wanted.")
+        bool, typer.Option("--prune", help="Remove nodes, instances and VIPs that the topology no longer has.")
     ] = False,
     renew: Annotated[
         list[Renewable] | None,
         typer.Option(
-            "--renew", metavar="WHAT", help="Make new ones: passwords, or certificates.", show_default="none"
+            "--renew", metavar="WHAT", help="Rotate the passwords or the certificates.", show_default="none"
         ),
     ] = None,
     measure_watchdogs: Annotated[
-        bool, typer.Option("--measure-watchdogs", help="Have each new server reset once, to time its watchdog.")
+        bool, typer.Option("--measure-watchdogs", help="Reset each new server once, to measure its watchdog.")
     ] = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan, and try the new files.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only show the plan and validate the new files.")
+    ] = False,
     _max_rate: MaxRate = None,
 ) -> None:
-    """Make a lab, or your servers, what the topology says: [bold]tuchanka --topology my.toml apply[/].
+    """Apply the topology to a lab or to servers.
 
-    It deploys to bare servers, and changes clusters while they serve: settings, timeouts, nodes, instances, fencing.
+    This command deploys to bare servers, and changes the settings, timeouts, nodes, instances and fencing of running
+    clusters.
+
+    Example: [bold]tuchanka --topology my.toml apply[/]
     """
     options = ApplyOptions(tuple(yes or ()), take_over, prune, tuple(renew or ()), measure_watchdogs, dry_run)
     reviewer = TerminalReviewer(as_json=settings(context).json, is_unattended=bool(yes))
@@ -94,7 +99,11 @@ def _report(context: typer.Context, done: ApplyResult) -> None:
             was, now = done.proposal.plan.primaries.get(name), outcome and outcome.plan.primaries.get(name)
             show(f"{name}: {'' if was in {now, None} else f'{was} → {now}, '}{words(gap)}")
         for difference in left:
-            how = "--take-over replaces it" if is_taken(difference, take_over=True) else "apply can't change it"
+            how = (
+                "pass --take-over to overwrite it"
+                if is_taken(difference, take_over=True)
+                else "apply can't change it"
+            )
             show(Text(f"left as it is: {difference.where}: {difference.subject} ({how})"))
         if outcome and not left:
             show("applied: nothing differs any more")

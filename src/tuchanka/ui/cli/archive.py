@@ -28,11 +28,11 @@ from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 from tuchanka.waiting import apart
 
-archive_app = typer.Typer(no_args_is_help=True, help="The archive of WAL and backups.")
-OneInstance = Annotated[str, typer.Argument(help="An instance.")]
-AnyInstance = Annotated[str | None, typer.Argument(help="An instance.", show_default="all")]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Only print what would be done.")]
-Yes = Annotated[bool, typer.Option("--yes", help="Do not ask.")]
+archive_app = typer.Typer(no_args_is_help=True, help="Manage the WAL archive, backups and point-in-time recovery.")
+OneInstance = Annotated[str, typer.Argument(help="The name of an instance.")]
+AnyInstance = Annotated[str | None, typer.Argument(help="The name of an instance.", show_default="all")]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would be done.")]
+Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 
 
 def add_to(app: typer.Typer) -> None:
@@ -42,7 +42,10 @@ def add_to(app: typer.Typer) -> None:
 
 @archive_app.command("status")
 def archive_status(context: typer.Context, instance: AnyInstance = None) -> None:
-    """Show what the archive has, what waits for it, and its gaps; exit status 1 if it isn't whole."""
+    """Show the backups, the WAL waiting to be archived, and gaps in the archive.
+
+    The exit status is 1 if the archive has a problem.
+    """
     deployment = open_as_deployed(call_of(context))
     seen, failed = run(
         apart(*(archive.read_status(deployment, *pair) for pair in select_archived_instances(deployment, instance)))
@@ -60,7 +63,7 @@ def _print(context: typer.Context, seen: Sequence[ArchiveStatus], failed: Sequen
         show(_table(seen))
         for status in seen:
             for gap in status.gaps:
-                made_up = "; a later backup makes up for it" if gap.known else ""
+                made_up = "; a later backup covers the gap" if gap.known else ""
                 show(f"{status.instance}: missing from {gap.first} to {gap.last}, {gap.files} files{made_up}")
             for finding in status.findings:
                 show(Text(f"{status.instance}: {finding}", "red"))
@@ -71,7 +74,7 @@ def _print(context: typer.Context, seen: Sequence[ArchiveStatus], failed: Sequen
 
 def _table(seen: Sequence[ArchiveStatus]) -> Table:
     table = Table(box=None, padding=(0, 1), header_style="dim")
-    for name in ("instance", "primary", "last WAL", "waits", "backups", "newest", "restores from"):
+    for name in ("instance", "primary", "last WAL", "waiting", "backups", "newest", "restores from"):
         table.add_column(name)
     for status in seen:
         last, first = (status.serving[-1], status.serving[0]) if status.serving else (None, None)
@@ -100,18 +103,23 @@ def _time(then: int) -> str:
 def archive_backup(
     context: typer.Context,
     instance: OneInstance,
-    full: Annotated[bool, typer.Option("--full", help="A full one, not only what differs.")] = False,
+    full: Annotated[
+        bool, typer.Option("--full", help="Take a full backup instead of a differential backup.")
+    ] = False,
     dry_run: DryRun = False,
     _max_rate: MaxRate = None,
 ) -> None:
-    """Make a backup now: [bold]tuchanka archive backup krogan2 --full[/]."""
-    # The lab isn't held: a backup may take hours, and a node may have to be repaired meanwhile.
+    """Take a backup now.
+
+    Example: [bold]tuchanka archive backup krogan2 --full[/]
+    """
+    # No lock is taken: a backup may take hours, and a node may have to be repaired meanwhile.
     deployment = open_as_deployed(call_of(context))
     cluster, kept = select_archived_instances(deployment, instance)[0]
     node = run(find_primary_node(deployment, cluster, kept))
     kind: pgbackrest.Kind = "full" if full else "diff"
     if dry_run:
-        show(f"would make a {kind} backup of {instance}, by {node}")
+        show(f"would take a {kind} backup of {instance} on {node}")
         return
     with TerminalProgress() as progress:
         made = run(archive.back_up(deployment, kept, node, kind, progress))
@@ -124,7 +132,10 @@ def archive_backup(
 
 @archive_app.command("verify")
 def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None:
-    """Read everything that the archive has, compare it with its hashes, and look for gaps; exit status 1 if any."""
+    """Verify the checksums of all files in the archive, and look for gaps in the WAL.
+
+    The exit status is 1 if a file is damaged or missing.
+    """
     deployment = open_as_deployed(call_of(context))
     with TerminalProgress() as progress:
         found = run(archive.verify_archives(deployment, instance, progress))
@@ -145,26 +156,29 @@ def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None
 def archive_restore(
     context: typer.Context,
     instance: OneInstance,
-    at: Annotated[str | None, typer.Option("--at", help="Up to this time.", show_default=False)] = None,
-    lsn: Annotated[str | None, typer.Option("--lsn", help="Up to this position.", show_default=False)] = None,
-    latest: Annotated[bool, typer.Option("--latest", help="Up to the end of the archive.")] = False,
+    at: Annotated[str | None, typer.Option("--at", help="Recover to this time.", show_default=False)] = None,
+    lsn: Annotated[str | None, typer.Option("--lsn", help="Recover to this LSN.", show_default=False)] = None,
+    latest: Annotated[bool, typer.Option("--latest", help="Recover to the end of the archived WAL.")] = False,
     timeline: Annotated[
         int | None,
-        typer.Option("--timeline", min=1, help="On this timeline.", show_default="the one of that time"),
+        typer.Option("--timeline", min=1, help="Recover along this timeline.", show_default="current at the target"),
     ] = None,
     aside: Annotated[
         str | None,
-        typer.Option("--aside", help="NODE:PORT of a server beside it.", show_default="the instance itself"),
+        typer.Option("--aside", help="NODE:PORT of a temporary server.", show_default="the instance itself"),
     ] = None,
     dry_run: DryRun = False,
     yes: Yes = False,
     _max_rate: MaxRate = None,
 ) -> None:
-    """Get an earlier state back: [bold]tuchanka archive restore krogan2 --at 2026-11-27T14:05 --aside NODE:5499[/].
+    """Run a point-in-time recovery (PITR) from the archive.
 
-    With --aside the service goes on, and a server beside it has that state. Without it, the whole instance goes back.
+    With --aside, a temporary server gets the earlier state and the instance keeps running. Without --aside, the whole
+    instance is reset to that state.
+
+    Example: [bold]tuchanka archive restore krogan2 --at 2026-11-27T14:05 --aside NODE:5499[/]
     """
-    # Beside the cluster, the lab isn't held: the copy may take hours, and a node may have to be repaired meanwhile.
+    # With --aside no lock is taken: the copy may take hours, and a node may have to be repaired meanwhile.
     with (
         lock_deployment(call_of(context))
         if aside is None
@@ -184,7 +198,7 @@ def archive_restore(
 def _aside(cluster: Cluster, instance: Instance, words: str) -> Aside:
     node, separator, port = words.partition(":")
     if not separator or not port.isdecimal() or not 1024 <= int(port) <= 65535:
-        raise InputError(f"{words!r} isn't NODE:PORT", hint=f"write it like {instance.home}:5499")
+        raise InputError(f"{words!r} isn't NODE:PORT", hint=f"pass a value such as {instance.home}:5499")
     if node not in instance.nodes:
         raise InputError(f"{instance.name} has no node {node!r}", hint=f"choose from: {', '.join(instance.nodes)}")
     return Aside(instance.name, instance.postgresql, node, int(port), instance.paths.found)
@@ -202,7 +216,7 @@ def _restore_aside(
     began = time.monotonic()
     if dry_run:
         run(archive.check_aside(deployment, instance, target, aside))
-        show(f"would restore {instance.name} up to {target} beside the cluster, on {aside.node}, port {aside.port}")
+        show(f"would restore {instance.name} up to {target} to a temporary server on {aside.node}, port {aside.port}")
         return
     with TerminalProgress() as progress:
         position, last = run(archive.restore_aside(deployment, instance, target, aside, progress))
@@ -212,8 +226,8 @@ def _restore_aside(
         return
     until = f", last commit {last}" if last else ""
     show(f"{instance.name} as it was: {aside.node}, port {aside.port}, at {position}{until}; {took:.1f} s")
-    show(f"  look at it:  tuchanka exec {aside.node} -- runuser -u postgres -- psql -p {aside.port}")
-    show(f"  take it away:  tuchanka archive discard {instance.name} {aside.node}")
+    show(f"  to connect:  tuchanka exec {aside.node} -- runuser -u postgres -- psql -p {aside.port}")
+    show(f"  to delete:   tuchanka archive discard {instance.name} {aside.node}")
 
 
 def _restore_all(
@@ -234,7 +248,7 @@ def _restore_all(
         for number, step in enumerate(steps, 1):
             show(f"{number}. {step.text}")
         return
-    sure(f"{steps[0].text} and set {instance.name} back to {target}; this gives up {plan.discards}", yes=yes)
+    sure(f"{steps[0].text} and set {instance.name} back to {target}; this discards {plan.discards}", yes=yes)
     with TerminalProgress() as progress:
         remarks = run(archive.recover_from_archive(deployment, plan, progress))
     for line in remarks:
@@ -247,9 +261,12 @@ def _restore_all(
 def archive_discard(
     context: typer.Context,
     instance: OneInstance,
-    node: Annotated[str, typer.Argument(help="The node where it stands.")],
+    node: Annotated[str, typer.Argument(help="The node of the temporary server.")],
 ) -> None:
-    """Delete a server that was restored with --aside: [bold]tuchanka archive discard krogan2 tuchanka2b[/]."""
+    """Delete a temporary server that was restored with --aside.
+
+    Example: [bold]tuchanka archive discard krogan2 tuchanka2b[/]
+    """
     with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
         cluster.node(node)
@@ -259,4 +276,4 @@ def archive_discard(
     if settings(context).json:
         show_json({"instance": instance, "node": node, "discarded": there})
     elif not there:
-        show(f"{instance}: nothing stands aside on {node}")
+        show(f"{instance}: there is no temporary server on {node}")

@@ -95,22 +95,22 @@ def show_plan(context: typer.Context, topology: Topology, todo: Todo, done: Sequ
     counts = Counter((one.fault, one.cluster) for one in trials)
     for fault in faults:
         cells = [counts[fault, name] for name in names]
-        table.add_row(fault, *("once, then as drawn" if count and endless else str(count or "") for count in cells))
+        table.add_row(fault, *("once, then at random" if count and endless else str(count or "") for count in cells))
     show(table)
     number = "until the time is over" if endless else counted(len(trials), "trial")
     show(
         f"{number}, target {options.target}, seed {options.seed}, {parallel} at a time: about {in_words(seconds)}\n"
-        f"again: {todo.command}"
+        f"to repeat: {todo.command}"
     )
 
 
 DEMO_CLUSTER = "tuchanka2"
 GO_ON = {
-    "its state now": "status",
-    "the same, live": "mon",
+    "show the status": "status",
+    "watch the status": "mon",
     "all faults: {took}": f"test {DEMO_CLUSTER}",
     "log in": f"ssh {DEMO_CLUSTER}a",
-    "take it all away": "destroy",
+    "delete the lab": "destroy",
 }
 
 
@@ -122,7 +122,7 @@ def add_to(app: typer.Typer) -> None:
 
 
 def demo(context: typer.Context, out: Out = None) -> None:
-    """Build tuchanka2, cut its primary's power, watch it fail over, repair it, and report."""
+    """Build the cluster tuchanka2, cut its primary's power, measure the failover, repair the node, and report."""
     folder = new_folder(out, "demo")
     topology, _ = load_topology(call_of(context))
     select_clusters(topology, [DEMO_CLUSTER])
@@ -132,7 +132,7 @@ def demo(context: typer.Context, out: Out = None) -> None:
     plan = make_plan(topology, CATALOGUE, options)
     recovered = _carry_out(context, Todo(options, plan, "tuchanka demo"), folder)
     if not settings(context).json:
-        show(f"\nThe lab is still running; its state is in {locate_lab(call_of(context))}. Go on with:")
+        show(f"\nThe lab is still running; its state is in {locate_lab(call_of(context))}. Next steps:")
         here = lab_options(settings(context))
         once = _options_of(topology, [DEMO_CLUSTER], None, "primary", 1, None, 0, None)
         every = make_plan(topology, CATALOGUE, once)
@@ -145,38 +145,46 @@ def demo(context: typer.Context, out: Out = None) -> None:
 
 def try_faults(
     context: typer.Context,
-    clusters: Annotated[list[str] | None, typer.Argument(help="Clusters.", show_default="all")] = None,
-    fault: Annotated[list[str] | None, typer.Option(help="A fault; may be repeated.", show_default="all")] = None,
+    clusters: Annotated[list[str] | None, typer.Argument(help="The names of clusters.", show_default="all")] = None,
+    fault: Annotated[
+        list[str] | None, typer.Option(help="The fault to test; may be repeated.", show_default="all")
+    ] = None,
     target: Annotated[
-        str | None, typer.Option(help="primary, standby, random, a node or a site.", show_default="primary")
+        str | None,
+        typer.Option(help="The fault's target: primary, standby, random, a node or a site.", show_default="primary"),
     ] = None,
     rounds: Annotated[
-        int | None, typer.Option(min=1, help="How often each fault is tried.", show_default="once")
+        int | None, typer.Option(min=1, help="The number of trials of each fault.", show_default="once")
     ] = None,
     duration: Annotated[
-        str | None, typer.Option(help="Try faults for so long: 90s, 20m, 1h30m.", show_default="no limit")
+        str | None, typer.Option(help="How long to run trials: 90s, 20m, 1h30m.", show_default="no limit")
     ] = None,
-    seed: Annotated[int | None, typer.Option(help="Seed of the random choices.", show_default="drawn")] = None,
+    seed: Annotated[int | None, typer.Option(help="Seed of the random choices.", show_default="random")] = None,
     load_: LoadText = None,
     workload: Annotated[
         str | None,
         typer.Option(
             metavar="KIND[:TPS]",
-            help="Transactions that are judged: append or bank; see 'tuchanka anomalies'.",
+            help="Also check transactions for anomalies: append or bank; see 'tuchanka anomalies'.",
             show_default="none",
         ),
     ] = None,
     isolation: Annotated[
         str | None,
-        typer.Option(metavar="LEVEL", help="Isolation of --workload, or all.", show_default="the server's own"),
+        typer.Option(
+            metavar="LEVEL", help="Isolation level of --workload, or all.", show_default="the server's default"
+        ),
     ] = None,
-    stop_on_failure: Annotated[bool, typer.Option("--stop-on-failure", help="End with a failed trial.")] = False,
-    resume_: Annotated[bool, typer.Option("--resume", help="Go on with the run in --out.")] = False,
+    stop_on_failure: Annotated[bool, typer.Option("--stop-on-failure", help="Stop after a failed trial.")] = False,
+    resume_: Annotated[bool, typer.Option("--resume", help="Continue the run in --out.")] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan.")] = False,
     yes: Agreed = None,
     out: Out = None,
 ) -> None:
-    """Measure faults, from healthy to healthy: [bold]tuchanka test tuchanka2 --fault power-off --rounds 5[/]."""
+    """Inject faults, measure the outages, and repair the cluster after each trial.
+
+    Example: [bold]tuchanka test tuchanka2 --fault power-off --rounds 5[/]
+    """
     topology, _ = load_topology(call_of(context))
     refuse_errors(call_of(context), topology, existing=is_built_from(call_of(context), topology))
     if resume_:
@@ -184,8 +192,8 @@ def try_faults(
             one is not None for one in (clusters, fault, target, rounds, duration, seed, load_, workload, isolation)
         ):
             raise InputError(
-                "--resume goes on with the plan of a run",
-                hint="name its folder with --out, and leave what was to be done out",
+                "--resume continues the recorded plan of a run",
+                hint="pass the run's directory as --out, and omit the options that define a plan",
             )
         folder = out.absolute()
         todo = _left_of(folder, topology, stop_on_failure=stop_on_failure)
@@ -197,7 +205,9 @@ def try_faults(
     if topology.on_servers:
         drills.refuse_forbidden(topology, todo.options.faults, datetime.now(UTC))
         if todo.options.load or todo.options.workload:
-            raise InputError("--load and --workload are for labs", hint="'tuchanka measure' has both for servers")
+            raise InputError(
+                "--load and --workload are for labs", hint="for servers, use 'tuchanka measure --workload'"
+            )
     if dry_run:
         show_plan(context, topology, todo, load(folder / FILE) if resume_ else [])
         return
@@ -323,7 +333,7 @@ def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool =
                         history.add(to_event(time.monotonic(), todo.options, todo.trials, todo.command))
                     run(run_campaign(lab, todo, history, progress))
             except KeyboardInterrupt as interrupt:
-                raise KeyboardInterrupt(f"'tuchanka test --resume --out {folder}' goes on") from interrupt
+                raise KeyboardInterrupt(f"'tuchanka test --resume --out {folder}' continues the run") from interrupt
             finally:
                 report = write_reports(folder, history.events, journal_rules())
     show_report(context, report, phases=True)
@@ -340,19 +350,22 @@ async def _make(lab: Lab, clusters: tuple[Cluster, ...], progress: Progress) -> 
 
 def patience(
     context: typer.Context,
-    cluster: Annotated[str, typer.Argument(help="A cluster; its first instance is watched.")],
-    times: Annotated[int, typer.Option(help="How often its primary is interrupted.", min=1)] = 40,
+    cluster: Annotated[str, typer.Argument(help="The name of a cluster; its first instance is measured.")],
+    times: Annotated[int, typer.Option(help="The number of interruptions.", min=1)] = 40,
     seed: Annotated[int, typer.Option(help="Seed of the random choices.")] = 1,
     kind: Annotated[
-        Kind | None, typer.Option(help="Only pauses, cuts or storage that pauses.", show_default="all of them")
+        Kind | None, typer.Option(help="Use only this kind of interruption.", show_default="all kinds")
     ] = None,
     load: LoadText = None,
-    resume: Annotated[bool, typer.Option("--resume", help="Go on with the run in --out.")] = False,
+    resume: Annotated[bool, typer.Option("--resume", help="Continue the run in --out.")] = False,
     out: Out = None,
 ) -> None:
-    """Pause the primary, its link and its storage, for 50 ms to 25 s: [bold]tuchanka patience tuchanka2[/].
+    """Find out how long the primary may be unresponsive before a failover (alias: pause-test).
 
-    Says from which duration on the cluster replaces it, and for how long nothing could be written.
+    This command pauses the primary's machine, network link and storage for 50 ms to 25 s. It reports which durations
+    cause a failover, and the write downtime.
+
+    Example: [bold]tuchanka patience tuchanka2[/]
     """
     kinds = (kind,) if kind else KINDS
     wanted = None if load is None else Load.of(load)
@@ -370,7 +383,7 @@ def patience(
         show_json([asdict(one) for one in found])
         return
     table = Table(box=None, padding=(0, 1), header_style="dim")
-    for name in ("interruption", "lasted", "times", "another primary or a reset", "95 % interval", "without writes"):
+    for name in ("interruption", "lasted", "times", "failover or reset", "95 % interval", "write downtime"):
         table.add_column(name)
     for one in found:
         span, interval = f"{one.least:g} to {one.most:g} s", f"{100 * one.low:.0f} to {100 * one.high:.0f} %"
@@ -379,4 +392,4 @@ def patience(
     show(table)
     for line in limit_lines(interruptions):
         show(line)
-    show(f"picture: {folder / 'patience.svg'}")
+    show(f"chart: {folder / 'patience.svg'}")

@@ -19,17 +19,26 @@ from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
 def restore(
     context: typer.Context,
-    node: Annotated[str, typer.Argument(help="A node, or a cluster: all its nodes that need it.")],
-    instance: Annotated[str | None, typer.Argument(help="An instance.", show_default="all on the node")] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print the steps, and why these.")] = False,
-    force: Annotated[bool, typer.Option("--force", help="Replace data that may be the only copy.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Don't ask which copy becomes the primary.")] = False,
+    node: Annotated[str, typer.Argument(help="A node, or a cluster to restore all its failed nodes.")],
+    instance: Annotated[
+        str | None, typer.Argument(help="The name of an instance.", show_default="all on the node")
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the steps and their reasons.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Overwrite data even if it may be the only copy.")] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Accept the choice of a new primary without a question.")
+    ] = False,
     from_archive: Annotated[
-        bool, typer.Option("--from-archive", help="A cluster of which no copy is left: from its archive.")
+        bool, typer.Option("--from-archive", help="Restore a cluster that has lost all copies from its archive.")
     ] = False,
     _max_rate: MaxRate = None,
 ) -> None:
-    """Bring a failed node back as a standby: [bold]tuchanka restore tuchanka2a --dry-run[/] says how."""
+    """Bring a failed node back as a standby (alias: rejoin).
+
+    To restore a backup, see [bold]archive restore[/].
+
+    Example: [bold]tuchanka restore tuchanka2a --dry-run[/]
+    """
     announced: list[PlannedStep] = []
 
     def announce(steps: Sequence[PlannedStep]) -> None:
@@ -67,10 +76,10 @@ def add_to(app: typer.Typer) -> None:
 @cluster_app.command("start")
 def cluster_start(
     context: typer.Context,
-    cluster: Annotated[str, typer.Argument(help="A cluster.")],
-    yes: Annotated[bool, typer.Option("--yes", help="Don't ask, where newer data may be missing.")] = False,
+    cluster: Annotated[str, typer.Argument(help="The name of a cluster.")],
+    yes: Annotated[bool, typer.Option("--yes", help="Start without a question even if commits may be lost.")] = False,
 ) -> None:
-    """Switch a cluster's machines on, start it on every node, and wait until it is healthy."""
+    """Start a cluster on every node, and wait until it is healthy; a lab's machines are powered on."""
     with lock_deployment(call_of(context)) as deployment:
         chosen = deployment.topology.cluster(cluster)
         with TerminalProgress() as progress:
@@ -84,7 +93,9 @@ def cluster_start(
 
 
 @cluster_app.command("stop")
-def cluster_stop(context: typer.Context, cluster: Annotated[str, typer.Argument(help="A cluster.")]) -> None:
+def cluster_stop(
+    context: typer.Context, cluster: Annotated[str, typer.Argument(help="The name of a cluster.")]
+) -> None:
     """Stop a cluster on every node, resources first; the machines stay on."""
     with lock_deployment(call_of(context)) as deployment:
         chosen = deployment.topology.cluster(cluster)

@@ -11,7 +11,10 @@ def add_to(app: typer.Typer) -> None:
     app.command()(completion)
 
 
-def completion(shell: Annotated[Literal["bash", "zsh", "fish"], typer.Argument(help="Which shell.")]) -> None:
-    """Print the completion for a shell: [bold]source <(tuchanka completion bash)[/]."""
+def completion(shell: Annotated[Literal["bash", "zsh", "fish"], typer.Argument(help="The shell.")]) -> None:
+    """Print the completion script for a shell.
+
+    Example: [bold]source <(tuchanka completion bash)[/]
+    """
     script = resources.files("tuchanka.ui.completion").joinpath(f"tuchanka.{shell}")
     typer.echo(script.read_text(encoding="utf-8"), nl=False)

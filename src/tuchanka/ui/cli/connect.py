@@ -17,7 +17,7 @@ from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
 
-Instance = Annotated[str, typer.Argument(help="An instance.")]
+Instance = Annotated[str, typer.Argument(help="The name of an instance.")]
 
 
 def add_to(app: typer.Typer) -> None:
@@ -29,18 +29,18 @@ def add_to(app: typer.Typer) -> None:
 def uri(
     context: typer.Context,
     instance: Instance,
-    user: Annotated[str, typer.Option(help="The role.")] = "postgres",
-    database: Annotated[str, typer.Option(help="The database.")] = "postgres",
-    read: Annotated[bool, typer.Option("--read", help="Where a standby answers, which only reads.")] = False,
+    user: Annotated[str, typer.Option(help="The role to connect as.")] = "postgres",
+    database: Annotated[str, typer.Option(help="The database to connect to.")] = "postgres",
+    read: Annotated[bool, typer.Option("--read", help="Use the read-only VIP of the standbys.")] = False,
 ) -> None:
-    """Show how clients connect to an instance: as a URI, for JDBC, [bold]~/.pgpass[/] and the environment.
+    """Show an instance's connection settings as a URI, and for JDBC, [bold]~/.pgpass[/] and the environment.
 
-    Passwords aren't known to it. The address is one of the lab's network.
+    Passwords aren't included. The address is a VIP in the deployment's network.
     """
     topology, _ = load_topology(call_of(context))
     found = topology.cluster_with_instance(instance).instance(instance)
     if read and not found.standby_vips:
-        raise InputError("has no address of its standbys", where=instance, hint="leave out --read")
+        raise InputError("has no standby VIP", where=instance, hint="omit --read, or add standby_vips")
     vip = found.standby_vips[0] if read else found.primary_vip
     place = Place(str(vip.address), found.port, database, user)
     if settings(context).json:
@@ -65,7 +65,10 @@ def psql(
         list[str] | None, typer.Argument(help="Arguments of psql, after --.", show_default="none")
     ] = None,
 ) -> None:
-    """Open psql on an instance's primary, as its superuser: [bold]tuchanka psql krogan2 -- -c 'select now()'[/]."""
+    """Run psql on an instance's primary, as the superuser.
+
+    Example: [bold]tuchanka psql krogan2 -- -c 'select now()'[/]
+    """
     deployment = open_as_deployed(call_of(context))
     cluster = deployment.topology.cluster_with_instance(instance)
     found = cluster.instance(instance)

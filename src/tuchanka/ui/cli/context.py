@@ -15,8 +15,8 @@ from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import sure
 
-Clusters = Annotated[list[str] | None, typer.Argument(help="Clusters.", show_default="all")]
-Targets = Annotated[list[str] | None, typer.Argument(help="Clusters or nodes.", show_default="all")]
+Clusters = Annotated[list[str] | None, typer.Argument(help="The names of clusters.", show_default="all")]
+Targets = Annotated[list[str] | None, typer.Argument(help="The names of clusters or nodes.", show_default="all")]
 
 
 class TerminalFrontend(Frontend):

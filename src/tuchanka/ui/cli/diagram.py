@@ -32,17 +32,21 @@ def diagram(
     context: typer.Context,
     clusters: Clusters = None,
     out: Annotated[
-        Path | None, typer.Option(help="A folder for CLUSTER.svg.", show_default="one picture to standard output")
+        Path | None, typer.Option(help="The directory for CLUSTER.svg.", show_default="standard output")
     ] = None,
-    live: Annotated[bool, typer.Option("--live", help="As it is now, not as planned.")] = False,
+    live: Annotated[bool, typer.Option("--live", help="Draw the current state instead of the topology.")] = False,
 ) -> None:
-    """Draw clusters as SVG: [bold]tuchanka diagram tuchanka4 > tuchanka4.svg[/]; --json says the same as data."""
+    """Draw clusters as SVG; --json prints the diagram's data.
+
+    Example: [bold]tuchanka diagram tuchanka4 > tuchanka4.svg[/]
+    """
     topology, _ = load_topology(call_of(context))
     chosen = select_clusters(topology, clusters)
     as_data = settings(context).json
     if out is None and len(chosen) != 1 and not as_data:
         raise InputError(
-            f"{len(chosen)} pictures don't fit one output", hint="name one cluster, or a folder with --out"
+            f"{len(chosen)} diagrams can't all go to standard output",
+            hint="name one cluster, or pass a directory as --out",
         )
     drawn = [planned(topology, cluster) for cluster in chosen]
     pictures = run(_seen(open_as_described(call_of(context)), chosen)) if live else drawn

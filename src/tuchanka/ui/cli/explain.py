@@ -42,22 +42,25 @@ def add_to(app: typer.Typer) -> None:
 def explain(
     context: typer.Context,
     trial: Annotated[
-        int | None, typer.Argument(help="Its number.", show_default="the first that failed, or the first")
+        int | None, typer.Argument(help="The number of a trial.", show_default="the first failed trial, else trial 1")
     ] = None,
-    run: Annotated[Path | None, typer.Option(help="Folder of a run.", show_default="the latest here")] = None,
+    run: Annotated[Path | None, typer.Option(help="The directory of a run.", show_default="the latest run")] = None,
     since: Annotated[
         str | None,
         typer.Option(
             metavar="TIME",
-            help="No trial: the last failover in the nodes' journals since 2h, 7d or '2027-01-31 09:00'.",
+            help="Explain the deployment's last failover since this time: 2h, 7d, '2027-01-31 09:00'.",
             show_default="a trial",
         ),
     ] = None,
 ) -> None:
-    """Tell what happened in a trial, and what it waited for: [bold]tuchanka explain 3[/]."""
+    """Show the timeline of a trial or of a real failover, and the causes of the downtime.
+
+    Example: [bold]tuchanka explain 3[/]
+    """
     if since is not None:
         if trial is not None or run:
-            raise InputError("--since is about live clusters", hint="leave out the trial and --run")
+            raise InputError("--since applies to running clusters", hint="omit the trial and --run")
         _explain_failovers(context, moment_of(since, time.time()))
         return
     folder = run or _latest()
@@ -82,7 +85,7 @@ def moment_of(text: str, now: float) -> float:
     try:
         return max(0.0, datetime.fromisoformat(text).timestamp())
     except ValueError:
-        hint = "write it as 20m, 2h, 7d or '2027-01-31 09:00'"
+        hint = "use a form such as 20m, 2h, 7d or '2027-01-31 09:00'"
         raise InputError(f"{text!r} is not a time", where="--since", hint=hint) from None
 
 
@@ -135,7 +138,7 @@ def _failover_story(instance: str, points: Mapping[str, Entry], began: float) ->
 def _latest() -> Path:
     found = sorted(REPORTS.glob(f"*/{FILE}"), key=lambda file: file.stat().st_mtime)
     if not found:
-        raise InputError("there is no run here", where=str(REPORTS), hint="name its folder with --run")
+        raise InputError("there is no run here", where=str(REPORTS), hint="pass a run's directory as --run")
     return found[-1].parent
 
 
@@ -158,11 +161,11 @@ def _show(told: Story) -> None:
     if told.happened:
         show(table)
     if told.waited:
-        show(Text("\nWhat the time without writes went into", "bold"))
+        show(Text("\nCauses of the write downtime", "bold"))
         for line in told.waited:
             show(f"  {line}")
     if told.problems:
-        show(Text("\nWhy it failed", "bold red"))
+        show(Text("\nWhy the trial failed", "bold red"))
         for problem in told.problems:
             show(f"  {problem}")
     if told.look_at:

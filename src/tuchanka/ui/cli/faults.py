@@ -26,7 +26,7 @@ def add_to(app: typer.Typer) -> None:
 
 @fault_app.command("list")
 def fault_list(context: typer.Context) -> None:
-    """List the faults: family, what each acts on, which providers can do it on this host, and what it does."""
+    """List the faults, with their targets and the providers that support them on this host."""
     provider = load_topology(call_of(context))[0].provider
     lacking = {name: registry.kind(name).missing() for name in registry.NAMES}
     reasons = {
@@ -36,7 +36,7 @@ def fault_list(context: typer.Context) -> None:
     if settings(context).json:
         show_json([_fields(fault, reasons[fault.name], provider) for fault in CATALOGUE.values()])
         return
-    table = Table("fault", "family", "target", "providers", "does")
+    table = Table("fault", "family", "target", "providers", "effect")
     for fault in CATALOGUE.values():
         able = "\n".join(name for name, reason in reasons[fault.name].items() if not reason)
         absent = reasons[fault.name][provider]
@@ -60,10 +60,13 @@ def _fields(fault: Fault, reasons: Mapping[str, str], provider: str) -> dict[str
 @fault_app.command("inject")
 def fault_inject(
     context: typer.Context,
-    name: Annotated[str, typer.Argument(help="A fault.")],
-    target: Annotated[str, typer.Argument(help="A node, a site, a cluster or the witness, as the fault wants it.")],
+    name: Annotated[str, typer.Argument(help="The name of a fault.")],
+    target: Annotated[str, typer.Argument(help="A node, a site, a cluster or the witness, depending on the fault.")],
 ) -> None:
-    """Inject a fault now: [bold]tuchanka fault inject power-off tuchanka2a[/]."""
+    """Inject a fault into a lab.
+
+    Example: [bold]tuchanka fault inject power-off tuchanka2a[/]
+    """
     inject_fault(call_of(context), name, target)
 
 
@@ -74,5 +77,5 @@ def fault_heal(
         str | None, typer.Argument(help="A node, a site, a cluster or the witness.", show_default="everything")
     ] = None,
 ) -> None:
-    """Take back every fault; a node that was lost then waits for [bold]tuchanka restore[/]."""
+    """Undo the injected faults; a node that has failed still needs [bold]tuchanka restore[/]."""
     heal_faults(call_of(context), target)

@@ -26,11 +26,16 @@ def add_to(app: typer.Typer) -> None:
 
 def fence(
     context: typer.Context,
-    node: Annotated[str, typer.Argument(help="A node.")],
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only ask its device for the state.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    node: Annotated[str, typer.Argument(help="The name of a node.")],
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only query the power state from the fencing device.")
+    ] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
 ) -> None:
-    """Fence a node through Pacemaker, or try its device: [bold]tuchanka fence tuchanka2a --dry-run[/]."""
+    """Fence a node through Pacemaker, or test its fencing device.
+
+    Example: [bold]tuchanka fence tuchanka2a --dry-run[/]
+    """
     with lock_deployment(call_of(context)) as deployment:
         deployment.topology.cluster_of(node)
         holds = _try(context, deployment, node) if dry_run else _fence(context, deployment, node, yes=yes)
@@ -48,9 +53,9 @@ def _try(context: typer.Context, deployment: Deployment, node: str) -> bool:
         show_json({"node": node, "true": true, "holds": holds, "asked": [asdict(answer) for answer in answers]})
     else:
         show(_table(answers, true))
-        wrong = f"its device says {'/'.join(sorted(told))}" if told else "its device can be reached from no node"
-        right = f"tells the truth: {true}" if true else f"says {'/'.join(sorted(told))}"
-        show(f"{node}: {agent} {right}" if holds else f"{node}: {wrong}, and it is {true or 'unknown'}")
+        wrong = f"its device says {'/'.join(sorted(told))}" if told else "no node can reach its fencing device"
+        right = f"reports the correct state: {true}" if true else f"says {'/'.join(sorted(told))}"
+        show(f"{node}: {agent} {right}" if holds else f"{node}: {wrong}, and the node is {true or 'unknown'}")
     return holds
 
 
@@ -73,7 +78,7 @@ def _fence(context: typer.Context, deployment: Deployment, node: str, *, yes: bo
         show_json({"node": node, "by": plan.by, "stopped": stopped, "fencing": _as_data(seen)})
     else:
         show(_words(node, seen, stopped))
-        show(f"'tuchanka restore {node}' brings it back")
+        show(f"run 'tuchanka restore {node}' to bring the node back")
     return stopped is None or bool(stopped)
 
 
@@ -91,8 +96,8 @@ def _as_data(seen: Fencing | None) -> dict[str, Any] | None:
 
 
 def _words(node: str, seen: Fencing | None, stopped: tuple[str, ...] | None) -> str:
-    how = "" if seen is None else f" by {seen.by}, through {seen.how or 'nobody knows what'}"
+    how = "" if seen is None else f" by {seen.by}, through {seen.how or 'an unknown method'}"
     took = "" if seen is None or seen.seconds is None else f", in {seen.seconds:.2f} s"
-    truth = "" if stopped is None else ": it counts as fenced, and has been on all the time"
+    truth = "" if stopped is None else ": Pacemaker considers the node fenced, but it never stopped"
     truth = f": it really stopped ({', '.join(stopped)})" if stopped else truth
     return f"{node} was fenced{how}{took}{truth}"

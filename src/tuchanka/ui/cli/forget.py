@@ -21,10 +21,10 @@ def add_to(app: typer.Typer) -> None:
 
 def forget(
     context: typer.Context,
-    yes: Annotated[bool, typer.Option("--yes", help="Don't ask.")] = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list it.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list what would be deleted.")] = False,
 ) -> None:
-    """Delete the data that [bold]apply[/] has kept aside, and a lab's machines that have left."""
+    """Delete the data directories and lab machines that [bold]apply --prune[/] has set aside (alias: purge)."""
     with lock_deployment(call_of(context)) as deployment:
         found = run(kept.find_leftovers(deployment))
         if settings(context).json:
@@ -33,10 +33,10 @@ def forget(
         else:
             lines = [f"{one.machine}: {one.folder} ({size(one.size_bytes)})" for one in found.copies]
             lines += (f"{name}: the whole machine" for name in found.machines)
-            for line in (*(lines or ["nothing is kept aside"]), *(f"not asked: {error}" for error in found.silent)):
+            for line in (*(lines or ["nothing is kept aside"]), *(f"not checked: {error}" for error in found.silent)):
                 show(line)
         if not dry_run:
             if found.copies or found.machines:
-                sure("delete that for good", yes=yes)
+                sure("delete the listed data permanently", yes=yes)
             with TerminalProgress() as progress:
                 run(kept.delete_leftovers(deployment, found, progress))

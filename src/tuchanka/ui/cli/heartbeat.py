@@ -86,13 +86,15 @@ class _Tally:
 
 def heartbeat(
     context: typer.Context,
-    instances: Annotated[list[str] | None, typer.Argument(help="Instances.", show_default="all")] = None,
+    instances: Annotated[list[str] | None, typer.Argument(help="The names of instances.", show_default="all")] = None,
     rate: Annotated[
         float | None, typer.Option(min=0.1, max=100, help="Test writes per second.", show_default="the topology's")
     ] = None,
-    duration: Annotated[str | None, typer.Option(help="As 90s, 20m, 1h30m.", show_default="until Ctrl-C")] = None,
+    duration: Annotated[
+        str | None, typer.Option(help="How long to run: 90s, 20m, 1h30m.", show_default="until Ctrl-C")
+    ] = None,
 ) -> None:
-    """Write and read through the VIPs and show the answers; --json prints every event."""
+    """Write and read through the VIPs continuously, and show the results; --json prints every event."""
     duration_s = None if duration is None else seconds_of(duration)
     deployment = open_as_deployed(call_of(context))
     every = [instance.name for cluster in deployment.topology.clusters for instance in cluster.instances]

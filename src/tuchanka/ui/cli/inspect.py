@@ -38,13 +38,13 @@ from tuchanka.ui.cli.output import show, show_json, write_files
 
 
 def timing(context: typer.Context) -> None:
-    """Print every timeout, the rules they keep, and the reactions to faults that follow from them."""
+    """Show the timeouts, the rules that they must satisfy, and the predicted outage for each fault."""
     read = with_recorded_factors(load_topology(call_of(context))[0])
     folder = StateFolder(locate_lab(call_of(context)))
     if settings(context).topology is None and folder.exists and folder.profile_was is None:
         sys.stderr.write(
-            f"tuchanka: warning: {folder.path}: an earlier version made the lab, maybe with other timeouts than "
-            "these; while its nodes run, 'tuchanka up' reads theirs\n"
+            f"tuchanka: warning: {folder.path}: an earlier version built this lab, possibly with other timeouts; "
+            "run 'tuchanka up' to read the timeouts from the nodes\n"
         )
     sheets = [
         sheet
@@ -134,7 +134,7 @@ def add_to(app: typer.Typer) -> None:
 
 
 def doctor(context: typer.Context) -> None:
-    """Show what this host lacks, and the command that installs it."""
+    """Check this host's prerequisites for labs, and show how to install what is missing."""
     checks = examine(load_topology(call_of(context))[0].provider)
     if settings(context).json:
         show_json(doctor_console.as_json(checks))
@@ -146,23 +146,29 @@ def doctor(context: typer.Context) -> None:
 
 def topology(
     context: typer.Context,
-    diff: Annotated[bool, typer.Option("--diff", help="Show only the differences from the lab's own copy.")] = False,
-    schema: Annotated[bool, typer.Option("--schema", help="Its keys as a JSON Schema, for editors.")] = False,
+    diff: Annotated[
+        bool, typer.Option("--diff", help="Show only the differences from the lab's applied topology.")
+    ] = False,
+    schema: Annotated[bool, typer.Option("--schema", help="Print the JSON Schema of topology files.")] = False,
     host: Annotated[
         str | None, typer.Option("--from", metavar="HOST", help="Read the applied topology from this node by SSH.")
     ] = None,
     ssh_config: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="For --from, as for ssh -F.", show_default="~/.ssh/config")
+        Path | None,
+        typer.Option(metavar="FILE", help="The SSH configuration for --from.", show_default="~/.ssh/config"),
     ] = None,
 ) -> None:
-    """Print the topology with its comments, to be edited: [bold]tuchanka topology > my.toml[/]."""
+    """Print the topology file with its comments, as a starting point for your own.
+
+    Example: [bold]tuchanka topology > my.toml[/]
+    """
     if schema:
         show_json(make_schema())
         return
     if ssh_config and host is None:
         raise InputError("--ssh-config needs --from", hint="add --from HOST")
     if diff and host is not None:
-        raise InputError("--diff can't be used with --from", hint="'tuchanka plan' shows what differs")
+        raise InputError("--diff can't be used with --from", hint="run 'tuchanka plan' to see the differences")
     read, text = load_topology(call_of(context)) if host is None else _download(context, host, ssh_config)
     if diff:
         _differ(context, read)
@@ -185,7 +191,9 @@ def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tup
     from tuchanka.cluster.deployment.download import download_topology  # noqa: PLC0415 - the other commands don't need tomlkit
 
     if not SSH_HOST.fullmatch(host):
-        raise InputError(f"{host!r} is no host", hint="pass NAME or USER@NAME; a port belongs in ~/.ssh/config")
+        raise InputError(
+            f"{host!r} is not a valid host name", hint="pass NAME or USER@NAME, and set the port in ~/.ssh/config"
+        )
     config = str(ssh_config.absolute()) if ssh_config else None
     if settings(context).topology is not None:
         ssh = load_topology(call_of(context))[0].ssh
@@ -212,11 +220,16 @@ def check(
     context: typer.Context,
     form: Annotated[
         Literal["text", "github", "sarif"],
-        typer.Option("--format", help="github: annotations of a workflow. sarif: for code scanning and editors."),
+        typer.Option("--format", help="The output format: text, github (workflow annotations) or sarif."),
     ] = "text",
-    offline: Annotated[bool, typer.Option("--offline", help="Of servers, check the file alone.")] = False,
+    offline: Annotated[bool, typer.Option("--offline", help="Check only the file; don't contact servers.")] = False,
 ) -> None:
-    """Lint the topology: [bold]tuchanka check --topology my.toml[/]. Warnings alone give exit status 0."""
+    """Check the topology for errors and risks.
+
+    The exit status is 1 if there is an error; warnings don't affect it.
+
+    Example: [bold]tuchanka check --topology my.toml[/]
+    """
     if form != "text":
         _check_for(context, form, offline=offline)
         return
@@ -258,11 +271,11 @@ def _check_for(context: typer.Context, form: Literal["github", "sarif"], *, offl
         raise typer.Exit(1)
 
 
-def render(context: typer.Context, folder: Annotated[Path, typer.Argument(help="A new or empty folder.")]) -> None:
-    """Write every file of every node, and the pcs scripts, below a folder; secrets are not among them."""
+def render(context: typer.Context, folder: Annotated[Path, typer.Argument(help="A new or empty directory.")]) -> None:
+    """Write the configuration files of all nodes and the pcs scripts to a directory, without secrets."""
     read, _ = load_topology(call_of(context))
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        raise InputError("is not an empty folder", where=str(folder), hint="name a new one")
+        raise InputError("is not an empty directory", where=str(folder), hint="pass a new directory")
     files = tree(read)
     write_files(folder, files)
     if settings(context).json:

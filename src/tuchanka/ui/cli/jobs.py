@@ -30,9 +30,14 @@ def add_to(app: typer.Typer) -> None:
 
 def jobs(
     context: typer.Context,
-    instance: Annotated[str | None, typer.Argument(help="An instance.", show_default="all with pg_cron")] = None,
+    instance: Annotated[
+        str | None, typer.Argument(help="The name of an instance.", show_default="all with pg_cron")
+    ] = None,
 ) -> None:
-    """Show the jobs of the last 24 hours; exit status 1 if one failed, or was due and did not run."""
+    """Show the pg_cron jobs of the last 24 hours.
+
+    The exit status is 1 if a job has failed or missed a run.
+    """
     deployment = open_as_deployed(call_of(context))
     chosen = _chosen(deployment, instance)
 
@@ -61,7 +66,7 @@ def _chosen(deployment: Deployment, name: str | None) -> list[tuple[Cluster, Ins
     ]
     if not every:
         raise DeploymentError(
-            "has no pg_cron", where=name or deployment.topology.source, hint='write extensions = ["pg_cron"]'
+            "has no pg_cron", where=name or deployment.topology.source, hint='set extensions = ["pg_cron"]'
         )
     return [(cluster, one) for cluster, one in every if any(deployment.made(node.name) for node in cluster.nodes)]
 

@@ -32,7 +32,7 @@ from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
-Yes = Annotated[bool, typer.Option("--yes", help="Don't ask.")]
+Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 
 
 def add_to(app: typer.Typer) -> None:
@@ -48,12 +48,13 @@ def up(
     clusters: Clusters = None,
     until: Annotated[
         Literal["create", "install", "setup"] | None,
-        typer.Option(
-            help="Only so far: machines, with all files, or clusters to be started.", show_default="healthy"
-        ),
+        typer.Option(help="Stop after this stage (labs only).", show_default="healthy"),
     ] = None,
 ) -> None:
-    """Bring clusters up to healthy, from wherever they are: [bold]tuchanka up tuchanka2[/]."""
+    """Create, start or repair clusters until they are healthy.
+
+    Example: [bold]tuchanka up tuchanka2[/]
+    """
     stages = {"create": pipeline.create, "install": pipeline.install, "setup": pipeline.setup}
     if until:
         build_lab(call_of(context), clusters, stages[until])
@@ -64,17 +65,20 @@ def up(
 def image(
     context: typer.Context,
     do: Annotated[
-        Literal["build", "save", "load"], typer.Argument(help="save it as one file, or load it from one.")
+        Literal["build", "save", "load"], typer.Argument(help="Build the image, save it to a file, or load it.")
     ] = "build",
     file: Annotated[Path | None, typer.Argument(help="The file to save or load.", show_default="none")] = None,
 ) -> None:
-    """Build what machines are made from, or hand it on as one file: [bold]sudo tuchanka image save FILE[/]."""
+    """Build the base image of lab machines, or save or load it as a file.
+
+    Example: [bold]sudo tuchanka image save FILE[/]
+    """
     if (file is None) != (do == "build"):
-        hint = "name the file to write or to read" if file is None else "'tuchanka image' alone builds it"
+        hint = "add the name of the file" if file is None else "run 'tuchanka image' to build the image"
         raise InputError(f"'image {do}' takes {'a file' if file is None else 'no file'}", hint=hint)
     topology, _ = load_topology(call_of(context))
     if do != "build" and os.geteuid() != 0:
-        raise HostError("only root can read and make all that is in an image", hint="run it with sudo")
+        raise HostError("saving or loading an image needs root", hint="run it with sudo")
     provider = registry.make(locate_lab(call_of(context)), topology, watchdog_s=watchdog_s(topology))
     if do == "load" and file is not None:
         run(images.look_into(provider.recipes, file))
@@ -89,21 +93,21 @@ def image(
             run(provider.make_image(note))  # virtual machines have disks made of it
     show(f"{', '.join(loaded)} {'saved in' if do == 'save' else 'loaded from'} {file}")
     if lacking:
-        show(f"{', '.join(lacking)} isn't in it: 'tuchanka up' builds that")
+        show(f"{', '.join(lacking)} isn't in the file: 'tuchanka up' builds the missing image")
 
 
 def create(context: typer.Context, clusters: Clusters = None) -> None:
-    """Do the stages up to [bold]create[/]: machines with a name, a network and SSH."""
+    """Create a lab's machines, with a host name, a network and SSH."""
     build_lab(call_of(context), clusters, pipeline.create)
 
 
 def install(context: typer.Context, clusters: Clusters = None) -> None:
-    """Do the stages up to [bold]install[/]: every package and file in its place."""
+    """Create a lab's machines, and install all packages and files."""
     build_lab(call_of(context), clusters, pipeline.install)
 
 
 def setup(context: typer.Context, clusters: Clusters = None) -> None:
-    """Do the stages up to [bold]setup[/]: clusters that only have to be started."""
+    """Create and install a lab's machines, and set up the clusters without starting them."""
     build_lab(call_of(context), clusters, pipeline.setup)
 
 
@@ -115,17 +119,17 @@ def snapshots(context: typer.Context) -> None:
         show_json(found)
     else:
         for name, kept in found.items():
-            show(f"{name:<14} {' '.join(kept) or '(not made)'}")
+            show(f"{name:<14} {' '.join(kept) or '(not created)'}")
 
 
 def snapshot(
     context: typer.Context,
-    name: Annotated[str, typer.Argument(help="A new name.")],
-    as_it_runs: Annotated[bool, typer.Option("--running", help="Keep them running, memory too (libvirt).")] = False,
+    name: Annotated[str, typer.Argument(help="A name for the new snapshot.")],
+    as_it_runs: Annotated[bool, typer.Option("--running", help="Include memory; don't shut down (libvirt).")] = False,
 ) -> None:
-    """Take a snapshot of all machines: they are shut down, saved, and brought back to the same state."""
+    """Take a snapshot of all machines of a lab; they are shut down for it, and then returned to their state."""
     if not name.replace("-", "").replace("_", "").isalnum() or len(name) > 40:
-        raise InputError(f"{name!r} is no name for a snapshot", hint="use letters, digits, - and _, 40 at most")
+        raise InputError(f"{name!r} is not a valid snapshot name", hint="use letters, digits, - and _, 40 at most")
     with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
         run((pipeline.snapshot_running if as_it_runs else pipeline.take_snapshot)(lab, name, progress))
 
@@ -135,16 +139,17 @@ def rollback(
     name: Annotated[str, typer.Argument(help="A stage (install, setup) or a snapshot.")],
     yes: Yes = False,
 ) -> None:
-    """Go back to a stage or snapshot; later changes are lost. The machines are off afterwards: [bold]tuchanka up[/].
+    """Roll a lab back to a stage or snapshot; later changes are lost.
 
-    Those that were kept running go on from there.
+    The machines are off afterwards; start them with [bold]tuchanka up[/]. After a snapshot with --running, they
+    resume instead.
     """
     with lock_lab(call_of(context)) as lab:
         then, newer = _lab_at(lab, name)
         targets = pipeline.rollback_targets(then, name)
         for cluster in pipeline.made_later(lab, name):
-            show(f"{cluster.name} was made after that, and stays as it is")
-        sure(f"throw away everything on {len(targets) + len(newer)} machines since {name!r}", yes=yes)
+            show(f"{cluster.name} was created after {name!r}, and isn't rolled back")
+        sure(f"discard all changes on {len(targets) + len(newer)} machines since {name!r}", yes=yes)
         with TerminalProgress() as progress:
             run(pipeline.roll_back(then, targets, progress))
             changed = recall_topology(lab.folder, name, then.snapshots())
@@ -166,7 +171,9 @@ def _lab_at(lab: Lab, snapshot: str) -> tuple[Lab, list[str]]:
     for name in sorted(had - now):
         if topology.is_node(name) and not lab.made(name) and snapshot not in STAGES:
             raise DeploymentError(
-                f"{name} was forgotten since {snapshot!r}", where=str(lab.path), hint="go back to a later one"
+                f"{name} was purged after the snapshot {snapshot!r}",
+                where=str(lab.path),
+                hint="choose a later snapshot",
             )
     return with_topology(lab, topology), sorted(name for name in now - had if lab.made(name))
 
@@ -184,12 +191,12 @@ def destroy(
     yes: Yes = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")] = False,
 ) -> None:
-    """Delete the lab: its machines, network, processes and folder. Images and reports stay."""
+    """Delete the lab with its machines, network, processes and state directory; images and reports are kept."""
     path, traces = destroy_lab(call_of(context, yes=yes), dry_run=dry_run)
     if traces is None:
         show(f"there is no lab in {path}")
     for trace in traces or ():
-        show(f"would take away {trace}")
+        show(f"would delete {trace}")
 
 
 def _machines(lab: Lab, names: list[str] | None) -> tuple[Machine, ...]:
@@ -206,7 +213,7 @@ def _machines(lab: Lab, names: list[str] | None) -> tuple[Machine, ...]:
 
 
 def power_on(context: typer.Context, targets: Targets = None) -> None:
-    """Switch machines on; their clusters stay stopped."""
+    """Power on a lab's machines, without starting their clusters."""
     with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
         run(power.power_on(lab, _machines(lab, targets), progress))
         _say_power(context, lab, targets)
@@ -223,14 +230,14 @@ def _say_power(context: typer.Context, lab: Lab, names: list[str] | None) -> Non
 
 
 def shut_down(context: typer.Context, targets: Targets = None) -> None:
-    """Shut machines down cleanly: first the cluster on them, then the systems."""
+    """Shut down a lab's machines cleanly, after stopping their clusters."""
     with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
         run(power.shut_down(lab, _machines(lab, targets), progress))
         _say_power(context, lab, targets)
 
 
 def power_off(context: typer.Context, targets: Targets = None) -> None:
-    """Cut the power of machines, without a clean shutdown."""
+    """Cut the power of a lab's machines, without a clean shutdown."""
     with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
         run(power.power_off(_machines(lab, targets), progress))
         _say_power(context, lab, targets)

@@ -70,18 +70,18 @@ def _version(show: bool) -> None:
 
 def options(
     context: typer.Context,
-    lab: Annotated[Path | None, typer.Option(help="State folder of the lab.", show_default="by its name")] = None,
+    lab: Annotated[Path | None, typer.Option(help="The lab's state directory.", show_default="by lab name")] = None,
     topology: Annotated[
-        Path | None, typer.Option(help="Topology file; - is standard input.", show_default="the built-in one")
+        Path | None, typer.Option(help="The topology file; - is standard input.", show_default="built-in")
     ] = None,
-    json: Annotated[bool, typer.Option("--json", help="Print for programs, not for people.")] = False,
-    debug: Annotated[
-        bool, typer.Option("--debug", help="Show each program that is run, and what it writes.")
-    ] = False,
+    json: Annotated[bool, typer.Option("--json", help="Print the result as JSON.")] = False,
+    debug: Annotated[bool, typer.Option("--debug", help="Show each program that is run, and its output.")] = False,
     without_majority: Annotated[
-        bool, typer.Option("--without-majority", help="Change servers although most of them can't be locked.")
+        bool, typer.Option("--without-majority", help="Change servers even if no majority of them can be locked.")
     ] = False,
-    version: Annotated[bool, typer.Option("--version", callback=_version, is_eager=True, help="Print it.")] = False,
+    version: Annotated[
+        bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the version.")
+    ] = False,
 ) -> None:
     """Take in the program's own options."""
     ours = settings(context)
@@ -99,9 +99,9 @@ def program(command: str = "") -> typer.Typer:
     app = typer.Typer(
         name="tuchanka",
         help="Deploys fault-tolerant PostgreSQL clusters, breaks them on purpose, and measures what happens.\n\n"
-        "Example: [bold]tuchanka demo[/] builds a cluster of two sites, cuts its primary's power and reports.",
-        epilog="--lab, --topology and --json may also stand after the command. "
-        "Exit status: 0 done and it holds, 1 a finding, 2 bad input, 3 could not do it.",
+        "Example: [bold]tuchanka demo[/] builds a two-site cluster, cuts its primary's power and reports.",
+        epilog="--lab, --topology and --json may also follow the command. "
+        "Exit status: 0 success, 1 a problem was found, 2 invalid input, 3 the command failed.",
         add_completion=False,
         context_settings={"help_option_names": HELP},
         rich_markup_mode="rich",
@@ -124,22 +124,22 @@ BEGIN = """\
 tuchanka measures how long writes stop when your PostgreSQL fails over, and
 which commits are lost. It also builds clusters, breaks them, and repairs them.
 
-You have a cluster (a connection string as for psql):
-  measure CONNINFO     its outages, and the commits that it loses
-  ready CONNINFO       could each standby take over now, and if not, why
-  adopt HOST...        its topology, read by SSH: for status, check, timing
+For an existing cluster (CONNINFO is a connection string, as for psql):
+  measure CONNINFO     measure write outages and lost commits
+  ready CONNINFO       check whether each standby could take over now
+  adopt HOST...        read the topology by SSH, for status, check and timing
 
-You want one (on this machine, as containers):
-  demo                 build one, cut its primary's power, report
-  up                   bring clusters up to healthy, from wherever they are
-  status               are they healthy, and if not, why and what to do
+For a lab (clusters in containers on this machine):
+  demo                 build a cluster, cut its primary's power, and report
+  up                   create, start or repair clusters until they are healthy
+  status               show the health of the clusters, and how to fix problems
   test CLUSTER         measure every fault
-  rejoin NODE          bring a failed node back
-  destroy              take it all away
+  rejoin NODE          bring a failed node back as a standby as a standby as a standby
+  destroy              delete the lab
 
-'tuchanka --help' has every command, 'tuchanka COMMAND --help' says more of one.
+'tuchanka --help' lists all commands; 'tuchanka COMMAND --help' has the details.
 """
-# Clearer words for what there is.
+# Aliases of commands.
 WORDS: Mapping[tuple[str, ...], tuple[str, ...]] = {
     ("rejoin",): ("restore",),
     ("purge",): ("forget",),
@@ -159,7 +159,7 @@ FLAGS = ("--json", "--debug", "--without-majority")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command; return 0 = did it and it holds, 1 = a finding, 2 = bad input, 3 = could not do it."""
+    """Run one command; return 0 = success, 1 = a problem was found, 2 = invalid input, 3 = the command failed."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # ends like Ctrl-C: heals, and says so
     arguments = list(sys.argv[1:] if argv is None else argv)
     if not arguments:
@@ -188,11 +188,11 @@ def _outcome(arguments: list[str]) -> int:
     except OSError as error:
         what = error.strerror or str(error) or type(error).__name__
         return _say(
-            HostError(what, where=str(error.filename or ""), hint="is there room, and may you do that there?"),
+            HostError(what, where=str(error.filename or ""), hint="check the disk space and the permissions"),
             arguments,
         )
     except (KeyboardInterrupt, Abort) as interrupt:
-        sys.stderr.write(f"tuchanka: interrupted; {str(interrupt) or 'running the command again goes on'}\n")
+        sys.stderr.write(f"tuchanka: interrupted; {str(interrupt) or 'run the command again to continue'}\n")
         return 3
     return status
 
@@ -268,7 +268,7 @@ def _translated(words: list[str]) -> list[str]:
 def _say(error: TuchankaError, arguments: list[str]) -> int:
     files = [word for word in arguments if word.endswith(".toml") and word in error.what]
     if files and isinstance(error, InputError):  # a topology where something else is expected
-        error.hint = f"a topology file is named with --topology {files[0]}"
+        error.hint = f"pass a topology file as --topology {files[0]}"
     log = logbook.place() if logbook.may_explain(error) else None
     more = f"; everything that was run is in {log}" if log else ""
     sys.stderr.write(f"tuchanka: error: {error}{more}\n")

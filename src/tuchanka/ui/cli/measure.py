@@ -31,7 +31,9 @@ from tuchanka.ui.cli.options import seconds_of, settings
 from tuchanka.ui.cli.output import new_folder, sure
 from tuchanka.ui.cli.watchers import on_the_page
 
-CONNINFO = typer.Argument(metavar="CONNINFO", help="As for psql.", show_default="from the environment")
+CONNINFO = typer.Argument(
+    metavar="CONNINFO", help="A connection string, as for psql.", show_default="from the environment"
+)
 LAST_LINES_S = 2.0
 
 
@@ -66,18 +68,21 @@ class Terminal:
 def measure(
     context: typer.Context,
     conninfo: Annotated[str, CONNINFO] = "",
-    rate: Annotated[float, typer.Option(min=1, max=100, help="Writes a second.")] = 10.0,
+    rate: Annotated[float, typer.Option(min=1, max=100, help="Writes per second.")] = 10.0,
     duration: Annotated[
-        str | None, typer.Option(metavar="TIME", help="As 90s, 20m, 1h30m.", show_default="until Ctrl-C")
+        str | None,
+        typer.Option(metavar="TIME", help="How long to run: 90s, 20m, 1h30m.", show_default="until Ctrl-C"),
     ] = None,
     node: Annotated[
         list[str] | None,
-        typer.Option(metavar="NAME=CONNINFO", help="A node to ask directly.", show_default="the hosts, if several"),
+        typer.Option(
+            metavar="NAME=CONNINFO", help="A node whose role is monitored.", show_default="CONNINFO's hosts"
+        ),
     ] = None,
     read: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="CONNINFO", help="Where clients read; measures how old the rows are.", show_default="nowhere"
+            metavar="CONNINFO", help="A read endpoint whose replication lag is measured.", show_default="none"
         ),
     ] = None,
     run: Annotated[
@@ -88,52 +93,58 @@ def measure(
             show_default="none",
         ),
     ] = "",
-    heal: Annotated[str, typer.Option(metavar="COMMAND", help="Undoes what --run did.", show_default="none")] = "",
-    rounds: Annotated[int, typer.Option(min=1, help="How often to --run.")] = 1,
-    fault: Annotated[
-        str, typer.Option(help="What it is called in the report.", show_default="the command, or outage")
+    heal: Annotated[
+        str, typer.Option(metavar="COMMAND", help="Command that undoes --run.", show_default="none")
     ] = "",
-    name: Annotated[str, typer.Option(help="What the cluster is called.", show_default="its hosts")] = "",
-    table: Annotated[str | None, typer.Option(help="A table that a DBA made.", show_default="one of its own")] = None,
-    read_only: Annotated[bool, typer.Option("--read-only", help="Write nothing: only ask for a primary.")] = False,
+    rounds: Annotated[int, typer.Option(min=1, help="How many times to execute --run.")] = 1,
+    fault: Annotated[
+        str, typer.Option(help="The fault's name in the report.", show_default="the command, or outage")
+    ] = "",
+    name: Annotated[str, typer.Option(help="The cluster's name in the report.", show_default="its hosts")] = "",
+    table: Annotated[
+        str | None, typer.Option(help="An existing table to write to.", show_default="a new table")
+    ] = None,
+    read_only: Annotated[bool, typer.Option("--read-only", help="Don't write; only check for a primary.")] = False,
     reconnect: Annotated[
         int,
         typer.Option(
             min=0,
             metavar="N",
             help="Use a new connection for each N-th write.",
-            show_default="if one broke",
+            show_default="only after a failure",
         ),
     ] = 0,
     workload: Annotated[
         str | None,
         typer.Option(
             metavar="KIND[:TPS]",
-            help="Transactions beside the writes, to see what is lost, undone or stale: append or bank.",
+            help="Also run transactions and check them for anomalies: append or bank.",
             show_default="none",
         ),
     ] = None,
     isolation: Annotated[
         str | None,
-        typer.Option(metavar="LEVEL", help="Isolation of --workload, or all.", show_default="the server's own"),
+        typer.Option(
+            metavar="LEVEL", help="Isolation level of --workload, or all.", show_default="the server's default"
+        ),
     ] = None,
-    yes: Annotated[bool, typer.Option("--yes", help="Write without asking.")] = False,
-    clean: Annotated[bool, typer.Option("--clean", help="Only remove what killed measurements left.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Don't ask before writing to the database.")] = False,
+    clean: Annotated[bool, typer.Option("--clean", help="Only drop the tables of killed measurements.")] = False,
     out: Annotated[
-        Path | None, typer.Option(help="A new folder for the report.", show_default="by date and time")
+        Path | None, typer.Option(help="A new directory for the report.", show_default="named by date and time")
     ] = None,
 ) -> None:
-    """Measure the write outages of any PostgreSQL, and the commits that it loses, by a connection string as for psql.
+    """Measure the write outages and lost commits of any PostgreSQL service, given a connection string.
 
-    Exit status 1 if an acknowledged commit was lost, two nodes accepted writes, writes or fresh reads had not
-    come back at the end, or --heal failed.
+    The exit status is 1 if an acknowledged commit was lost, two nodes accepted writes, writes or up-to-date reads had
+    not resumed at the end, or --heal failed.
     """
     conninfo, node = with_topology(context, conninfo, node)
     target = Target.of(conninfo)
     if heal and not run:
-        raise InputError("--heal undoes what --run did", hint="name both")
+        raise InputError("--heal needs --run", hint="add --run, or omit --heal")
     if workload and (read_only or table):
-        raise InputError("--workload needs a table of its own", hint="leave --read-only and --table out")
+        raise InputError("--workload needs a table of its own", hint="omit --read-only and --table")
     reads = tuple(map(Target.of, read or ()))
     wanted = Work(asked, target, reads) if (asked := wanted_by(workload, isolation)) else None
     options = MeasureOptions(
@@ -190,7 +201,7 @@ def _agree(session: Session, about: About, *, yes: bool) -> None:
     """Ask whether a table may be made, and say what is done."""
     table = session.visit.table
     if not session.options.read_only:
-        what = f"{'make the table' if table.own else 'write to'} {table.name} in database {about.database}"
+        what = f"{'create the table' if table.own else 'write to'} {table.name} in database {about.database}"
         sure(f"{what} at {session.options.target.place}, and remove it at the end", yes=yes)
 
 
@@ -209,7 +220,7 @@ def _report(context: typer.Context, folder: Path, events: Sequence[Event], *, co
     show_report(context, report, tables=commands)
     failed = [verdict for verdict in report.verdicts if not verdict.recovered]
     for verdict in failed if not commands and not settings(context).json else ():
-        typer.echo(f"not as it should be: {verdict.problem}")
+        typer.echo(f"problem: {verdict.problem}")
     if failed:
         raise typer.Exit(1)
 
@@ -222,7 +233,9 @@ def as_node(text: str) -> tuple[str, Target]:
     """
     name, _, conninfo = text.partition("=")
     if not name or not re.search("=|://", conninfo):
-        raise InputError("wants a name first", where="--node", hint='as in --node "pg1=host=10.0.0.1 port=5432"')
+        raise InputError(
+            "the node's name is missing", where="--node", hint='use --node "pg1=host=10.0.0.1 port=5432"'
+        )
     return name, Target.of(conninfo)
 
 
@@ -254,4 +267,4 @@ async def _clean(options: MeasureOptions, screen: Terminal) -> None:
     for line in kept:
         screen.say(line)
     if not removed and not kept:
-        screen.say(f"nothing is left of any measurement at {options.target.place}")
+        screen.say(f"no measurement has left a table at {options.target.place}")

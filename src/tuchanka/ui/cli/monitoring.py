@@ -94,7 +94,10 @@ async def stuck_jobs(deployment: Deployment, seen: Iterable[tuple[Cluster, Clust
 
 
 def alarms(context: typer.Context, clusters: Clusters = None) -> None:
-    """Show the alarms that are on, one line for each cause; exit status 1 if there is one."""
+    """Show the active alarms, one line for each cause.
+
+    The exit status is 1 if an alarm is active.
+    """
     watching = _watch(context, clusters)
     found = [one for one in judged(run(_figures(watching, once=False))) if one.on]
     # What is found against a copy begins with its name: "krogan2 on tuchanka2b has …".
@@ -129,14 +132,18 @@ def metrics(
     context: typer.Context,
     clusters: Clusters = None,
     listen: Annotated[
-        str | None, typer.Option(metavar="ADDRESS:PORT", help="Serve them to Prometheus.", show_default="print once")
+        str | None,
+        typer.Option(metavar="ADDRESS:PORT", help="Serve the metrics over HTTP.", show_default="print once"),
     ] = None,
     file: Annotated[
         Literal["rules", "dashboard", "zabbix"] | None,
-        typer.Option(help="Print what Prometheus, Grafana or Zabbix imports.", show_default="none"),
+        typer.Option(help="Print Prometheus rules, a Grafana dashboard or a Zabbix template.", show_default="none"),
     ] = None,
 ) -> None:
-    """Print the state of the clusters for Prometheus: [bold]tuchanka metrics --listen 127.0.0.1:9750[/]."""
+    """Print or serve the clusters' metrics in Prometheus format.
+
+    Example: [bold]tuchanka metrics --listen 127.0.0.1:9750[/]
+    """
     if file:
         show_json({"rules": rules, "dashboard": dashboard, "zabbix": template}[file]())
         return
@@ -146,7 +153,7 @@ def metrics(
         return
     address, _, port = listen.rpartition(":")
     if not address or not port.isdecimal() or not 0 < int(port) < 65536:
-        raise InputError("is no address with a port", where=listen, hint="write it like 127.0.0.1:9750")
+        raise InputError("is not ADDRESS:PORT", where=listen, hint="pass a value such as 127.0.0.1:9750")
     server, thread = serve(lambda: with_alarms(asyncio.run(_figures(watching))), address, int(port))
     show(f"http://{listen}/metrics, until Ctrl-C")
     try:

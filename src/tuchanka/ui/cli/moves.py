@@ -29,18 +29,18 @@ from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 from tuchanka.waiting import truth, wait_until
 
-move_app = typer.Typer(no_args_is_help=True, help="Databases that go to another instance while they serve.")
+move_app = typer.Typer(no_args_is_help=True, help="Move databases to another instance by logical replication.")
 What = Annotated[str, typer.Argument(help="INSTANCE.DATABASE, or an INSTANCE with all its databases.")]
 Budget = Annotated[
     float,
-    typer.Option("--budget", help="Time limit of the cutover in seconds; beyond it, the source goes on.", min=0.1),
+    typer.Option("--budget", help="Cutover time limit in seconds; if exceeded, the source stays active.", min=0.1),
 ]
-SIGNS = {"no": Text("refused", "red"), "mind": Text("mind", "yellow"), "note": Text("", "dim")}
+SIGNS = {"no": Text("refused", "red"), "mind": Text("warning", "yellow"), "note": Text("", "dim")}
 SHOWN = 5
 """Of what the other side keeps."""
 COPYING = "'tuchanka start'"
-"""How the lab's lock names who copies databases."""
-Yes = Annotated[bool, typer.Option("--yes", help="Do not ask.")]
+"""The lock's holder while a move copies databases."""
+Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 
 
 def add_to(app: typer.Typer) -> None:
@@ -50,9 +50,12 @@ def add_to(app: typer.Typer) -> None:
 
 @move_app.command("plan")
 def move_plan(
-    context: typer.Context, what: What, to: Annotated[str, typer.Option(help="The instance that gets it.")]
+    context: typer.Context, what: What, to: Annotated[str, typer.Option(help="The target instance.")]
 ) -> None:
-    """Show what a move does, and what stands in its way: [bold]tuchanka move plan krogan2.shop --to krogan4[/]."""
+    """Check a move, and show its obstacles and side effects.
+
+    Example: [bold]tuchanka move plan krogan2.shop --to krogan4[/]
+    """
     deployment = open_as_deployed(call_of(context))
     asked = run(find_request(deployment, what, to))
     points = run(examine(asked))
@@ -73,9 +76,12 @@ def move_plan(
 def move_start(
     context: typer.Context,
     what: What,
-    to: Annotated[str | None, typer.Option(help="The instance that gets it.", show_default=False)] = None,
+    to: Annotated[str | None, typer.Option(help="The target instance.", show_default=False)] = None,
 ) -> None:
-    """Copy the databases, and keep the copy up to date: [bold]tuchanka move start krogan2.shop --to krogan4[/]."""
+    """Copy the databases to the target, and keep replicating their changes.
+
+    Example: [bold]tuchanka move start krogan2.shop --to krogan4[/]
+    """
     with _held_in_turn(context) as held, TerminalProgress() as progress:
         move = run(moving.start_move(held, what, to, progress))
     _print(context, move, f"{what}: {move.following} follows {move.serving}")
@@ -83,7 +89,7 @@ def move_start(
 
 @contextmanager
 def _held_in_turn(context: typer.Context) -> Iterator[Deployment]:
-    """Hold the lab; while another call copies databases, wait for its end."""
+    """Lock the deployment; in a lab, wait while another command copies databases."""
     with ExitStack() as stack:
         while True:
             try:
@@ -100,7 +106,10 @@ def _held_in_turn(context: typer.Context) -> Iterator[Deployment]:
 
 @move_app.command("status")
 def move_status(context: typer.Context) -> None:
-    """Show the moves that are under way; exit status 1 if a copy has to start again."""
+    """Show the progress and the replication lag of all moves.
+
+    The exit status is 1 if a copy has to be restarted.
+    """
     deployment = open_as_deployed(call_of(context))
     seen = [run(engine.standing(deployment, move)) for move in record.read_all(deployment.path)]
     if settings(context).json:
@@ -109,7 +118,7 @@ def move_status(context: typer.Context) -> None:
         show("nothing is being moved")
     else:
         table = Table(box=None, padding=(0, 1), header_style="dim")
-        for name in ("move", "serves", "follows", "state", "copied", "behind", "a commit is there after"):
+        for name in ("move", "serves", "follows", "state", "copied", "behind", "lag"):
             table.add_column(name)
         for standing in seen:
             state = Text(standing.wrong, "red") if standing.wrong else standing.move.state
@@ -141,16 +150,22 @@ def move_cut(
     what: What,
     budget: Budget = 2.0,
     take_vip: Annotated[
-        bool, typer.Option("--take-vip", help="Let the VIPs of both instances change places: clients go along.")
+        bool, typer.Option("--take-vip", help="Swap the VIPs of both instances, so that clients follow.")
     ] = False,
 ) -> None:
-    """Cut over to the target: [bold]tuchanka move cut krogan2.shop[/]; the source follows then."""
+    """Cut over to the target; the source then replicates from the target.
+
+    Example: [bold]tuchanka move cut krogan2.shop[/]
+    """
     _hand(context, what, budget, back=False, take_vip=take_vip)
 
 
 @move_app.command("back")
 def move_back(context: typer.Context, what: What, budget: Budget = 2.0) -> None:
-    """Let the source serve again, with all that was written since: [bold]tuchanka move back krogan2.shop[/]."""
+    """Cut back to the source, keeping all writes since the cutover.
+
+    Example: [bold]tuchanka move back krogan2.shop[/]
+    """
     _hand(context, what, budget, back=True)
 
 
@@ -172,7 +187,7 @@ def _tell(context: typer.Context, move: Move, handed: Handed) -> None:
         for line in move.kept[:SHOWN]:
             show(f"  {move.serving}: {line}")
         if len(move.kept) > SHOWN:
-            show(f"  {move.serving}: {len(move.kept) - SHOWN} more like that; --json has all")
+            show(f"  {move.serving}: {len(move.kept) - SHOWN} more; pass --json to list all")
         show_comparison(handed.rows, handed.differences)
     if handed.differences:
         raise typer.Exit(1)
@@ -188,12 +203,15 @@ def show_comparison(rows: int, differences: Sequence[Difference]) -> None:
 
 @move_app.command("finish")
 def move_finish(context: typer.Context, what: What, yes: Yes = False) -> None:
-    """End the move, and remove the copy that does not serve: [bold]tuchanka move finish krogan2.shop[/]."""
+    """End a move, and drop the inactive copy of the databases.
+
+    Example: [bold]tuchanka move finish krogan2.shop[/]
+    """
     with lock_deployment(call_of(context)) as held, TerminalProgress() as progress:
         deployment, move = run(moving.settle_move(held, record.find(held.path, what), progress))
-        sure(f"remove {', '.join(move.databases)} from {move.following}; {move.serving} serves on", yes=yes)
+        sure(f"remove {', '.join(move.databases)} from {move.following}; {move.serving} stays active", yes=yes)
         run(moving.finish_move(deployment, move, progress))
-    _print(context, move, f"{what}: {move.serving} has it alone")
+    _print(context, move, f"{what}: the move is finished, and {move.serving} has the only copy")
 
 
 def _print(context: typer.Context, move: Move, words: str) -> None:

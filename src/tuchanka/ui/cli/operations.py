@@ -16,7 +16,7 @@ from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 
-Node = Annotated[str, typer.Argument(help="A node.")]
+Node = Annotated[str, typer.Argument(help="The name of a node.")]
 
 
 def add_to(app: typer.Typer) -> None:
@@ -27,10 +27,13 @@ def add_to(app: typer.Typer) -> None:
 
 def switchover(
     context: typer.Context,
-    instance: Annotated[str, typer.Argument(help="An instance.")],
+    instance: Annotated[str, typer.Argument(help="The name of an instance.")],
     to: Annotated[str | None, typer.Option(help="The new primary's node.", show_default="the best standby")] = None,
 ) -> None:
-    """Move an instance's primary to a standby and measure the write outage: [bold]tuchanka switchover krogan2[/]."""
+    """Move an instance's primary to a standby, and measure the write outage.
+
+    Example: [bold]tuchanka switchover krogan2[/]
+    """
 
     def report(done: Watched[Switch]) -> None:
         switch, gap = done.result, done.gap
@@ -64,7 +67,10 @@ def words(gap: Gap) -> str:
 
 
 def standby(context: typer.Context, node: Node) -> None:
-    """Move everything off a node, and wait until that is done: [bold]tuchanka standby tuchanka2a[/]."""
+    """Put a node in standby mode, which moves all primaries and VIPs off the node.
+
+    Example: [bold]tuchanka standby tuchanka2a[/]
+    """
     with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_of(node)
         with TerminalProgress() as progress:
@@ -78,7 +84,10 @@ def standby(context: typer.Context, node: Node) -> None:
 
 
 def unstandby(context: typer.Context, node: Node) -> None:
-    """End a node's standby, and wait until it is back: [bold]tuchanka unstandby tuchanka2a[/]."""
+    """End a node's standby mode, and wait until the cluster is healthy.
+
+    Example: [bold]tuchanka unstandby tuchanka2a[/]
+    """
     with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_of(node)
         with TerminalProgress() as progress:
@@ -92,15 +101,18 @@ def unstandby(context: typer.Context, node: Node) -> None:
             }
         )
     else:
-        show(f"{node} takes part again, {cluster.name} is healthy")
+        show(f"{node} has left standby mode, {cluster.name} is healthy")
 
 
 def maintenance(
     context: typer.Context,
-    mode: Annotated[Literal["on", "off"], typer.Argument(help="on or off.")],
-    cluster: Annotated[str, typer.Argument(help="A cluster.")],
+    mode: Annotated[Literal["on", "off"], typer.Argument(help="The new mode.")],
+    cluster: Annotated[str, typer.Argument(help="The name of a cluster.")],
 ) -> None:
-    """Switch a cluster's maintenance mode on or off: [bold]tuchanka maintenance on tuchanka2[/]."""
+    """Turn a cluster's maintenance mode on or off; in that mode there is no failover.
+
+    Example: [bold]tuchanka maintenance on tuchanka2[/]
+    """
     with lock_deployment(call_of(context)) as deployment:
         chosen = deployment.topology.cluster(cluster)
         with TerminalProgress() as progress:
@@ -108,6 +120,6 @@ def maintenance(
     if settings(context).json:
         show_json({"cluster": cluster, "maintenance": mode == "on"})
     elif mode == "on":
-        show(f"{cluster} is in maintenance: what runs goes on running, and nobody watches or moves it")
+        show(f"{cluster} is in maintenance: PostgreSQL keeps running, without monitoring or failover")
     else:
-        show(f"{cluster} is healthy and looked after again")
+        show(f"{cluster} is healthy, and failover is enabled again")

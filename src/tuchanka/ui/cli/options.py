@@ -72,5 +72,5 @@ def seconds_of(text: str) -> float:
     parts = re.findall(r"(\d+(?:\.\d+)?)([hms]?)", text)
     total = sum(float(number) * UNITS[unit] for number, unit in parts)
     if "".join(number + unit for number, unit in parts) != text or total <= 0:
-        raise InputError(f"{text!r} is not a time", where="--duration", hint="write it as 90s, 20m or 1h30m")
+        raise InputError(f"{text!r} is not a time", where="--duration", hint="use a form such as 90s, 20m or 1h30m")
     return total

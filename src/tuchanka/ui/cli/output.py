@@ -145,7 +145,7 @@ def write_files(folder: Path, files: Mapping[str, str]) -> None:
             shutil.rmtree(folder, ignore_errors=True)
         if there:
             folder.mkdir(exist_ok=True)
-        hint = "make room, or name another folder"
+        hint = "free disk space, or choose another directory"
         raise InputError(
             f"can't be written: {error.strerror}", where=str(error.filename or file), hint=hint
         ) from error
@@ -156,11 +156,11 @@ def new_folder(out: Path | None, what: str) -> Path:
     folder = (out or Path("tuchanka-reports") / f"{datetime.now():%Y%m%d-%H%M%S}-{what}").absolute()  # noqa: DTZ005 - local
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         resumes = what in {"test", "patience"} and (folder / FILE).exists()
-        hint = "name a new one with --out" + (", or go on there with --resume" if resumes else "")
-        raise InputError("is not an empty folder", where=str(folder), hint=hint)
+        hint = "pass a new directory as --out" + (", or continue the run with --resume" if resumes else "")
+        raise InputError("is not an empty directory", where=str(folder), hint=hint)
     above = next(path for path in folder.parents if path.exists())
     if not above.is_dir():
-        raise InputError("is not a folder", where=str(above), hint="name a new one with --out")
+        raise InputError("is not a directory", where=str(above), hint="pass a new directory as --out")
     return folder
 
 
@@ -169,7 +169,9 @@ def new_folder(out: Path | None, what: str) -> Path:
 
 Agreed = Annotated[
     list[str] | None,
-    typer.Option("--yes", metavar="CLUSTER", help="Don't ask for this cluster's name.", show_default=False),
+    typer.Option(
+        "--yes", metavar="CLUSTER", help="Confirm this cluster in advance; may be repeated.", show_default=False
+    ),
 ]
 
 
@@ -182,10 +184,10 @@ def confirm(clusters: Sequence[str], agreed: Collection[str], verb: str) -> bool
     missing = [name for name in clusters if name not in agreed]
     if missing and not sys.stdin.isatty():
         options = " ".join(f"--yes {name}" for name in clusters)
-        raise InputError(f"this would {verb} {' and '.join(missing)}", hint=f"say {options} if that is meant")
+        raise InputError(f"this would {verb} {' and '.join(missing)}", hint=f"pass {options} to proceed")
     for name in missing:
         if typer.prompt(f"Type {name} to {verb} it", default="", show_default=False, err=True).strip() != name:
-            raise InputError(f"that isn't {name!r}", hint="nothing was changed")
+            raise InputError(f"the answer isn't {name!r}", hint="nothing was changed")
     return bool(missing)
 
 
@@ -199,6 +201,6 @@ def sure(what: str, *, yes: bool) -> None:
     if yes:
         return
     if not sys.stdin.isatty():
-        raise InputError(f"this would {what}", hint="say --yes if that is meant")
-    if not typer.confirm(f"This will {what}. Go on?", err=True):
+        raise InputError(f"this would {what}", hint="pass --yes to proceed")
+    if not typer.confirm(f"This will {what}. Continue?", err=True):
         raise typer.Exit(3)

@@ -32,11 +32,13 @@ def add_to(app: typer.Typer) -> None:
 
 def plan(
     context: typer.Context,
-    log: Annotated[bool, typer.Option("--log", help="List the changes that were applied instead.")] = False,
+    log: Annotated[bool, typer.Option("--log", help="Show the history of applied changes instead.")] = False,
 ) -> None:
-    """Show what differs between the topology and what runs: [bold]tuchanka --topology my.toml plan[/].
+    """Show how the deployment differs from the topology, and the steps of apply.
 
     Nothing is changed. The exit status is 1 if anything differs.
+
+    Example: [bold]tuchanka --topology my.toml plan[/]
     """
     if log:
         _show_log(context)

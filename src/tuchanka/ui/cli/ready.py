@@ -26,12 +26,14 @@ def ready(
     context: typer.Context,
     conninfo: Annotated[str, CONNINFO] = "",
     node: Annotated[
-        list[str] | None, typer.Option(metavar="NAME=CONNINFO", help="A node to ask.", show_default="the hosts")
+        list[str] | None,
+        typer.Option(metavar="NAME=CONNINFO", help="A node to check.", show_default="CONNINFO's hosts"),
     ] = None,
 ) -> None:
-    """Show whether each standby could take over now, and if not, why; works with any PostgreSQL, by SQL alone.
+    """Check whether each standby could take over now; this needs only SQL, and works with any PostgreSQL.
 
-    Exit status 1 if one would not, there is none, something is wrong with the primary, or this account can't tell.
+    The exit status is 1 if a standby isn't ready, there is no standby, the primary has a problem, or the role lacks
+    the privileges to check.
     """
     conninfo, node = with_topology(context, conninfo, node)
     target = Target.of(conninfo)

@@ -22,13 +22,15 @@ from tuchanka.ui.report.runs import Note, Report, read_report
 from tuchanka.ui.report.write import write
 from tuchanka.ui.serve.register import announce_report
 
-Out = Annotated[Path | None, typer.Option(help="A new folder for the report.", show_default="by date and time")]
+Out = Annotated[
+    Path | None, typer.Option(help="A new directory for the report.", show_default="named by date and time")
+]
 LoadText = Annotated[
     str | None,
     typer.Option(
         "--load",
         metavar="TPS[:CLIENTS]",
-        help="Load during the trials: transactions per second.",
+        help="Background load in transactions per second.",
         show_default="none",
     ),
 ]
@@ -75,20 +77,22 @@ def signs_of_life(every_s: float = 2.0) -> Iterator[Note]:
 
 def report(
     context: typer.Context,
-    folders: Annotated[list[Path], typer.Argument(metavar="DIR...", help="Folders with a history.jsonl.")],
-    compare: Annotated[bool, typer.Option("--compare", help="Each beside the first, instead of together.")] = False,
+    folders: Annotated[list[Path], typer.Argument(metavar="DIR...", help="Directories with a history.jsonl.")],
+    compare: Annotated[bool, typer.Option("--compare", help="Compare each run with the first; don't merge.")] = False,
     other_systems: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="Figures of other systems to show beside these.", show_default="none"),
+        typer.Option(metavar="FILE", help="Figures of other systems, for comparison.", show_default="none"),
     ] = None,
     out: Out = None,
 ) -> None:
-    """Write the reports of measured runs again: [bold]tuchanka report DIR[/]; --compare sets several side by side.
+    """Write the report of recorded runs again, or merge or compare several runs.
 
-    Exit status 1 if a trial failed.
+    The exit status is 1 if a trial failed.
+
+    Example: [bold]tuchanka report DIR[/]
     """
     if compare and len(folders) < 2:
-        raise InputError("--compare wants two runs or more", hint="tuchanka report --compare BEFORE AFTER")
+        raise InputError("--compare needs two runs or more", hint="use tuchanka report --compare BEFORE AFTER")
     others = read(other_systems) if other_systems else ()
     into = folders[0] if len(folders) == 1 and out is None else new_folder(out, "compared" if compare else "merged")
     with signs_of_life() as note:
@@ -120,4 +124,4 @@ def _left_out(made: Report, others: Iterable[OtherSystem], file: str) -> Iterato
                 error.where = f"{file}: {system.name}"
                 raise error
         for name in system.clusters.keys() - clusters:
-            yield f"{file}: {system.name}: no trial here is of the cluster {name!r}, so its figures are left out"
+            yield f"{file}: {system.name}: no trial has the cluster {name!r}, so its figures are omitted"

@@ -20,7 +20,7 @@ from tuchanka.ui.cli.output import show, show_json
 
 SYNC_S = 60.0
 
-commands = typer.Typer(no_args_is_help=True, help="Who may log in to PostgreSQL, and with what.")
+commands = typer.Typer(no_args_is_help=True, help="Synchronise roles from LDAP, and issue client certificates.")
 
 
 def add_to(app: typer.Typer) -> None:
@@ -31,16 +31,19 @@ def add_to(app: typer.Typer) -> None:
 @commands.command()
 def sync(
     context: typer.Context,
-    instance: Annotated[str, typer.Argument(help="An instance.")],
+    instance: Annotated[str, typer.Argument(help="The name of an instance.")],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Go on even if many people lose their login at once.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Proceed even if many roles lose their login.")] = False,
 ) -> None:
-    """Synchronise an instance's roles with the directory: [bold]tuchanka roles sync krogan2 --dry-run[/]."""
+    """Synchronise an instance's roles with the LDAP directory.
+
+    Example: [bold]tuchanka roles sync krogan2 --dry-run[/]
+    """
     deployment = open_as_deployed(call_of(context))
     cluster = deployment.topology.cluster_with_instance(instance)
     if not deployment.topology.accounts.directory:
         raise DeploymentError(
-            "there is no directory", where=deployment.topology.source, hint="see docs/how-to/accounts.md"
+            "no LDAP directory is configured", where=deployment.topology.source, hint="see docs/how-to/accounts.md"
         )
     primary = deployment.machine(run(find_primary_node(deployment, cluster, cluster.instance(instance))))
     command = [
@@ -57,7 +60,7 @@ def sync(
     if settings(context).json:
         show_json([dict(zip(("who", "does"), line.split(": ", 1), strict=True)) for line in lines])
     else:
-        show("\n".join(lines) or ("" if done.status else "every role is as the directory wants it"))
+        show("\n".join(lines) or ("" if done.status else "all roles match the directory"))
     if done.status:
         raise DeploymentError(done.stderr.strip() or f"ended with status {done.status}", where=primary.name)
 
@@ -65,17 +68,24 @@ def sync(
 @commands.command()
 def certificate(
     context: typer.Context,
-    role: Annotated[str, typer.Argument(help="A role of PostgreSQL.")],
-    into: Annotated[Path, typer.Option(help="The folder for ROLE.pem and ROLE.key.")] = Path(),
+    role: Annotated[str, typer.Argument(help="The name of a PostgreSQL role.")],
+    into: Annotated[Path, typer.Option(help="The directory for ROLE.pem and ROLE.key.")] = Path(),
 ) -> None:
-    """Write the certificate and the key with which a service logs in: [bold]tuchanka roles certificate app[/]."""
+    """Write the client certificate and the key of a role.
+
+    Example: [bold]tuchanka roles certificate app[/]
+    """
     if not ROLE.fullmatch(role):
-        raise InputError("isn't a role", where=repr(role), hint="write lower-case letters, digits and underscores")
+        raise InputError(
+            "isn't a valid role name", where=repr(role), hint="use lower-case letters, digits and underscores"
+        )
     deployment = open_as_deployed(call_of(context))
     made, key = secrets.role_certificate(deployment.folder, deployment.topology, role)
     try:
         write_atomically(into / f"{role}.key", key, mode=0o600)
         write_atomically(into / f"{role}.pem", made)
     except OSError as error:
-        raise InputError(f"can't be written to ({error.strerror})", where=str(into), hint="name a folder") from error
+        raise InputError(
+            f"can't be written to ({error.strerror})", where=str(into), hint="pass a writable directory"
+        ) from error
     show(f"{into / role}.pem, {into / role}.key")

@@ -39,37 +39,42 @@ def serve(
     context: typer.Context,
     clusters: Clusters = None,
     listen: Annotated[
-        str | None, typer.Option(metavar="ADDRESS:PORT", help="Beyond loopback it wants TLS.", show_default=LISTEN)
+        str | None,
+        typer.Option(metavar="ADDRESS:PORT", help="Other addresses than loopback need TLS.", show_default=LISTEN),
     ] = None,
     certificate: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Speak TLS with it (PEM).", show_default="none")
+        Path | None, typer.Option(metavar="FILE", help="The TLS certificate (PEM).", show_default="none")
     ] = None,
     key: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="The certificate's key.", show_default="in its file")
+        Path | None, typer.Option(metavar="FILE", help="The certificate's key.", show_default="in --certificate")
     ] = None,
     url: Annotated[
-        str, typer.Option(help="The https address that browsers use, as a proxy's.", show_default="--listen")
+        str, typer.Option(help="The https URL that browsers use, e.g. of a proxy.", show_default="--listen")
     ] = "",
     token_file: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="Keeps the token, so that the address stays.", show_default="a new token"),
+        typer.Option(metavar="FILE", help="Store the access token, for a stable URL.", show_default="a new token"),
     ] = None,
     runs: Annotated[
         list[Path] | None,
         typer.Option(
-            metavar="DIR", exists=True, file_okay=False, help="More runs to list.", show_default="tuchanka-reports"
+            metavar="DIR",
+            exists=True,
+            file_okay=False,
+            help="Another directory of runs to list.",
+            show_default="tuchanka-reports",
         ),
     ] = None,
-    runs_only: Annotated[bool, typer.Option("--runs-only", help="Watch no cluster; needs no root.")] = False,
+    runs_only: Annotated[bool, typer.Option("--runs-only", help="Show only runs; needs no root.")] = False,
 ) -> None:
-    """Serve a live page of the clusters, of what is being measured, and of all reports; it changes nothing."""
+    """Serve a read-only web page with the live clusters, running measurements and reports."""
     # The help loads every command's module, and needs no web server.
     from tuchanka.ui.serve import server  # noqa: PLC0415
     from tuchanka.ui.serve.deployment import Source  # noqa: PLC0415
     from tuchanka.ui.serve.page import Page  # noqa: PLC0415
 
     if key and not certificate:
-        raise InputError("--key belongs to a --certificate", hint="name both")
+        raise InputError("--key needs --certificate", hint="add --certificate, or omit --key")
     ours, place = settings(context), read_place(listen or LISTEN, tls=certificate is not None, url=url)
     source = None if runs_only else Source(*_deployment(context, clusters), stuck_jobs)
     token = server.read_token(token_file)
@@ -81,7 +86,7 @@ def serve(
         if ours.json:
             show_json({"address": address})
         else:
-            typer.echo(f"{address}\nAnybody with this address sees the page. Ctrl-C ends it.")
+            typer.echo(f"{address}\nThis URL grants access to the page. Press Ctrl-C to stop.")
 
     with server.listen(place, any_port=not (listen or url or token_file)) as listener:
         asyncio.run(server.serve(page, listener, place, token, certificate, key, tell))

@@ -33,7 +33,10 @@ def add_to(app: typer.Typer) -> None:
 
 
 def status(context: typer.Context, clusters: Clusters = None) -> None:
-    """Show the live clusters, and whether they are healthy or why not; exit status 1 if one isn't."""
+    """Show the roles and the health of the clusters, and how to fix problems.
+
+    The exit status is 1 if a cluster isn't healthy.
+    """
     ours = settings(context)
     watching = watch_clusters(call_of(context), clusters, str if ours.json else partial(worded, ours))
     seen = run(watching.look_twice())
@@ -72,7 +75,7 @@ def status(context: typer.Context, clusters: Clusters = None) -> None:
 
 
 def mon(context: typer.Context, clusters: Clusters = None) -> None:
-    """Watch the clusters live, and what changes; without a terminal, or with --json, a line for each change."""
+    """Monitor the clusters live; without a terminal, or with --json, print a line for each change."""
     ours = settings(context)
     watching = watch_clusters(call_of(context), clusters, str if ours.json else partial(worded, ours))
     watch(watching.look, [cluster.name for cluster in watching.chosen], as_json=ours.json)

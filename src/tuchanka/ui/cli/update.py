@@ -28,12 +28,15 @@ def add_to(app: typer.Typer) -> None:
 
 def update(
     context: typer.Context,
-    cluster: Annotated[str, typer.Argument(help="A cluster.")],
+    cluster: Annotated[str, typer.Argument(help="The name of a cluster.")],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list the packages of each node.")] = False,
-    reboot: Annotated[bool, typer.Option("--reboot", help="Reboot each machine after its packages.")] = False,
-    witness: Annotated[bool, typer.Option("--witness", help="Update the witness, too, as the last one.")] = False,
+    reboot: Annotated[bool, typer.Option("--reboot", help="Reboot each machine after updating it.")] = False,
+    witness: Annotated[bool, typer.Option("--witness", help="Also update the witness, after the nodes.")] = False,
 ) -> None:
-    """Upgrade the packages of a cluster, node by node, the primary last: [bold]tuchanka update tuchanka2[/]."""
+    """Update a cluster's packages node by node, the primary last.
+
+    Example: [bold]tuchanka update tuchanka2[/]
+    """
     with lock_deployment(call_of(context)) as deployment, TerminalProgress() as progress:
         chosen = deployment.topology.cluster(cluster)
         voters = [deployment.topology.witness.name] if chosen.witness and deployment.topology.witness else []
@@ -64,7 +67,7 @@ def update(
         for name in due:
             show(f"{name} needs a reboot: run 'tuchanka reboot {name}'")
         for name in skipped:
-            show(f"the witness {name} was left out: --witness includes it")
+            show(f"the witness {name} was skipped: pass --witness to update it")
     if any(gap.lost for gap in gaps.values()):
         raise typer.Exit(1)
 
@@ -88,9 +91,12 @@ def _show_update(
 def reboot(
     context: typer.Context,
     node: Annotated[str, typer.Argument(help="A node, or the witness.")],
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that the cluster can spare it.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that a reboot is safe now.")] = False,
 ) -> None:
-    """Reboot a node while the others serve, and bring it back: [bold]tuchanka reboot tuchanka2a[/]."""
+    """Reboot a node while the other nodes serve, and wait until it has rejoined.
+
+    Example: [bold]tuchanka reboot tuchanka2a[/]
+    """
     with lock_deployment(call_of(context)) as deployment, TerminalProgress() as progress:
         topology, gaps = deployment.topology, dict[str, Gap]()
         if topology.is_node(node):
@@ -109,7 +115,7 @@ def reboot(
         instances = {name: asdict(gap) for name, gap in gaps.items()}
         show_json({"node": node, "rebooted": not dry_run, "instances": instances})
     else:
-        show(f"{node} can be rebooted now" if dry_run else f"{node} was rebooted, and takes part again")
+        show(f"{node} can be rebooted now" if dry_run else f"{node} was rebooted, and has rejoined")
         for name, gap in gaps.items():
             show(f"  {name}: {words(gap)}")
     if any(gap.lost for gap in gaps.values()):

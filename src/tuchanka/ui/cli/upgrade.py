@@ -21,7 +21,7 @@ from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
 NO_WAY_BACK = (
-    "stop {name} and turn its data into PostgreSQL {new}'s; after the first write there is no way back to {old}"
+    "stop {name} and convert its data to PostgreSQL {new}; after the first write there is no way back to {old}"
 )
 
 
@@ -32,23 +32,26 @@ def add_to(app: typer.Typer) -> None:
 
 def upgrade(
     context: typer.Context,
-    instance: Annotated[str, typer.Argument(help="An instance.")],
+    instance: Annotated[str, typer.Argument(help="The name of an instance.")],
     to: Annotated[int, typer.Option(help="The new major version of PostgreSQL.")],
     method: Annotated[
         Literal["logical", "physical", "link"],
         typer.Option(
-            help="logical: copy the rows while it serves, with a way back. physical: the same, but with a first copy "
-            "of the data files, for big ones from 17 on. link: pg_upgrade --link, without a way back."
+            help="logical: online, by logical replication; reversible. physical: like logical, but starts from "
+            "a base backup, for large instances from version 17 on. link: pg_upgrade --link; irreversible."
         ),
     ] = "logical",
     budget: Annotated[
-        float, typer.Option(help="Time limit of the cutover in seconds; beyond it, the old version goes on.")
+        float, typer.Option(help="Cutover time limit in seconds; if exceeded, the old version stays active.")
     ] = 2.0,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether it can be done.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Don't ask.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether the upgrade is possible.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
     _max_rate: MaxRate = None,
 ) -> None:
-    """Upgrade an instance to a newer major version: [bold]tuchanka upgrade shop1 --to 17[/]."""
+    """Upgrade an instance to a newer major version of PostgreSQL.
+
+    Example: [bold]tuchanka upgrade shop1 --to 17[/]
+    """
     with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
         wish = UpgradeRequest(cluster, cluster.instance(instance), to, method, budget)
@@ -57,13 +60,13 @@ def upgrade(
             for line in by_hand.kept:
                 show(f"set by hand, and kept: {line}")
             for line in by_hand.left:
-                show(Text(f"set by hand, and not taken along: {line}", "yellow"))
+                show(Text(f"set by hand, and not migrated: {line}", "yellow"))
         if method == "link":
             _by_link(context, deployment, wish, dry_run=dry_run, yes=yes)
         elif dry_run:
             with TerminalProgress() as progress:
                 run(upgrading.check_online(deployment, wish, progress))
-            show(f"{instance} can be upgraded to {to} while it serves")
+            show(f"{instance} can be upgraded to {to} online")
         else:
             _online(context, deployment, wish)
 
@@ -76,7 +79,7 @@ def _by_link(
         plan = run(upgrading.plan_link(deployment, wish, progress))
     name, old, to = wish.instance.name, plan.upgrade.old, wish.to
     if plan.lost and not settings(context).json:
-        show(f"pg_upgrade doesn't bring along from {old}: {', '.join(plan.lost)}")
+        show(f"pg_upgrade doesn't migrate from {old}: {', '.join(plan.lost)}")
     if dry_run:
         run(upgrading.drop_link(deployment, plan))
         show(f"{name} can be upgraded from {old} to {to}, on {plan.upgrade.node}")
@@ -110,7 +113,7 @@ def _online(context: typer.Context, deployment: Deployment, wish: UpgradeRequest
     else:
         show(f"{name}: PostgreSQL {wish.to} serves, {took} s" + (f", {words(gap)}" if gap else ""))
         show_comparison(handed.rows, handed.differences)
-        show(f"  back: 'tuchanka move back {name}'; to remove it: 'tuchanka move finish {name}'")
+        show(f"  to revert: 'tuchanka move back {name}'; to remove the old version: 'tuchanka move finish {name}'")
         _remind(wish)
     if handed.differences or (gap is not None and gap.lost):
         raise typer.Exit(1)
@@ -118,4 +121,4 @@ def _online(context: typer.Context, deployment: Deployment, wish: UpgradeRequest
 
 def _remind(wish: UpgradeRequest) -> None:
     key = version_key(wish.cluster.name, wish.instance.name)
-    show(f"  write it into your own topology file, too: {key} = {wish.to}")
+    show(f"  also set this in your topology file: {key} = {wish.to}")

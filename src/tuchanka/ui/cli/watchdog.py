@@ -32,18 +32,22 @@ def show_watchdogs(
     context: typer.Context,
     measure: Annotated[
         str | None,
-        typer.Option("--measure", metavar="NODE", help="Have this standby's node reset.", show_default="none"),
+        typer.Option(
+            "--measure", metavar="NODE", help="Reset this standby's node, and time its watchdog.", show_default="none"
+        ),
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that it can be measured.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that --measure is safe now.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
 ) -> None:
-    """Show the watchdogs of servers, or time a reset: [bold]tuchanka watchdog --measure pg2[/].
+    """Show the watchdogs of servers, or measure how late a watchdog resets its server.
 
     The exit status is 1 if a watchdog can't be used, or is slower than the timeouts allow for.
+
+    Example: [bold]tuchanka watchdog --measure pg2[/]
     """
     topology, _ = load_topology(call_of(context))
     if not topology.on_servers:
-        hint = "machine.watchdog_factor sets how late it resets"
+        hint = "set machine.watchdog_factor to simulate a late reset"
         raise InputError("a lab's watchdog needs no measurement", where=topology.source, hint=hint)
     if measure is None:
         _report(context, open_as_deployed(call_of(context)))

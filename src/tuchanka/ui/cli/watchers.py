@@ -24,6 +24,6 @@ def on_the_page(
     if address := page_address(with_token=terminal):
         typer.echo(f"live page: {address}", err=True)
     elif terminal:
-        typer.echo(worded(settings(context), "live page: 'tuchanka serve' in another terminal"), err=True)
+        typer.echo(worded(settings(context), "live page: run 'tuchanka serve' in another terminal"), err=True)
     with announce_run(folder, duration_s=duration_s, rounds=rounds) as show:
         yield show
