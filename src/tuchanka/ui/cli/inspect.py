@@ -31,7 +31,6 @@ from tuchanka.topology.remarks import counted
 from tuchanka.topology.schema import schema as make_schema
 from tuchanka.topology.types import Topology
 from tuchanka.topology.values import SSH_HOST
-from tuchanka.trials.faults.catalogue import reactions
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show, show_json, write_files
@@ -39,6 +38,8 @@ from tuchanka.ui.cli.output import show, show_json, write_files
 
 def timing(context: typer.Context) -> None:
     """Show the timeouts, the rules that they must satisfy, and the predicted outage for each fault."""
+    from tuchanka.trials.faults.catalogue import reactions  # noqa: PLC0415 - check starts sooner without the faults
+
     read = with_recorded_factors(load_topology(call_of(context))[0])
     folder = StateFolder(locate_lab(call_of(context)))
     if settings(context).topology is None and folder.exists and folder.profile_was is None:

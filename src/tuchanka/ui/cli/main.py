@@ -202,7 +202,8 @@ def _run_command(arguments: list[str], ours: Globals) -> int:
 
     Not by calling the app, which would make of Ctrl-C and a closed pipe a status of its own.
     """
-    command = get_command(program(_command_of(arguments)))
+    # --version ends the program before a command is looked up, so the command that loads fastest will do.
+    command = get_command(program("completion" if arguments == ["--version"] else _command_of(arguments)))
     _without_types_of_flags(command)
     gc.freeze()  # see ``entry``
     gc.enable()
