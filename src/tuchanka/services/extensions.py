@@ -4,7 +4,8 @@ from collections.abc import Mapping
 
 from tuchanka.quoting import literal
 from tuchanka.services.base import Service, Sql, unless_there
-from tuchanka.topology.types import Cluster, Instance, Job, Topology
+from tuchanka.topology.services import Job
+from tuchanka.topology.types import Cluster, Instance, Topology
 
 CRON, STATEMENTS, AUDIT = "pg_cron", "pg_stat_statements", "pgaudit"
 TEMPLATE = "template1"

@@ -23,11 +23,11 @@ class FencingDevice:
     """
 
     node: str
-    agent: Annotated[str, Key("a fence agent that Debian has, like `fence_ipmilan` or `fence_redfish`", "AgentName")]
+    agent: Annotated[str, Key("the name of a fence agent, such as `fence_ipmilan` or `fence_redfish`", "AgentName")]
     parameters: Annotated[
         Mapping[str, str],
         Key(
-            "its parameters: strings, numbers or booleans; none of them a secret",
+            "the fence agent's parameters: strings, numbers or booleans, without secrets",
             "AgentValue",
             names="AgentParameter",
             default={},
@@ -36,12 +36,15 @@ class FencingDevice:
     password_file: Annotated[
         str | None,
         Key(
-            "a file whose only line is the device's password; a relative path begins at the topology file's folder",
+            "a file that contains only the device's password; a relative path starts at the topology file's "
+            "directory",
             "FilePath",
         ),
     ] = None
     bmc: bool = False
-    resource: Annotated[str | None, Key("adopted: Pacemaker's resource", "OwnName")] = None
+    resource: Annotated[
+        str | None, Key("adopted clusters only: the name of the device's Pacemaker resource", "OwnName")
+    ] = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,11 +53,11 @@ class Fencing:
 
     levels: Annotated[
         tuple[FencingLevel, ...],
-        Key("what makes sure that a lost node is off, in this order: `device`, `watchdog`, or both", most=2),
+        Key("the fencing methods, in the order in which they are tried: `device`, `watchdog`, or both", most=2),
     ] = ("watchdog",)
     devices: Annotated[
         tuple[FencingDevice, ...],
-        Key("with the level `device`, a table for each node that has no `bmc`", names="HostName", default={}),
+        Key("for the level `device`: a table for each node that has no `bmc`", names="HostName", default={}),
     ] = ()
 
     @property
@@ -81,19 +84,26 @@ class Patroni:
     """What a cluster's Patroni is told: a profile, and the keys that differ from it, by Patroni's own names."""
 
     profile: Annotated[
-        Literal["default", "tight"], Key("`default`: Patroni's own values; `tight`: the least that it accepts")
+        Literal["default", "tight"],
+        Key(
+            "the timing of Patroni: `default` has Patroni's defaults, `tight` the lowest values that Patroni accepts"
+        ),
     ] = "default"
     watchdog: Annotated[
         Literal["off", "automatic", "required"],
         Key(
-            "whether a node's watchdog resets it when its Patroni no longer renews the lease: `off`, `automatic` "
-            "(if there is one), `required` (without one it can't be primary)",
+            "whether the watchdog resets a primary whose Patroni stops renewing the leader lock: `off`, "
+            "`automatic` (if the node has a watchdog), or `required` (a node without a watchdog is not promoted)",
             change="never",
         ),
     ] = "automatic"
     keys: Mapping[str, int] = field(default_factory=dict)
     plain_api: Annotated[
-        bool, Key("the REST API answers plain HTTP beside HTTPS on its port, as for the checks of a load balancer")
+        bool,
+        Key(
+            "whether the REST API also accepts plain HTTP on its HTTPS port, for example for a load balancer's "
+            "health checks"
+        ),
     ] = True
 
 
@@ -101,22 +111,29 @@ class Patroni:
 class Helpers:
     """What is added to the stock stack, each on or off; docs/reference/failover.md says what each is for."""
 
-    first_aid: Annotated[bool, Key("a server that crashed or hangs is started again within the monitor")] = True
+    first_aid: Annotated[
+        bool, Key("restart a crashed or hung PostgreSQL server on the same node, within Pacemaker's monitor action")
+    ] = True
     postgres_watch: Annotated[
-        bool, Key("first aid comes the moment a server ends or is stopped, not with the next monitor")
+        bool, Key("detect a crashed or suspended postmaster immediately, instead of at the next monitor action")
     ] = True
-    pacemaker_watch: Annotated[
-        bool, Key("cluster daemons that hang are killed, a controller that sleeps is woken")
-    ] = True
-    paf_order: Annotated[bool, Key("the most advanced standby is promoted first")] = True
-    paf_shortcuts: Annotated[bool, Key("PAF skips what it need not ask during a failover")] = True
-    forget_address: Annotated[bool, Key("when the primary's address moves, nodes forget where it was")] = True
-    refuse_elsewhere: Annotated[bool, Key("connections to a VIP that is on another node are refused")] = True
+    pacemaker_watch: Annotated[bool, Key("kill hung cluster daemons, and speed up fencing requests")] = True
+    paf_order: Annotated[bool, Key("make PAF try the standby with the highest LSN first")] = True
+    paf_shortcuts: Annotated[bool, Key("skip unnecessary work in PAF's actions during a failover")] = True
+    forget_address: Annotated[bool, Key("flush the nodes' ARP entry for the primary's VIP when the VIP moves")] = True
+    refuse_elsewhere: Annotated[bool, Key("reject connections to a VIP that is on another node")] = True
     caught_up: Annotated[
-        bool, Key('the agent that `failback = "automatic"` waits for; without it that is an error')
+        bool,
+        Key(
+            'report when the standby on the `home` node has caught up; `failback = "automatic"` requires this helper'
+        ),
     ] = True
     fencing_at_once: Annotated[
-        bool, Key("the watchdog's time counts from when a fencing device is asked", change="fence agent")
+        bool,
+        Key(
+            "start the wait for the watchdog when a fencing device is called, instead of after the device has failed",
+            change="fence agent",
+        ),
     ] = True
 
 

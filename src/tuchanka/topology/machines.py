@@ -17,14 +17,16 @@ class Limits:
 
     memory_bytes: Annotated[
         int,
-        Key("what one machine may use, with `MiB` or `GiB`; at least 256MiB", "Size", called="memory", default=2**30),
+        Key("the memory of each machine, in `MiB` or `GiB`; at least 256MiB", "Size", called="memory", default=2**30),
     ]
-    processes: Annotated[int, Key("processes and threads of one machine", default=2048, least=256, most=65536)]
+    processes: Annotated[
+        int, Key("the maximum number of processes and threads of each machine", default=2048, least=256, most=65536)
+    ]
     root_disk_bytes: Annotated[
         int,
         Key(
-            "how much one machine may write to its root since the last snapshot; the host's disk has to give only "
-            "what is written",
+            "how much each machine may write to its root file system after the last snapshot; only written data "
+            "takes disk space on the host",
             "Size",
             called="root_disk",
             default=2**31,
@@ -33,8 +35,8 @@ class Limits:
     data_disk_bytes: Annotated[
         int,
         Key(
-            "the same for the data of all its instances, `/var/lib/postgresql`; plan at least 512 MiB for each "
-            "instance. On servers: the size of the WAL disk, which is read from them where the key is absent",
+            "the size of each node's data disk, `/var/lib/postgresql`; allow at least 512 MiB per instance. On "
+            "servers: the size of the WAL disk, which is measured if this key is absent",
             "Size",
             called="data_disk",
             default=2**31,
@@ -44,7 +46,8 @@ class Limits:
     watchdog_factor: Annotated[
         float,
         Key(
-            "in containers: the watchdog resets after this multiple of its timeout, and the timeouts allow for it",
+            "containers only: the watchdog resets a machine after this multiple of its timeout; the cluster's "
+            "timeouts allow for the delay",
             least=1,
             most=10,
         ),
@@ -57,13 +60,20 @@ class Ssh:
 
     public_key: Annotated[
         str | None,
-        Key("a public key that is let in beside the lab's own: the line of a `.pub` file", "SshKey", default=None),
+        Key(
+            "an additional public key that may log in to a lab's machines, as the line of a `.pub` file",
+            "SshKey",
+            default=None,
+        ),
     ]
-    config: Annotated[str | None, Key("on servers: a file in place of `~/.ssh/config`", "FilePath")] = None
+    config: Annotated[
+        str | None, Key("servers only: the SSH configuration file to use instead of `~/.ssh/config`", "FilePath")
+    ] = None
     hosts: Annotated[
         Mapping[str, str],
         Key(
-            'on servers: what ssh calls a node, if that differs: `pg1 = "me@db1"`',
+            "servers only: the SSH destination of each machine, if it differs from the machine's name: `pg1 = "
+            '"me@db1"`',
             "SshHost",
             names="HostName",
             default={},
@@ -78,7 +88,7 @@ class Libvirt:
     accelerator: Annotated[
         Accelerator,
         Key(
-            "what runs virtual machines: KVM, emulation (`tcg`), or with `auto` KVM where it can run any kernel",
+            "how virtual machines run: `kvm`, emulation (`tcg`), or `auto`, which uses KVM if it works",
             default="auto",
         ),
     ]

@@ -18,7 +18,7 @@ TABLES: Mapping[type, str] = {
     types.ServiceMachine: "``[services.NAME]``.",
     types.Vip: "``primary_vip`` and each of ``standby_vips``.",
     types.Synchronous: "``synchronous``.",
-    types.Job: "``[[clusters.CLUSTER.instances.INSTANCE.jobs]]``.",
+    services.Job: "``[[clusters.CLUSTER.instances.INSTANCE.jobs]]``.",
     types.Instance: "``[clusters.CLUSTER.instances.INSTANCE]``.",
     failover.FencingDevice: "``[clusters.CLUSTER.fencing.devices.NODE]``.",
     failover.Fencing: "``[clusters.CLUSTER.fencing]``.",
@@ -30,7 +30,7 @@ TABLES: Mapping[type, str] = {
     machines.Limits: "``[machine]``.",
     machines.Ssh: "``[ssh]``.",
     machines.Libvirt: "``[libvirt]``.",
-    types.Heartbeat: "``[heartbeat]``.",
+    services.Heartbeat: "``[heartbeat]``.",
     found.Drills: "``[drills]``.",
     failover.Helpers: "``[helpers]``.",
     services.Archive: "``[archive]``.",
@@ -47,54 +47,79 @@ ONLY_IN_THE_FILE: Mapping[type, Mapping[str, tuple[type, Key]]] = {
     failover.Patroni: {
         "ttl": (
             int,
-            Key("seconds that the primary's lease lasts; 30, or with `tight` 20", default=None, least=20, most=3600),
+            Key(
+                "the lifetime of the leader lock in seconds; by default 30, or 20 with `tight`",
+                default=None,
+                least=20,
+                most=3600,
+            ),
         ),
         "loop_wait": (
             int,
-            Key("seconds between two looks of Patroni; 10, or with `tight` 1", default=None, least=1, most=600),
+            Key(
+                "the interval of Patroni's main loop in seconds; by default 10, or 1 with `tight`",
+                default=None,
+                least=1,
+                most=600,
+            ),
         ),
         "retry_timeout": (
             int,
-            Key("seconds for which etcd and PostgreSQL are asked again; 10, or 3", default=None, least=3, most=600),
+            Key(
+                "how many seconds Patroni retries requests to etcd and PostgreSQL; by default 10, or 3 with `tight`",
+                default=None,
+                least=3,
+                most=600,
+            ),
         ),
         "primary_start_timeout": (
             int,
             Key(
-                "seconds that a crashed primary may take to recover in place; 300", default=None, least=0, most=86400
+                "how many seconds a crashed primary may take to recover before a failover; by default 300",
+                default=None,
+                least=0,
+                most=86400,
             ),
         ),
         "maximum_lag_on_failover": (
             int,
-            Key("bytes of log that a standby may lack and still be promoted; 1048576", default=None, least=0),
+            Key(
+                "how many bytes of WAL a standby may lack and still be promoted; by default 1048576",
+                default=None,
+                least=0,
+            ),
         ),
         "failsafe_mode": (
             bool,
-            Key("without etcd the primary goes on as long as every other node agrees; false", default=None),
+            Key(
+                "keep the primary running without etcd while it reaches all other nodes; by default false",
+                default=None,
+            ),
         ),
         "synchronous_mode_strict": (
             bool,
-            Key("nothing is written without a synchronous standby; false", default=None),
+            Key("block commits while there is no synchronous standby; by default false", default=None),
         ),
     },
     types.Cluster: {
         "postgresql": (
             int,
             Key(
-                "the major version of its instances that name none of their own; absent: the lab's",
+                "the default major version of the cluster's instances; by default the top-level `postgresql`",
                 "Version",
                 default=None,
             ),
         ),
     },
     failover.Helpers: {
-        "stock": (bool, Key("all helpers off: plain PAF, plain Pacemaker", default=False)),
+        "stock": (bool, Key("turn all helpers off, for stock PAF and Pacemaker", default=False)),
     },
     types.Topology: {
         "postgresql": (
             int,
             Key(
-                "the major version of PostgreSQL where neither a cluster nor an instance names its own; the "
-                "machines' image can have 15, 17 and 18",
+                "the default major version of PostgreSQL, which a cluster or an instance can override; "
+                "labs support 15, 17 and 18",
                 "Version",
                 default=types.OWN_VERSION,
             ),

@@ -1,4 +1,4 @@
-"""The tables of the topology for what is around the clusters: the archive, and central accounts."""
+"""The tables of the topology for what is around the clusters: the archive, accounts, jobs, the heartbeat."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -20,17 +20,24 @@ class Archive:
     """
 
     endpoint: Annotated[
-        str, Key("instead of `store`, the address of an S3 service: host or host:port", "Endpoint", default=None)
+        str,
+        Key(
+            "the address of an external S3 service, as host or host:port; an alternative to `store`",
+            "Endpoint",
+            default=None,
+        ),
     ]
     port: int
-    bucket: Annotated[str, Key("the bucket there, which must exist; with `endpoint` only", "Bucket", default=None)]
-    region: Annotated[str, Key("the region of the bucket", "Region", default="us-east-1")]
-    store: Annotated[str | None, Key("the machine of `[services]` that runs the store", "HostName", default=None)]
+    bucket: Annotated[str, Key("the name of an existing S3 bucket; only with `endpoint`", "Bucket", default=None)]
+    region: Annotated[str, Key("the region of the S3 bucket", "Region", default="us-east-1")]
+    store: Annotated[
+        str | None, Key("the machine of `[services]` that runs a lab's S3 store", "HostName", default=None)
+    ]
     key_file: Annotated[
         str | None,
         Key(
-            "a file with the access key and the secret key, a line each or with names; with `endpoint` only; a "
-            "relative path begins at the topology file's folder",
+            "a file with the S3 access key and secret key, each on a line, optionally with names; only with "
+            "`endpoint`. A relative path starts at the topology file's directory",
             "FilePath",
             default=None,
             change="services",
@@ -39,8 +46,7 @@ class Archive:
     ca_file: Annotated[
         str | None,
         Key(
-            "a PEM file with the certificates that vouch for the service, if no public authority does; with "
-            "`endpoint` only",
+            "a PEM file with the CA certificates of the S3 service, if its CA isn't public; only with `endpoint`",
             "FilePath",
             default=None,
             change="services",
@@ -49,7 +55,7 @@ class Archive:
     full_s: Annotated[
         int,
         Key(
-            "how long after a full backup the next is due: a whole number with `s`, `m`, `h` or `d`",
+            "the interval between full backups: an integer with `s`, `m`, `h` or `d`",
             "Duration",
             called="full",
             default=86400,
@@ -59,7 +65,7 @@ class Archive:
     differential_s: Annotated[
         int,
         Key(
-            "how long after the last backup of any kind a differential one is due; at most `full`",
+            "the time from the last backup of any kind to the next differential backup; at most `full`",
             "Duration",
             called="differential",
             default=21600,
@@ -69,7 +75,7 @@ class Archive:
     keep_s: Annotated[
         int,
         Key(
-            "how far back a restore can go, in whole days; older backups and WAL are deleted",
+            "the retention period for PITR, in whole days; older backups and WAL are deleted",
             "Duration",
             called="keep",
             default=14 * 86400,
@@ -79,7 +85,7 @@ class Archive:
     timeout_s: Annotated[
         int,
         Key(
-            "PostgreSQL's `archive_timeout`: how long after a write its WAL is archived at the latest",
+            "PostgreSQL's `archive_timeout`: the longest time from a write to the archiving of its WAL",
             "Duration",
             called="archive_timeout",
             default=60,
@@ -89,7 +95,7 @@ class Archive:
     limit: Annotated[
         str,
         Key(
-            "how much WAL may wait for the store, as a share of the data disk or a size like `1GiB`",
+            "how much WAL may wait for archiving, as a percentage of the data disk or a size such as `1GiB`",
             "Limit",
             default="25%",
             change="services",
@@ -98,8 +104,8 @@ class Archive:
     when_stuck: Annotated[
         Literal["drop", "wait"],
         Key(
-            "what becomes of WAL above the limit: dropped (a gap, closed by a new backup), or kept (the disk may "
-            "fill)",
+            "what happens to unarchived WAL beyond `limit`: `drop` leaves a gap in the archive until the next "
+            "backup; `wait` keeps the WAL, which may fill the disk",
             default="drop",
             change="services",
         ),
@@ -107,14 +113,16 @@ class Archive:
     backup_from: Annotated[
         Literal["standby", "primary"],
         Key(
-            "whose disk is read for a backup; the primary's, where there is no standby, and always with `host`",
+            "the copy from which backups are read; the primary is used if there is no standby, and always with "
+            "`host`",
             default="standby",
         ),
     ]
     passphrase_file: Annotated[
         str | None,
         Key(
-            "a file with the passphrase that encrypts the archive; not with `store`; servers need it",
+            "a file with the passphrase that encrypts the archive; required for servers, and not allowed with "
+            "`store`",
             "FilePath",
             change="services",
         ),
@@ -122,15 +130,15 @@ class Archive:
     host: Annotated[
         str | None,
         Key(
-            'instead of an S3 service, the repository host: a machine of `[services]` that runs `"repository"`, as '
-            "name or name:port; the port is 8432 by default",
+            "the repository host, as name or name:port (8432 by default): a machine of `[services]` that runs "
+            '`"repository"`; an alternative to S3',
             "RepositoryHost",
         ),
     ] = None
     directory: Annotated[
         str | None,
         Key(
-            "instead of an S3 service, a directory that all nodes have mounted; with `host`, the directory on the "
+            "a directory that all nodes have mounted, as an alternative to S3; with `host`, the directory on the "
             "repository host, by default `/var/lib/postgresql/archive`",
             "ArchiveDirectory",
         ),
@@ -138,12 +146,15 @@ class Archive:
     processes: Annotated[
         int,
         Key(
-            "parallel processes for a backup, a restore and asynchronous pushes", least=1, most=64, change="services"
+            "the number of parallel processes for backups, restores and asynchronous archiving",
+            least=1,
+            most=64,
+            change="services",
         ),
     ] = 2
     asynchronous: Annotated[
         bool,
-        Key("push all waiting WAL files in parallel, ahead of PostgreSQL's `archive_command`", change="services"),
+        Key("archive all waiting WAL files in parallel, ahead of PostgreSQL's `archive_command`", change="services"),
     ] = False
     path: str = ""
 
@@ -159,23 +170,28 @@ class Directory:
     lab's own has a ``password_file`` for that, and maybe a ``ca_file`` (both absolute).
     """
 
-    uri: Annotated[str, Key("its address; it is asked by `ldaps`", "ServerAddress", called="host")]
-    base: Annotated[str, Key("what all names in it end with: `dc=example,dc=com`", "DistinguishedName")]
+    uri: Annotated[
+        str, Key("the address of the LDAP server, which must support `ldaps`", "ServerAddress", called="host")
+    ]
+    base: Annotated[str, Key("the base DN, such as `dc=example,dc=com`", "DistinguishedName")]
     login: Annotated[
         str,
         Key(
-            "as whom a person binds, with `{}` for the name: `{}@example.com` in Active Directory, "
-            "`uid={},cn=users,cn=accounts,dc=example,dc=com` in FreeIPA",
+            "the bind name of a user, in which `{}` stands for the user name: `{}@example.com` in Active "
+            "Directory, `uid={},cn=users,cn=accounts,dc=example,dc=com` in FreeIPA",
             "LoginName",
         ),
     ]
-    reader: Annotated[str, Key("as whom the nodes bind to read people and groups", "BindName")]
+    reader: Annotated[str, Key("the bind name with which the nodes read users and groups", "BindName")]
     password_file: Annotated[
         str | None,
-        Key("a file with the reader's password; a relative path begins at the topology file's folder", "FilePath"),
+        Key(
+            "a file with the password of `reader`; a relative path starts at the topology file's directory",
+            "FilePath",
+        ),
     ]
     ca_file: Annotated[
-        str | None, Key("a PEM file with the certificates that vouch for it, if no public authority does", "FilePath")
+        str | None, Key("a PEM file with the CA certificates of the LDAP server, if its CA isn't public", "FilePath")
     ] = None
 
     @property
@@ -192,13 +208,13 @@ class Realm:
     One that isn't the lab's own has made a ``keytab_file`` (absolute) for the servers and the standbys.
     """
 
-    name: Annotated[str, Key("the realm: `EXAMPLE.COM`", "RealmName", called="realm")]
-    kdcs: Annotated[tuple[str, ...], Key("the addresses of its KDCs", "ServerAddress", least=1)]
+    name: Annotated[str, Key("the Kerberos realm, such as `EXAMPLE.COM`", "RealmName", called="realm")]
+    kdcs: Annotated[tuple[str, ...], Key("the addresses of the realm's KDCs", "ServerAddress", least=1)]
     keytab_file: Annotated[
         str | None,
         Key(
             "a keytab with the keys of `postgres/HOST` for every node and VIP, and of `replicator`; a relative "
-            "path begins at the topology file's folder",
+            "path starts at the topology file's directory",
             "FilePath",
         ),
     ]
@@ -215,7 +231,7 @@ class Accounts:
     people: Annotated[
         Mapping[str, tuple[str, ...]],
         Key(
-            'persons that the lab\'s directory has, and their groups there: `alice = ["dba"]`',
+            'the users of a lab\'s LDAP directory, with their groups: `alice = ["dba"]`',
             "DirectoryGroup",
             names="PersonName",
             default={},
@@ -224,12 +240,50 @@ class Accounts:
     groups: Annotated[
         Mapping[str, tuple[str, ...]],
         Key(
-            "groups of the directory, and the roles of PostgreSQL that their members have in every instance: `dba"
-            ' = ["pg_monitor"]`, `"Domain Admins" = ["pg_monitor"]`',
+            "LDAP groups, with the PostgreSQL roles that their members get in every instance: `dba = "
+            '["pg_monitor"]`, `"Domain Admins" = ["pg_monitor"]`',
             "RoleName",
             names="DirectoryGroup",
             default={},
         ),
     ] = field(default_factory=dict)
-    directory: Annotated[Directory | None, Key("your own directory, instead of a machine that runs one")] = None
-    realm: Annotated[Realm | None, Key("your own KDCs, instead of machines that run one", called="kerberos")] = None
+    directory: Annotated[
+        Directory | None, Key("an external LDAP directory, instead of a machine that runs the service `directory`")
+    ] = None
+    realm: Annotated[
+        Realm | None,
+        Key("an external Kerberos realm, instead of machines that run the service `kdc`", called="kerberos"),
+    ] = None
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """A statement that pg_cron runs at the primary; ``schedule`` in the words of crontab(5), or ``N seconds``."""
+
+    name: Annotated[str, Key("the job's name: letters, digits, spaces and `_.-`", "JobName")]
+    schedule: Annotated[
+        str,
+        Key(
+            "the job's schedule: five fields as in crontab(5), a macro such as `@hourly`, or `30 seconds`", "Schedule"
+        ),
+    ]
+    database: Annotated[
+        str, Key("the database in which the job runs; it is created if it is missing", "DatabaseName")
+    ]
+    command: Annotated[str, Key("the job's SQL statement, on one line", "Statement")]
+
+
+@dataclass(frozen=True, slots=True)
+class Heartbeat:
+    """The test writes that measure outages; ``rate`` is in writes per second."""
+
+    rate: Annotated[
+        float,
+        Key(
+            "test writes per second to each instance during a trial; reads and role checks have the same rate, and "
+            "planned operations use twice the rate. Use 2 for emulated machines",
+            default=10.0,
+            least=2,
+            most=50,
+        ),
+    ]

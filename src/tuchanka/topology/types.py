@@ -14,7 +14,7 @@ from tuchanka.topology.failover import Fencing, Helpers, Patroni
 from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.key import Key
 from tuchanka.topology.machines import Libvirt, Limits, Ssh
-from tuchanka.topology.services import Accounts, Archive
+from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job
 from tuchanka.topology.traits import DEFAULT, StackName, Traits, traits_of
 
 OWN_VERSION = 17
@@ -43,7 +43,7 @@ class Site:
 
     name: str
     description: Annotated[
-        str, Key("words for people: letters, digits, spaces and `.,:;()/+-`", "Description", default="")
+        str, Key("a description of the site: letters, digits, spaces and `.,:;()/+-`", "Description", default="")
     ]
 
 
@@ -53,18 +53,21 @@ class Node:
 
     name: str
     address: Annotated[
-        IPv4Address, Key("its address", "Address", instead="add a node with the new address, then remove this node")
+        IPv4Address,
+        Key("the node's IPv4 address", "Address", instead="add a node with the new address, then remove this node"),
     ]
-    site: Annotated[str, Key("its site", "GroupName", change="in place")]
+    site: Annotated[str, Key("the node's site", "GroupName", change="in place")]
     bmc: Annotated[
         IPv4Address | None,
-        Key("the address of a virtual BMC that the lab gives the machine", "Address", default=None),
+        Key("labs only: the address of a virtual BMC for the node", "Address", default=None),
     ]
-    known_as: Annotated[str | None, Key("adopted: its name in the cluster, if that differs", "OwnName")] = None
+    known_as: Annotated[
+        str | None, Key("adopted clusters only: the node's name in Pacemaker or Patroni, if it differs", "OwnName")
+    ] = None
     number: Annotated[
         int,
         Key(
-            "Corosync's node id; absent: one more than the node before it",
+            "Corosync's node ID; by default the previous node's ID plus one",
             default=None,
             least=1,
             most=65535,
@@ -77,9 +80,9 @@ class Node:
 class Witness:
     """The machine that runs corosync-qnetd, the quorum device of every cluster with ``witness = true``."""
 
-    name: Annotated[str, Key("its host name", "HostName")]
-    address: Annotated[IPv4Address, Key("its address", "Address")]
-    site: Annotated[str, Key("its site; a site of its own is best", "GroupName", change="in place")]
+    name: Annotated[str, Key("the witness's host name", "HostName")]
+    address: Annotated[IPv4Address, Key("the witness's IPv4 address", "Address")]
+    site: Annotated[str, Key("the witness's site, preferably a site without nodes", "GroupName", change="in place")]
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,9 +90,9 @@ class ServiceMachine:
     """A machine beside the clusters that runs optional services (``services``), by their names."""
 
     name: str
-    address: Annotated[IPv4Address, Key("its address", "Address")]
-    site: Annotated[str, Key("its site", "GroupName")]
-    runs: Annotated[tuple[str, ...], Key("the services that run on it", "ServiceName", default=[])]
+    address: Annotated[IPv4Address, Key("the machine's IPv4 address", "Address")]
+    site: Annotated[str, Key("the machine's site", "GroupName")]
+    runs: Annotated[tuple[str, ...], Key("the services that run on the machine", "ServiceName", default=[])]
 
 
 AnyMachine: TypeAlias = Node | Witness | ServiceMachine
@@ -99,9 +102,11 @@ AnyMachine: TypeAlias = Node | Witness | ServiceMachine
 class Vip:
     """A floating IP address kept by Pacemaker; ``name`` is also its host name."""
 
-    name: Annotated[str, Key("its host name; may be the instance's name", "HostName")]
-    address: Annotated[IPv4Address, Key("its address", "Address")]
-    resource: Annotated[str | None, Key("adopted: Pacemaker's resource", "OwnName")] = None
+    name: Annotated[str, Key("the VIP's host name, which may be the instance's name", "HostName")]
+    address: Annotated[IPv4Address, Key("the VIP's IPv4 address", "Address")]
+    resource: Annotated[
+        str | None, Key("adopted clusters only: the name of the VIP's Pacemaker resource", "OwnName")
+    ] = None
 
 
 NO_VIP = Vip("", IPv4Address(0))
@@ -118,24 +123,12 @@ class Synchronous:
 
     method: Annotated[
         Literal["FIRST", "ANY"],
-        Key("PostgreSQL's `FIRST` (the first of the list that are connected) or `ANY`", default="FIRST"),
+        Key("the method of `synchronous_standby_names`: `FIRST` (by priority) or `ANY` (quorum)", default="FIRST"),
     ]
-    count: Annotated[
-        int, Key("how many standbys must have a commit before it is acknowledged", default=1, least=1, most=100)
-    ]
+    count: Annotated[int, Key("the number of standbys that must confirm a commit", default=1, least=1, most=100)]
     other_site_first: Annotated[
-        bool, Key("write the list for each node with the standbys of the other sites first")
+        bool, Key("list the standbys of other sites first in each node's `synchronous_standby_names`")
     ] = False
-
-
-@dataclass(frozen=True, slots=True)
-class Job:
-    """A statement that pg_cron runs at the primary; ``schedule`` in the words of crontab(5), or ``N seconds``."""
-
-    name: Annotated[str, Key("its name: letters, digits, spaces and `_.-`", "JobName")]
-    schedule: Annotated[str, Key("five fields as in crontab(5), `@hourly` and the like, or `30 seconds`", "Schedule")]
-    database: Annotated[str, Key("the database that it runs in; made where it is missing", "DatabaseName")]
-    command: Annotated[str, Key("the SQL statement, in one line", "Statement")]
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,12 +143,12 @@ class Instance:
     """
 
     name: str
-    port: Annotated[int, Key("TCP port; not 2224, 3121 and 5403, which the cluster itself uses", "Port")]
-    home: Annotated[str, Key("the node where the primary belongs", "HostName", change="in place")]
+    port: Annotated[int, Key("PostgreSQL's TCP port; the cluster software reserves 2224, 3121 and 5403", "Port")]
+    home: Annotated[str, Key("the preferred node of the primary", "HostName", change="in place")]
     nodes: Annotated[
         tuple[str, ...],
         Key(
-            "the nodes of the cluster that keep the instance; absent: all",
+            "the nodes that have a copy of the instance; by default all nodes of the cluster",
             "HostName",
             default=None,
             least=1,
@@ -165,30 +158,39 @@ class Instance:
     postgresql: Annotated[
         int,
         Key(
-            "the major version of its PostgreSQL; absent: the cluster's",
+            "the instance's major version of PostgreSQL; by default the cluster's version",
             "Version",
             default=None,
             instead="run 'tuchanka upgrade' to change the version",
         ),
     ]
-    primary_vip: Annotated[Vip, Key("the VIP that follows the primary; adopted ones may have none", default=None)]
+    primary_vip: Annotated[
+        Vip, Key("the virtual IP address (VIP) of the primary; optional in an adopted cluster", default=None)
+    ]
     standby_vips: Annotated[
         tuple[Vip, ...],
-        Key("a list of VIPs for reading, at most one per standby", default=[], all_keys="standby VIPs"),
+        Key("a list of VIPs for read-only clients, at most one per standby", default=[], all_keys="standby VIPs"),
     ]
     synchronous: Annotated[
         Synchronous | None,
-        Key("synchronous replication; without this table it is asynchronous", default=None, all_keys="in place"),
+        Key(
+            "synchronous replication; without this table, replication is asynchronous",
+            default=None,
+            all_keys="in place",
+        ),
     ]
     failback: Annotated[
         Literal["wait", "automatic"],
-        Key("how the primary gets back home: by `tuchanka switchover`, or by itself", default="wait"),
+        Key(
+            "how the primary returns to `home` after a failover: `wait` for `tuchanka switchover`, or `automatic`",
+            default="wait",
+        ),
     ]
     settings: Annotated[
         Mapping[str, str],
         Key(
-            "further PostgreSQL parameters: strings, numbers or booleans, without quotes, backslash, backquote "
-            "and `$`",
+            "additional PostgreSQL parameters: strings, numbers or booleans; a value can't contain quotes, "
+            "backslashes, backquotes or `$`",
             "ParameterValue",
             names="Parameter",
             default={},
@@ -198,21 +200,29 @@ class Instance:
     accept: Annotated[
         tuple[str, ...],
         Key(
-            "names of `settings` that weaken what is promised, and are meant to",
+            "the parameters in `settings` that are allowed to weaken a guarantee, such as durability",
             "ParameterName",
             default=[],
             change="in place",
         ),
     ]
-    archive: Annotated[bool, Key("archived, where the topology has an archive", default=True)]
+    archive: Annotated[
+        bool, Key("whether the instance's WAL and backups are archived, if `[archive]` is configured", default=True)
+    ]
     extensions: Annotated[
         tuple[str, ...],
-        Key("preloaded on all nodes and created in every database", "Extension", default=[], change="services"),
+        Key(
+            "the extensions that are preloaded on all nodes and created in every database",
+            "Extension",
+            default=[],
+            change="services",
+        ),
     ]
     jobs: Annotated[
         tuple[Job, ...],
         Key(
-            "what `pg_cron` runs at the primary, each a table with the four keys below",
+            "the jobs that `pg_cron` runs on the primary; each job is a table with `name`, `schedule`, `database` "
+            "and `command`",
             default=[],
             all_keys="services",
         ),
@@ -220,7 +230,7 @@ class Instance:
     hba: Annotated[
         tuple[str, ...],
         Key(
-            "lines of `pg_hba.conf` for clients, before the one that lets the subnet in",
+            "additional lines of `pg_hba.conf`, placed before the rules for `client_networks`",
             "HbaRule",
             default=[],
             change="in place",
@@ -229,14 +239,14 @@ class Instance:
     ssl: Annotated[
         Literal["on", "required"],
         Key(
-            "`on`: clients may use TLS; `required`: connections over TCP without encryption are refused",
+            "`on`: clients may use TLS; `required`: unencrypted TCP connections are refused",
             change="in place",
         ),
     ] = "on"
     listen_addresses: Annotated[
         tuple[str, ...],
         Key(
-            "the addresses that PostgreSQL listens on, besides those that the cluster needs",
+            "the addresses on which PostgreSQL listens, in addition to the addresses that the cluster needs",
             "ListenAddress",
             change="in place",
         ),
@@ -244,7 +254,7 @@ class Instance:
     client_networks: Annotated[
         tuple[str, ...],
         Key(
-            "the networks whose clients may log in by password; `subnet` is that of the nodes",
+            "the networks from which clients may log in with a password; `subnet` stands for the nodes' subnet",
             "ClientNetwork",
             change="in place",
         ),
@@ -252,7 +262,8 @@ class Instance:
     max_lag_bytes: Annotated[
         int | None,
         Key(
-            "a standby that lacks more WAL is not promoted, like `16MiB`; absent: no limit",
+            "the RPO limit, such as `16MiB`: a standby that lacks more WAL is not promoted; by default there is no "
+            "limit",
             "Lag",
             called="max_lag",
             change="in place",
@@ -261,8 +272,8 @@ class Instance:
     data_directory: Annotated[
         str | Mapping[str, str] | None,
         Key(
-            "the data directory on each node, in which `{version}` is the major version, or a table with a path for "
-            "each version; absent: `/var/lib/postgresql/VERSION/INSTANCE`",
+            "the data directory on each node, in which `{version}` stands for the major version, or a table with a "
+            "path for each version; by default `/var/lib/postgresql/VERSION/INSTANCE`",
             "Directory",
             change="directory",
         ),
@@ -270,12 +281,14 @@ class Instance:
     wal_directory: Annotated[
         str | Mapping[str, str] | None,
         Key(
-            "the WAL directory, in the same form; absent: `pg_wal` in the data directory",
+            "the WAL directory, in the same form as `data_directory`; by default `pg_wal` in the data directory",
             "Directory",
             change="directory",
         ),
     ] = None
-    found: Annotated[FoundInstance | None, Key("adopted: its own names and paths")] = None
+    found: Annotated[FoundInstance | None, Key("adopted clusters only: the instance's existing names and paths")] = (
+        None
+    )
 
     @property
     def resource(self) -> str:
@@ -307,7 +320,7 @@ class Cluster:
     nodes: Annotated[
         tuple[Node, ...],
         Key(
-            "a table for each of its 2 to 32 machines; NODE is a host name (RFC 1123, lower case)",
+            "a table for each of the cluster's 2 to 32 nodes; NODE is a lower-case host name (RFC 1123)",
             names="HostName",
             least=2,
             most=32,
@@ -317,7 +330,7 @@ class Cluster:
     instances: Annotated[
         tuple[Instance, ...],
         Key(
-            "a table for each instance; letters, digits and underscores, up to 40",
+            "a table for each PostgreSQL instance; a name has up to 40 letters, digits and underscores",
             names="InstanceName",
             least=1,
             change="members",
@@ -326,24 +339,22 @@ class Cluster:
     witness: Annotated[
         bool,
         Key(
-            "use the witness as the quorum device; needed with an even number of nodes",
+            "whether the witness is the cluster's quorum device; an even number of nodes needs a witness",
             default=False,
             change="members",
         ),
     ]
-    fencing: Annotated[Fencing, Key("how a lost node is fenced", default={}, all_keys="members")]
-    stack: Annotated[StackName, Key("what keeps its instances available: `pacemaker` or `patroni`", default=DEFAULT)]
-    patroni: Annotated[
-        Patroni, Key("what Patroni is told, where it is the cluster's stack", default={}, all_keys="in place")
-    ]
+    fencing: Annotated[Fencing, Key("how a failed node is fenced", default={}, all_keys="members")]
+    stack: Annotated[StackName, Key("the cluster manager: `pacemaker` or `patroni`", default=DEFAULT)]
+    patroni: Annotated[Patroni, Key("Patroni's settings, if `stack` is `patroni`", default={}, all_keys="in place")]
     start_on_boot: Annotated[
         bool,
         Key(
-            "whether it starts by itself when all of its nodes have booted; the copy with all commits serves "
-            "then. Without it that waits for `tuchanka up`"
+            "whether the cluster starts automatically when all its nodes have booted; the copy with all commits "
+            "becomes the primary. Otherwise the cluster waits for `tuchanka up`"
         ),
     ] = False
-    found: Annotated[FoundCluster | None, Key("adopted: who decides in it")] = None
+    found: Annotated[FoundCluster | None, Key("adopted clusters only: the existing quorum or DCS settings")] = None
     reset_factor: float = 1.0
 
     @property
@@ -375,32 +386,23 @@ class Network:
     """The lab's network; ``host`` is the address of the lab's own network namespace."""
 
     subnet: Annotated[
-        IPv4Network, Key("the lab's IPv4 network with its prefix length (8 to 29), like `192.168.89.0/24`", "Subnet")
+        IPv4Network,
+        Key(
+            "the IPv4 subnet of nodes and VIPs, with a prefix length of 8 to 29, such as `192.168.89.0/24`", "Subnet"
+        ),
     ]
     host: Annotated[
         IPv4Address,
-        Key("where a lab's clients are: its own network namespace; servers need none", "Address", default=None),
+        Key(
+            "labs only: the address from which clients connect, in the lab's network namespace",
+            "Address",
+            default=None,
+        ),
     ]
 
 
 ANYWHERE = Network(IPv4Network("0.0.0.0/0"), IPv4Address(0))
 """The network of an adopted cluster, whose topology names none."""
-
-
-@dataclass(frozen=True, slots=True)
-class Heartbeat:
-    """What measures; ``rate`` is in writes a second."""
-
-    rate: Annotated[
-        float,
-        Key(
-            "writes a second that trials measure with, to each instance; reads and looks at the nodes' roles come "
-            "as often, and a planned operation is measured with twice as many. Emulated machines bear 2",
-            default=10.0,
-            least=2,
-            most=50,
-        ),
-    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -416,18 +418,18 @@ class Topology:
     name: Annotated[
         str,
         Key(
-            "the lab's name, used for its folder and its network namespace: letters, digits and hyphens, a "
-            "lower-case letter first, up to 32",
+            "the deployment's name, which also names a lab's state directory and network namespace: up to 32 "
+            "letters, digits and hyphens, starting with a lower-case letter",
             "TopologyName",
         ),
     ]
     source: str
-    domain: Annotated[str, Key("the domain of every machine and VIP", "Domain", default="tuchanka")]
+    domain: Annotated[str, Key("the DNS domain of all machines and VIPs", "Domain", default="tuchanka")]
     provider: Annotated[
         str,
         Key(
-            "what makes the machines: `nspawn` (containers), `libvirt` (virtual machines) or `virtualbox` (the "
-            "same in VirtualBox, experimental); `servers` for those that exist",
+            "the source of the machines: `nspawn` (containers), `libvirt` (virtual machines), `virtualbox` "
+            "(virtual machines, experimental), or `servers` (existing servers, reached by SSH)",
             "ProviderName",
             default="nspawn",
         ),
@@ -438,38 +440,59 @@ class Topology:
     overrides: Annotated[
         Mapping[str, float],
         Key(
-            "timeouts that differ from the profile's, as whole numbers",
+            "timeouts that override the profile, as integers",
             "WholeNumber",
             called="timing",
             default={},
             change="in place",
         ),
     ]
-    locale: Annotated[str, Key("the locale of the databases, like `en_US.UTF-8`", "Locale", default="C.UTF-8")]
+    locale: Annotated[str, Key("the locale of the databases, such as `en_US.UTF-8`", "Locale", default="C.UTF-8")]
     timezone: Annotated[
-        str, Key("the time zone of machines and databases, like `Europe/Berlin`", "TimeZone", default="Etc/UTC")
+        str, Key("the time zone of machines and databases, such as `Europe/Berlin`", "TimeZone", default="Etc/UTC")
     ]
-    network: Annotated[Network, Key("the network of nodes and VIPs; an adopted cluster has none", default=None)]
+    network: Annotated[
+        Network,
+        Key(
+            "the network of nodes and VIPs; servers without this table are adopted, and can't be changed",
+            default=None,
+        ),
+    ]
     sites: Annotated[
-        tuple[Site, ...], Key("a table for each site, at least one", names="GroupName", least=1, all_keys="in place")
+        tuple[Site, ...],
+        Key(
+            "a table for each site (data centre); at least one is required",
+            names="GroupName",
+            least=1,
+            all_keys="in place",
+        ),
     ]
-    witness: Annotated[Witness | None, Key("the machine that runs corosync-qnetd", default=None, change="members")]
+    witness: Annotated[
+        Witness | None,
+        Key(
+            "the machine that provides a tie-breaking vote: corosync-qnetd, or a member of etcd",
+            default=None,
+            change="members",
+        ),
+    ]
     clusters: Annotated[
         tuple[Cluster, ...],
         Key(
-            "a table for each cluster, at least one; letters, digits and hyphens, up to 32",
+            "a table for each cluster, at least one; a name has up to 32 letters, digits and hyphens",
             names="GroupName",
             least=1,
             change="members",
         ),
     ]
-    limits: Annotated[Limits, Key("what one machine may use", called="machine", default={})]
-    ssh: Annotated[Ssh, Key("access for people", default={})]
-    helpers: Annotated[Helpers, Key("what is added to the stock stack", default={}, all_keys="in place")]
+    limits: Annotated[Limits, Key("the resource limits of each machine", called="machine", default={})]
+    ssh: Annotated[Ssh, Key("SSH access to the machines", default={})]
+    helpers: Annotated[
+        Helpers, Key("the optional helpers that tuchanka adds to Pacemaker and PAF", default={}, all_keys="in place")
+    ]
     services: Annotated[
         tuple[ServiceMachine, ...],
         Key(
-            "machines beside the clusters, a table each; NAME is a host name",
+            "a table for each machine that runs services instead of PostgreSQL; NAME is a host name",
             names="HostName",
             default={},
             change="services",
@@ -477,17 +500,17 @@ class Topology:
     ]
     archive: Annotated[
         Archive | None,
-        Key("the archive of WAL and backups; without this table there is none", default=None, change="services"),
+        Key(
+            "the archive of WAL and backups; without this table, nothing is archived", default=None, change="services"
+        ),
     ]
-    accounts: Annotated[
-        Accounts, Key("who may log in, where a machine runs `directory`", default={}, all_keys="services")
-    ]
-    libvirt: Annotated[Libvirt, Key("what only virtual machines have", default={})]
-    heartbeat: Annotated[Heartbeat, Key("what measures", default={}, all_keys="in place")]
+    accounts: Annotated[Accounts, Key("central accounts from LDAP and Kerberos", default={}, all_keys="services")]
+    libvirt: Annotated[Libvirt, Key("settings for the provider `libvirt`", default={})]
+    heartbeat: Annotated[Heartbeat, Key("the test writes that measure outages", default={}, all_keys="in place")]
     profile_was: Mapping[str, int]
-    drills: Annotated[Drills, Key("what `test` may do to servers", default={}, all_keys="in place")] = field(
-        default_factory=Drills
-    )
+    drills: Annotated[
+        Drills, Key("which faults `tuchanka test` may inject into servers, and when", default={}, all_keys="in place")
+    ] = field(default_factory=Drills)
     derived_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     measures_disks: bool = False
 
