@@ -97,6 +97,7 @@ def test_bad_input_is_an_input_error(lab: api.Deployment, tmp_path: Path):
         lambda: lab.switchover("nosuch"),
         lambda: lab.measure("nosuch", print),
         lambda: lab.restore("tuchanka2", "krogan2"),
+        lambda: lab.restore(NODE, max_rate="fast"),
         lambda: lab.apply(confirm="nosuch"),
         lambda: lab.apply(renew=["keys"]),
         lambda: api.measure_outages("host=/nonexistent"),

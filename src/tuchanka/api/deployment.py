@@ -34,6 +34,7 @@ from tuchanka.measure.client.target import Target
 from tuchanka.measure.events import Event as Recorded
 from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.session import MeasureOptions, Session
+from tuchanka.postgres.work_unit import limit_rate, parse_rate
 from tuchanka.ranges import length
 
 T = TypeVar("T")
@@ -73,12 +74,21 @@ class Deployment:
     _on_event: Listener | None
     _without_majority: bool
 
-    def _call(self, command: str, work: Callable[[Call], T], *, confirm: bool | Callable[[str], bool] = False) -> T:
+    def _call(
+        self,
+        command: str,
+        work: Callable[[Call], T],
+        *,
+        confirm: bool | Callable[[str], bool] = False,
+        max_rate: str | None = None,
+    ) -> T:
         frontend = EventFrontend(self._on_event, confirm)
         call = Call(self._lab, self._topology, command, command, self._without_majority, frontend=frontend)
 
         def work_with_log() -> T:
             with _log_call(command), call.resources:
+                if max_rate is not None:
+                    call.resources.enter_context(limit_rate(parse_rate(max_rate)))
                 return work(call)
 
         return run_in_worker(work_with_log)
@@ -113,6 +123,7 @@ class Deployment:
         prune: bool = False,
         renew: Collection[Literal["passwords", "certificates"]] = (),
         measure_watchdogs: bool = False,
+        max_rate: str | None = None,
         dry_run: bool = False,
     ) -> results.Applied:
         """Change the deployment to match the topology, or deploy it to bare servers.
@@ -135,7 +146,7 @@ class Deployment:
             dry_run=dry_run,
         )
         reviewer = _FunctionReviewer(confirm if callable(confirm) else None)
-        done = self._call("apply", lambda call: apply_changes(call, options, reviewer))
+        done = self._call("apply", lambda call: apply_changes(call, options, reviewer), max_rate=max_rate)
         return results.Applied(
             plan=_convert_plan(done.proposal),
             changed=done.outcome is not None,
@@ -157,6 +168,7 @@ class Deployment:
         confirm: bool | Callable[[str], bool] = False,
         force: bool = False,
         from_archive: bool = False,
+        max_rate: str | None = None,
         dry_run: bool = False,
     ) -> results.Restored:
         """Rejoin a failed node as a standby, or all failed nodes of a cluster.
@@ -172,7 +184,7 @@ class Deployment:
             done = restore_target(call, target, instance, force=force, from_archive=from_archive, dry_run=dry_run)
             return results.Restored(tuple(step.text for step in done.steps))
 
-        return self._call("restore", restore, confirm=confirm)
+        return self._call("restore", restore, confirm=confirm, max_rate=max_rate)
 
     def inject(self, fault: str, target: str) -> None:
         """Inject a fault into a node, a site, a cluster or the witness of a lab; return when it has taken effect."""
