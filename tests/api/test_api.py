@@ -20,7 +20,7 @@ from tuchanka import api
 from tuchanka.api import injecting, operating
 from tuchanka.api.call import Call
 from tuchanka.api.labs import build_lab
-from tuchanka.cluster.contract.stack import ColdStart
+from tuchanka.cluster.contract.restore import ColdStart
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.operations.restore import RestorePlan
 

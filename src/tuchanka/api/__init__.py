@@ -53,7 +53,7 @@ if not TYPE_CHECKING:
     def __getattr__(name: str) -> object:
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        modules = (import_module(f"{__name__}.{module}") for module in ("events", "workers", "results", "deployment"))
+        modules = (import_module(f"{__name__}.{module}") for module in ("results", "events", "workers", "deployment"))
         return next(getattr(module, name) for module in modules if hasattr(module, name))
 
     def __dir__() -> list[str]:

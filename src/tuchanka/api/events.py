@@ -9,6 +9,7 @@ from typing import Literal
 from tuchanka.api.call import Frontend
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.logbook import log_step
+from tuchanka.postgres.work_state import Measurement
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,7 +18,7 @@ class Event:
 
     Each step has a ``started`` event, any number of ``progress`` events, and a ``finished`` or ``failed`` event.
     Steps may overlap. ``subject`` is the step's machine, instance or cluster, ``seconds`` the time since its start. A
-    ``warning`` or an ``info`` has only a ``text``.
+    ``warning`` or an ``info`` has only a ``text``. The progress of a copy has ``done_bytes`` and ``total_bytes``.
     """
 
     kind: Literal["started", "progress", "finished", "failed", "warning", "info"]
@@ -25,6 +26,8 @@ class Event:
     subject: str = ""
     text: str = ""
     seconds: float = 0.0
+    done_bytes: int | None = None
+    total_bytes: int | None = None
 
 
 Listener = Callable[[Event], object]
@@ -49,8 +52,9 @@ class EventFrontend(Frontend):
         def note(text: str) -> None:
             nonlocal last_note
             if text != last_note:
-                last_note = text
-                self._emit(Event("progress", stage, node, text, time.monotonic() - began))
+                last_note = str(text)
+                sizes = (text.state.done_bytes, text.state.total_bytes) if isinstance(text, Measurement) else ()
+                self._emit(Event("progress", stage, node, last_note, time.monotonic() - began, *sizes))
 
         self._emit(Event("started", stage, node))
         try:
