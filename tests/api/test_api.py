@@ -22,7 +22,7 @@ from tuchanka.api.call import Call
 from tuchanka.api.labs import build_lab
 from tuchanka.cluster.contract.restore import ColdStart
 from tuchanka.manage.install import pipeline
-from tuchanka.manage.operations.restore import RestorePlan
+from tuchanka.manage.operations.restore import RestorePlan, RestoreRequest
 
 SERVERS = Path(__file__).parents[2] / "examples" / "servers.toml"
 NODE = "tuchanka2a"
@@ -124,8 +124,8 @@ def test_an_ordinary_user_gets_an_error(tmp_path: Path):
 def test_a_restore_that_may_lose_commits_needs_confirmation(lab: api.Deployment, monkeypatch: pytest.MonkeyPatch):
     restored, asked = [], []
 
-    async def plan(_: object, wish: operating.RestoreWish, __: object) -> RestorePlan:
-        return RestorePlan(wish, ColdStart((), f"the copy on {NODE}", (), restore))
+    async def plan(_: object, request: RestoreRequest, __: object) -> RestorePlan:
+        return RestorePlan(request, ColdStart((), f"the copy on {NODE}", (), restore))
 
     async def restore(*_: object) -> tuple[()]:
         restored.append(True)
