@@ -41,7 +41,7 @@ def lines(tables: str, machine: str, path: str) -> list[str]:
         (SERVERS, f'{ARCHIVE}directory = "/"', "isn't an absolute path"),
         (SERVERS, f'{ARCHIVE}directory = "/mnt/../etc"', "isn't an absolute path"),
         (SERVERS, f'{ARCHIVE}directory = "/mnt/a b"', "isn't an absolute path"),
-        (SERVERS, f'{ARCHIVE}directory = "/tmp/archive"', "is a directory of the system"),
+        (SERVERS, f'{ARCHIVE}directory = "/tmp/archive"', "is a system directory"),
         (SERVERS, f"{IN_DIRECTORY}processes = 0", "archive.processes"),
         (LAB, IN_DIRECTORY, "the nodes of a lab share no file system"),
         (SERVERS, f'{ARCHIVE}host = "pg1"', r"there is no machine .pg1. in \[services\]"),
