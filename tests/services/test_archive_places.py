@@ -47,7 +47,7 @@ def lines(tables: str, machine: str, path: str) -> list[str]:
         (SERVERS, f'{ARCHIVE}host = "pg1"', r"there is no machine .pg1. in \[services\]"),
         (SERVERS, f'{ON_HOST}backup_from = "standby"', "can't use a standby and a repository host"),
         (SERVERS, VAULT + IN_DIRECTORY, "no archive uses this repository"),
-        (SERVERS, ON_HOST.replace('"repository"', '"repository", "kdc"'), "services: is for labs"),
+        (SERVERS, ON_HOST.replace('"repository"', '"repository", "kdc"'), "services: is valid only in a lab"),
         (LAB, ON_HOST.replace('"repository"', '"repository", "store"'), "the store needs the whole data disk"),
     ],
     ids=lambda value: value[-30:],
@@ -60,7 +60,7 @@ def test_what_cannot_work_is_refused(base: str, tables: str, says: str):
 @pytest.mark.parametrize(
     ("tables", "says"),
     [
-        (ON_HOST.replace("dc3", "dc1"), "is lost with its nodes"),
+        (ON_HOST.replace("dc3", "dc1"), "would be lost together with them"),
         (f'{ARCHIVE}directory = "/var/lib/postgresql/17/shop/archive"', "overlaps the data or WAL directory of shop"),
     ],
 )

@@ -215,7 +215,7 @@ def test_what_can_not_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
         "pipe.toml": "is not a regular file",
         "big.toml": "is bigger than 1 MiB",
         "latin.toml": "line 2: isn't UTF-8; save it as UTF-8",
-        "nul\0.toml": "isn't a valid file name",
+        "nul\0.toml": "is not a valid file name",
     }.items():
         with pytest.raises(TopologyError) as caught:
             load(tmp_path / name)

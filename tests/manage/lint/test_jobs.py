@@ -55,6 +55,6 @@ def test_schedules_that_never_come(schedule: str, words: str) -> None:
 
 def test_what_an_older_version_does_not_know() -> None:
     assert "does not support seconds" in said("30 seconds", 15)[0]
-    assert "does not support last day" in said("0 0 $ * *", 15)[0]
+    assert "does not support the last day" in said("0 0 $ * *", 15)[0]
     assert said("* * * * *", 15) == []
     assert "interprets schedules in UTC" in said("* * * * *", 15, "Europe/Moscow")[0]

@@ -75,7 +75,7 @@ FAILS = {"file": "0001", "last": "2026-12-20 20:31", "fails_s": 86400}
         ([primary(archive=FAILS), standby()], "has archived nothing since 2026-12-20 20:31 UTC"),
         ([primary(slots=[SLOT]), standby()], "has lost WAL"),
         ([primary(slots=[{**SLOT, "why": "idle_timeout"}]), standby()], "longer than idle_replication_slot_timeout"),
-        ([primary(), Seen("pg2", error="Connection refused")], "can't be asked: Connection refused"),
+        ([primary(), Seen("pg2", error="Connection refused")], "can't be queried: Connection refused"),
     ],
 )
 def test_what_keeps_a_standby_from_taking_over_is_said(seen: list[Seen], told: str):

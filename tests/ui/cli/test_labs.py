@@ -347,8 +347,8 @@ def test_a_lab_whose_state_can_not_be_read(made: Made):
     ("old", "new", "word"),
     [
         ('provider = "nspawn"', 'provider = "docker"', "choose from: nspawn, libvirt"),
-        ("postgresql = 17", "postgresql = 16", "write 15 or 17"),
-        ('name = "witness"', f'name = "{"w" * 31}"', "at most 30 letters"),
+        ("postgresql = 17", "postgresql = 16", "use 15 or 17"),
+        ('name = "witness"', f'name = "{"w" * 31}"', "at most 30 characters"),
     ],
 )
 @pytest.mark.parametrize("command", MAKING)

@@ -317,7 +317,7 @@ def test_as_another_user():
         (
             "postgresql = 17",
             "postgresql = 16",
-            "postgresql: PostgreSQL 16 is not available for the machines' image; write 15 or 17",
+            "postgresql: PostgreSQL 16 is not available for the machines' image; use 15 or 17",
         ),
         ('name = "witness"', f'name = "{"w" * 40}"', "witness.name: the machine's socket paths would exceed"),
     ],

@@ -71,7 +71,7 @@ def test_a_machine_may_have_a_long_name(tuchanka: Tuchanka, tmp_path: Path):
 @pytest.mark.parametrize(
     ("old", "new", "words"),
     [
-        (INSTANCE, f"{INSTANCE}settings = {{ pg_stat_statements.max = 1 }}\n", 'write "pg_stat_statements.max" = …'),
+        (INSTANCE, f"{INSTANCE}settings = {{ pg_stat_statements.max = 1 }}\n", 'use "pg_stat_statements.max" = …'),
         (
             NODE,
             "[clusters.tuchanka2.nodes.db1.example.com]",
