@@ -350,7 +350,9 @@ class Connection:
         await master.ready()
         if left := set(self._unended):
             if not await master.end(left, seconds=END_S):
-                raise MachineError("doesn't end the commands of before", where=self.destination.name)
+                raise MachineError(
+                    "does not terminate the commands of an earlier connection", where=self.destination.name
+                )
             self._unended -= left
         return master
 

@@ -115,7 +115,7 @@ def test_a_recovery_that_fails_is_one_line():
     )
     with pytest.raises(DeploymentError) as caught:
         clock.run(refill(made, PATHS, 5432, TARGET, nothing))
-    assert str(caught.value).startswith(f"a: krogan2: the recovery did not come to 0/4000060: {fatal}; ")
+    assert str(caught.value).startswith(f"a: krogan2: the recovery did not reach 0/4000060: {fatal}; ")
     assert asked(made, ("&& rm -f ",)) == []
 
 
@@ -129,7 +129,7 @@ def test_a_refill_up_to_the_end_replays_everything_that_the_archive_has():
 @pytest.mark.parametrize(
     ("answer", "what"),
     [
-        ("/var/lib/postgresql/17/krogan2.aside\n@@\n@@\n99999999999\n", "stands aside there already"),
+        ("/var/lib/postgresql/17/krogan2.aside\n@@\n@@\n99999999999\n", "already has a temporary server"),
         ("@@\nLISTEN 0 200\n@@\n99999999999\n", "the port 5499 is taken"),
         ("@@\n@@\n1000\n", "the backup takes 1024 MiB, 0 MiB are free"),
     ],

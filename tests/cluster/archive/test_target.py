@@ -42,12 +42,12 @@ def test_positions_and_the_end():
 @pytest.mark.parametrize(
     ("at", "position", "latest", "what"),
     [
-        (None, None, False, "up to where"),
-        ("2026-11-27", "0/1", False, "up to where"),
-        (None, "0/1", True, "up to where"),
+        (None, None, False, "no recovery target"),
+        ("2026-11-27", "0/1", False, "no recovery target"),
+        (None, "0/1", True, "no recovery target"),
         ("yesterday", None, False, "isn't a time"),
-        (None, "0/1; drop", False, "isn't a position"),
-        (None, "0/123456789", False, "isn't a position"),
+        (None, "0/1; drop", False, "is not an LSN"),
+        (None, "0/123456789", False, "is not an LSN"),
     ],
 )
 def test_what_can_not_be_read(at: str | None, position: str | None, latest: bool, what: str):

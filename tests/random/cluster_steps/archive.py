@@ -23,7 +23,7 @@ def look_aside(world: Cluster, killed: Killed) -> str:
     node = world.standby
     words = ("archive", "restore", INSTANCE, "--latest", "--aside", f"{node}:{PORT}")
     why = world.command(*words, moments=killed)
-    if "aside there already" in why:  # by the run that was killed
+    if "already has a temporary server" in why:  # by the run that was killed
         world.command("archive", "discard", INSTANCE, node)
         why = world.command(*words)
     if why:

@@ -33,7 +33,7 @@ def restore_aside(world: World, which: Which, killed: Killed) -> str | None:
     mark = pick(marks[::-1], which)
     words = ("archive", "restore", ARCHIVED, "--at", mark.time, "--aside", f"{HOST}:{COPY_PORT}")
     why = world.command(*words, moments=killed)
-    if "aside there already" in why:  # by the run that was killed
+    if "already has a temporary server" in why:  # by the run that was killed
         world.command("archive", "discard", ARCHIVED, HOST)
         why = world.command(*words)
     if why:

@@ -50,7 +50,7 @@ def test_an_accident_is_looked_at_aside(pair: LabWithServices) -> None:
     assert pair.sql(other, "select count(*) from shop", port=5499) == "100"
     assert pair.sql(node, "select count(*) from shop") == "7"
     again = pair.run("archive", "restore", INSTANCE, "--latest", "--aside", f"{other}:5499", status=3)
-    assert "stands aside there already" in again.stderr
+    assert "already has a temporary server" in again.stderr
     pair.run("archive", "discard", INSTANCE, other)
     pair.run("archive", "discard", INSTANCE, other)
     pair.run("status", CLUSTER)

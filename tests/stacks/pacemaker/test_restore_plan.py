@@ -114,7 +114,7 @@ def test_what_would_go_is_counted():
 @pytest.mark.parametrize("other", [(), (SECOND,), (STREAMS,)])
 def test_the_primary_is_never_touched(force: bool, other: tuple[Seen, ...]):
     held = changed(LOST, instance="krogan1a", primary=NODE, stack_running=True)
-    with pytest.raises(RestoreRefused, match="holds the primary of krogan1a; switch it over first"):
+    with pytest.raises(RestoreRefused, match="holds the primary of krogan1a; run a switchover first"):
         make_plan((*other, held), NODE, force=force)
 
 
@@ -185,7 +185,7 @@ def test_a_copy_that_was_given_up_is_restored_beside_a_primary_of_another_instan
 
 def test_a_copy_of_unknown_size_does_not_fill_the_disk_of_another_instances_primary():
     broken = changed(LOST, data=None, stack_running=True, room=Room(free=3 << 30))
-    with pytest.raises(RestoreRefused, match=r"how much its data takes is not known.*krogan3; .*--force$"):
+    with pytest.raises(RestoreRefused, match=r"the size of the data is unknown.*krogan3; .*--force$"):
         make_plan((broken,), NODE, force=False, primaries=["krogan3"], given_up=["krogan2"])
     forced = make_plan((broken,), NODE, force=True, primaries=["krogan3"], given_up=["krogan2"])
     assert "base-backup" in [step.action for step in forced]

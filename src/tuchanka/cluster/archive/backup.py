@@ -31,7 +31,7 @@ def must_be_archived(deployment: Deployment, instance: Instance) -> None:
         raise DeploymentError(
             f"{instance.name} has no archive",
             where=deployment.topology.source,
-            hint="see docs/how-to/archive.md for how to get one",
+            hint="see docs/how-to/archive.md to configure an archive",
         )
 
 
@@ -94,12 +94,12 @@ async def make_backup(
                 raise DeploymentError(
                     f"the backup of {instance} ended, because the primary left the node",
                     where=node,
-                    hint=f"'tuchanka archive backup {instance}' makes one where it is now",
+                    hint=f"'tuchanka archive backup {instance}' makes a backup on the new primary",
                 ) from error
             raise DeploymentError(
                 f"the backup of {instance} failed: {pgbackrest.reason(error.output)}",
                 where=node,
-                hint="'tuchanka archive status' shows how the archive is",
+                hint="'tuchanka archive status' shows the archive's state",
             ) from error
         return True
 
@@ -151,7 +151,7 @@ async def push_all(machine: Runner, node: str, instance: str, port: int) -> None
         interval_s=0.2,
         remaining=lambda: {"segments": left},
         what=f"the WAL of {instance} on its way from {node} to the archive",
-        hint="'tuchanka archive status' shows how the archive is",
+        hint="'tuchanka archive status' shows the archive's state",
     )
 
 
@@ -168,7 +168,7 @@ async def verify_files(machine: Runner, node: str, instance: str) -> tuple[str, 
     if not done.stdout.strip():
         raise DeploymentError(
             f"the archive of {instance} can't be verified: {pgbackrest.reason(done.stderr)}",
-            hint="'tuchanka archive status' shows how the archive is",
+            hint="'tuchanka archive status' shows the archive's state",
         )
     return damaged(done.stdout)
 

@@ -50,7 +50,7 @@ from tuchanka.waiting import wait_until
 
 # --- Up to where log is replayed: what a user asks for, and whether the archive can have it. Pure
 
-EXAMPLE = 'write it like "2026-11-27 14:05:00", or with a time zone like "2026-11-27T14:05:00+01:00"'
+EXAMPLE = 'use the form "2026-11-27 14:05:00", or with a time zone like "2026-11-27T14:05:00+01:00"'
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +94,7 @@ def make_target(
         InputError: it isn't exactly one of the three, or can't be read.
     """
     if [at is not None, position is not None, latest].count(True) != 1:
-        raise InputError("must be told up to where", hint="say one of --at TIME, --lsn POSITION and --latest")
+        raise InputError("no recovery target", hint="pass exactly one of --at TIME, --lsn POSITION and --latest")
     if at is not None:
         try:
             time = datetime.fromisoformat(at)
@@ -104,7 +104,7 @@ def make_target(
         return Target("time", at=zoned.astimezone(UTC), timeline=timeline)
     if position is not None:
         if not re.fullmatch(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}", position):
-            raise InputError(f"{position!r} isn't a position in the WAL", hint='write it like "0/3000060"')
+            raise InputError(f"{position!r} is not an LSN", hint='use the form "0/3000060"')
         return Target("lsn", position=position.upper(), timeline=timeline)
     return replace(LATEST, timeline=timeline)
 
@@ -119,18 +119,18 @@ def check_target(target: Target, info: Info, now: float, instance: str, way: Lin
     """
     if not info.backups:
         raise InputError(
-            f"{instance} has no backup in the archive", hint="'tuchanka archive status' shows what it has"
+            f"{instance} has no backup in the archive", hint="'tuchanka archive status' shows the archive's contents"
         )
     there = [one for one in info.backups if way is None or way.has(one)]
     if way is not None and not there:
         raise InputError(
             f"{instance} has no backup from which timeline {way.timeline} can be reached",
-            hint=f"'tuchanka archive backup {instance}' makes one",
+            hint=f"'tuchanka archive backup {instance}' makes a backup",
         )
     first = there[0]
     if target.at is not None:
         if target.at.timestamp() > now:
-            raise InputError(f"{target} is in the future", hint="say --latest for everything that the archive has")
+            raise InputError(f"{target} is in the future", hint="pass --latest to restore to the end of the archive")
         # The end of a backup is known to the second.
         there = [one for one in there if one.ended + 1 <= target.at.timestamp()]
         begins = f"the first time is {datetime.fromtimestamp(first.ended + 1, UTC):%Y-%m-%d %H:%M:%S} UTC"
@@ -194,7 +194,9 @@ async def find_start(
         left = max(map(lsn, way.left.values()), default=0) // SEGMENT_BYTES
         start = Start(backup, way, written or Segment(way.timeline, left))
         if whole and lsn(target.position or "0/0") // SEGMENT_BYTES > start.newest.number:
-            raise InputError(f"{target} is behind the end of the archive", hint="say --latest for all that it has")
+            raise InputError(
+                f"{target} is after the end of the archive", hint="pass --latest to restore to the end of the archive"
+            )
         wanted = way_through(start, target, found.backups)
         folders = pgbackrest.folders(segment_name(one) for one in wanted)[:MOST_FOLDERS]
         there = await log_files(machine, instance, found.archive_id, folders, SEGMENT_BYTES)
@@ -203,9 +205,9 @@ async def find_start(
     for one in wanted:
         if one not in there and segment_name(one)[:16] in folders:
             raise DeploymentError(
-                f"the archive of {instance} lacks {segment_name(one)}, and {target} lies behind it",
+                f"the archive of {instance} lacks {segment_name(one)}, and {target} comes after that segment",
                 where=node,
-                hint=f"'--lsn {position_text(one.number * SEGMENT_BYTES)}' goes as far as it can",
+                hint=f"'--lsn {position_text(one.number * SEGMENT_BYTES)}' restores up to the gap",
             )
     return start
 
@@ -337,7 +339,7 @@ async def _replay_alone(recovery: Recovery) -> bool:
 
 def _not_reached(machine: Runner, paths: InstancePaths, target: Target, why: str) -> DeploymentError:
     return DeploymentError(
-        f"{paths.instance}: the recovery did not come to {target}: {why}",
+        f"{paths.instance}: the recovery did not reach {target}: {why}",
         where=machine.name,
         hint="'tuchanka archive status' shows up to where the archive has WAL",
     )
@@ -467,16 +469,18 @@ async def check_aside(machine: Runner, aside: Aside, size: int) -> None:
     found, port, free = (part.strip() for part in done.stdout.split("@@"))
     if found:
         raise DeploymentError(
-            f"{aside.instance} stands aside there already",
+            f"{aside.instance} already has a temporary server on this node",
             where=aside.node,
-            hint=f"'tuchanka archive discard {aside.instance} {aside.node}' takes it away",
+            hint=f"'tuchanka archive discard {aside.instance} {aside.node}' removes that server",
         )
     if port:
-        raise DeploymentError(f"the port {aside.port} is taken", where=aside.node, hint="choose another one")
+        raise DeploymentError(f"the port {aside.port} is taken", where=aside.node, hint="choose another port")
     available = sum(map(int, free.split()))
     if available < size + RESERVE_BYTES:
         raise DeploymentError(
-            f"the backup takes {size >> 20} MiB, {available >> 20} MiB are free", where=aside.node, hint="make room"
+            f"the backup takes {size >> 20} MiB, {available >> 20} MiB are free",
+            where=aside.node,
+            hint="free disk space",
         )
 
 

@@ -41,7 +41,7 @@ async def refuse_foreign_data(deployment: Deployment, instance: Instance, node: 
         *(read_system_identifier(deployment.machine(name), instance.paths) for name in others)
     ):
         what = f"{instance.paths.data} has other data than {instance.name}'s"
-        raise DeploymentError(what, where=node, hint="move it away yourself, if nobody needs it")
+        raise DeploymentError(what, where=node, hint="move that directory away if its data is not needed")
 
 
 async def refuse_occupied_directories(deployment: Deployment, instance: Instance, nodes: Iterable[str]) -> None:

@@ -283,7 +283,7 @@ async def let_follow(side: Side, database: str, note: Note, *, generated: bool) 
     while found := (await psql(side.machine, side.port, CONCURRENT, database=database)).stdout.splitlines():
         note(f"waits for {'; '.join(found)}")
         if time.monotonic() > end:
-            raise DeadlineExceeded(f"its structure was always being changed: {found[0]}", where=database)
+            raise DeadlineExceeded(f"concurrent schema changes have not ended: {found[0]}", where=database)
         await asyncio.sleep(AGAIN_S)
     # A slot is there when every transaction has ended that was open: so has each that changed the structure.
     await patiently(side, database, OURS + passing_slot(database), note)
@@ -424,7 +424,7 @@ async def remove_followers(side: Side, databases: Collection[str]) -> None:
     """
     if fed := (await psql(side.machine, side.port, sql.fed_by(databases))).stdout.splitlines():
         hint = "let those subscribers follow the other side, or drop their subscriptions"
-        raise DeploymentError(f"still feeds others, by {', '.join(fed)}", where=side.name, hint=hint)
+        raise DeploymentError(f"still has subscribers on the slots {', '.join(fed)}", where=side.name, hint=hint)
     if served := (await psql(side.machine, side.port, not_following(databases))).stdout.splitlines():
         what = f"lets clients into {', '.join(served)}, and what they wrote would be lost"
         hint = f"save that; then, in psql: alter database … connection limit 0; alter database … set {FOLLOWS} = on"

@@ -294,7 +294,7 @@ async def take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Ali
         raise DeadlineExceeded(
             f"the hand-over would have taken longer than {budget_s:g} s, so {old.side.name} serves on",
             where=", ".join(move.limits),
-            hint="try again when less is written, or with a bigger --budget",
+            hint="try again under a lower write load, or with a larger --budget",
         ) from error
     finally:
         if not taken:

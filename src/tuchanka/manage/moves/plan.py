@@ -400,7 +400,7 @@ async def find_request(deployment: Deployment, what: str, to: str) -> Request:
         raise UnknownName("database", wanted, sorted(limits.keys() - {*OWN_DATABASES}))
     chosen = [wanted] if wanted else [one for one in limits if one not in OWN_DATABASES]
     if not chosen:
-        raise InputError("has no database of a user", where=what, hint="make one")
+        raise InputError("has no user database", where=what, hint="create a database first")
     if taken := sorted({*chosen} & there.keys()):
         raise InputError(f"{to} has a database {taken[0]!r} already", where=what, hint="remove or rename it")
     wish = Request(what, source, target, {one: limits[one] for one in chosen})
@@ -411,7 +411,7 @@ async def find_request(deployment: Deployment, what: str, to: str) -> Request:
 def _must_have_no_rival(deployment: Deployment, wish: Request) -> None:
     if other := rival(record.read_all(deployment.path), wish.move):
         what = f"{other.name} is still being moved from {other.source} to {other.target}"
-        raise InputError(what, where=wish.name, hint=f"end that first: 'tuchanka move finish {other.name}'")
+        raise InputError(what, where=wish.name, hint=f"first run 'tuchanka move finish {other.name}'")
 
 
 async def examine(wish: Request) -> tuple[Point, ...]:

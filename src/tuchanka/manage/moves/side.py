@@ -130,7 +130,9 @@ async def let_in(deployment: Deployment, publisher: Side, subscriber: Side) -> N
     told = (await psql(publisher.machine, publisher.port, carry_out([("rights", one) for one in rights]))).stdout
     if failed := failures(told):
         raise DeploymentError(
-            f"can't be read by replicator: {failed[0]}", where=publisher.name, hint="look at that role"
+            f"can't be read by replicator: {failed[0]}",
+            where=publisher.name,
+            hint="check the privileges of the role replicator",
         )
 
 

@@ -34,7 +34,9 @@ def select_archived_instances(deployment: Deployment, name: str | None) -> tuple
         return ((cluster, cluster.instance(name)),)
     if deployment.topology.archive is None:
         raise DeploymentError(
-            "has no archive", where=deployment.topology.source, hint="see docs/how-to/archive.md for how to get one"
+            "has no archive",
+            where=deployment.topology.source,
+            hint="see docs/how-to/archive.md to configure an archive",
         )
     return tuple(
         (cluster, instance)

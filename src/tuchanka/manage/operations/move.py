@@ -22,7 +22,7 @@ async def start_move(deployment: Deployment, what: str, to: str | None, progress
     move = record.known(deployment.path, what)
     if move is None:
         if to is None:
-            raise InputError("is to be moved, but not where", where=what, hint="say --to INSTANCE")
+            raise InputError("no target instance", where=what, hint="pass --to INSTANCE")
         move = await begin_move(deployment, await find_request(deployment, what, to))
     deployment, move = await settle_move(deployment, move, progress)
     if move.upgrades:

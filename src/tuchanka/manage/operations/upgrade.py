@@ -52,7 +52,7 @@ def _find_begun_move(deployment: Deployment, wish: UpgradeRequest) -> Move | Non
     move = record.known(deployment.path, name)
     if move and (wish.method == "link" or move.target != f"{name}@{wish.to}"):
         what = f"is being moved from {move.source} to {move.target}"
-        raise InputError(what, where=name, hint=f"end that first: 'tuchanka move finish {name}'")
+        raise InputError(what, where=name, hint=f"first run 'tuchanka move finish {name}'")
     return move
 
 

@@ -100,7 +100,7 @@ async def _must_be_healthy(deployment: Deployment, cluster: Cluster) -> None:
     found = problems(await deployment.stack_of(cluster).observe(deployment, cluster, thorough=True), cluster)
     if found:
         raise DeploymentError(
-            f"isn't healthy: {found[0]}", where=cluster.name, hint="'tuchanka status' shows the whole"
+            f"isn't healthy: {found[0]}", where=cluster.name, hint="run 'tuchanka status' for details"
         )
 
 

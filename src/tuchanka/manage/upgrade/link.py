@@ -66,7 +66,9 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
     """
     if begun := _recall(deployment, instance):
         if begun.new != to:
-            raise InputError(f"its upgrade to {begun.new} was begun", where=instance.name, hint="end that first")
+            raise InputError(
+                f"an upgrade to {begun.new} is in progress", where=instance.name, hint="complete that upgrade first"
+            )
         return begun
     if to <= instance.postgresql:
         raise InputError(

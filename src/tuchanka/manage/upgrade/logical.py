@@ -73,7 +73,7 @@ class SamePort:
             if (await deployment.machine(name).run(["test", "-e", signal], check=False)).status != 0:
                 return name
         what = f"has no primary of PostgreSQL {self.following.postgresql}"
-        raise DeploymentError(what, where=self.following.name, hint="restore one")
+        raise DeploymentError(what, where=self.following.name, hint="restore the primary first")
 
     async def swap(self, deployment: Deployment, home: str) -> None:
         """Let the following version's server run on the instance's port of a node."""
@@ -187,12 +187,12 @@ async def check_data_files(deployment: Deployment, instance: Instance, to: int) 
     """
     if instance.postgresql < SINCE:
         what = f"has PostgreSQL {instance.postgresql}, whose data files can't become a subscriber's"
-        raise InputError(what, where=instance.name, hint="take --method logical, or link")
+        raise InputError(what, where=instance.name, hint="use --method logical or --method link")
     old = await side_of(deployment, instance.name)
     if (await psql(old.machine, old.port, TABLESPACES)).stdout.strip():
         # A copy on the same node would need the same locations.
-        what = "has tablespaces outside of its data directory, of which no second copy fits on a node"
-        raise InputError(what, where=instance.name, hint="take --method logical, or link")
+        what = "has tablespaces outside of its data directory, so a node can't hold a second copy"
+        raise InputError(what, where=instance.name, hint="use --method logical or --method link")
     await pg_upgrade.check_release(old.machine, old.paths, old.port, replace(instance, postgresql=to).paths)
 
 

@@ -43,7 +43,9 @@ async def vip_pairs(deployment: Deployment, move: Move) -> dict[str, str]:
     )
     if source.port != target.port:
         what = f"listens on port {source.port}, and {target.name} on {target.port}"
-        raise InputError(what, where=source.name, hint="clients have to be told: cut without --take-vip")
+        raise InputError(
+            what, where=source.name, hint="cut over without --take-vip, and give the clients the new address"
+        )
     for instance in (source, target):
         if not listens_everywhere(instance):
             hint = 'apply listen_addresses = ["*"] first, or cut without --take-vip'

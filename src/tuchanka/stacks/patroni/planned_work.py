@@ -38,7 +38,7 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
     source = seen.copy(seen.primary or "")
     if source is None or source.lsn is None:
         raise SwitchoverRefused(
-            "there is no primary that could hand over", where=instance.name, hint="'tuchanka status' shows the whole"
+            "there is no primary that could hand over", where=instance.name, hint="run 'tuchanka status' for details"
         )
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)

@@ -155,7 +155,7 @@ async def wait_healthy(
         why_not=lambda: ", ".join(last),
         remaining=transitions.remaining,
         reached=lambda: reached,
-        hint="'tuchanka status' shows the whole",
+        hint="run 'tuchanka status' for details",
     )
 
 
@@ -195,7 +195,7 @@ async def contact_for_standby(deployment: Deployment, cluster: Cluster, node: st
     found = await find_contact(deployment, cluster)
     why = "" if found.state.node(node).standby else standby_refusal(found.state, node, cluster.instances)
     if why:
-        hint = f"'tuchanka exec {found.machine.name} -- pcs node standby {node}' does it all the same"
+        hint = f"'tuchanka exec {found.machine.name} -- pcs node standby {node}' overrides this check"
         raise SwitchoverRefused(why, where=node, hint=hint)
     return found
 
@@ -282,5 +282,5 @@ async def _until(
         why_not=lambda: last,
         remaining=transitions.remaining,
         reached=lambda: reached,
-        hint="'tuchanka status' shows the whole",
+        hint="run 'tuchanka status' for details",
     )

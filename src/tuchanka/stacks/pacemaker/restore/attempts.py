@@ -49,9 +49,11 @@ async def must_log_in(machine: Runner, port: int, instance: str, source: Source)
         DeploymentError: it refuses; in its own words, with the remedy.
     """
     if said := await replicator.refusal(machine, source.address, port):
-        hint = f"look at the way to {source.node}, and at its pg_hba.conf"
+        hint = f"check the network path to {source.node} and its pg_hba.conf"
         if "password" in said:
-            hint = f"set the password of 'replicator' there to the one in {PGPASS} of the nodes, or change it here"
+            hint = (
+                f"set the password of 'replicator' on the primary to the password in {PGPASS}, or correct that file"
+            )
         raise DeploymentError(
             f"{instance}: {source.node} does not let it log in: {said}", where=machine.name, hint=hint
         )
@@ -80,7 +82,7 @@ async def must_start(machine: Runner, paths: InstancePaths) -> None:
 
 def cannot_start(node: str, instance: str, said: str) -> DeploymentError:
     """Return the error for a server that ends with these words, which no copy of the data changes."""
-    hint = "correct that there, then restore again; no copy of the data would change it"
+    hint = "correct the cause on that node, then restore again; a new copy would not help"
     return DeploymentError(f"{instance} can't start: {said}", where=node, hint=hint)
 
 
@@ -101,7 +103,7 @@ def unreadable(node: str, instance: str, file: str) -> DeploymentError:
     return DeploymentError(
         f"{instance}: its server can't read {file}, so its data can't be copied",
         where=node,
-        hint="take that file out of the data directory, or give it to postgres",
+        hint="move that file out of the data directory, or make postgres its owner",
     )
 
 
@@ -202,7 +204,7 @@ async def carry_out_steps(
                 raise DeploymentError(
                     f"{name} does not stream although its data was copied from the primary{said and f': {said}'}",
                     where=node,
-                    hint=f"'journalctl -t postgres-{name}' there shows the whole",
+                    hint=f"'journalctl -t postgres-{name}' on that node has the server's log",
                 )
             tried[name] = tried.get(name, frozenset()) | {method}
         steps = await plan_again(tried)

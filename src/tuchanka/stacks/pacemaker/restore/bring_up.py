@@ -41,7 +41,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
             raise RestoreRefused(
                 f"{name}: {cold.best[name]} has {cold.why[name]}, so either may have the only copy of something",
                 where=cluster.name,
-                hint=f"'tuchanka restore {cluster.name}' asks whether to start with the one named first",
+                hint=f"'tuchanka restore {cluster.name}' asks whether to start with the first of these copies",
             )
         state = await start_from_nothing(deployment, cluster, cold, progress)
     for attempt in range(1, ATTEMPTS + 1):

@@ -94,4 +94,4 @@ async def _stop(deployment: Deployment, cluster: Cluster, refills: Sequence[Refi
             await together(*map(make_ready, nodes))
     elif running := [node.name for node in (await observe(deployment, cluster)).nodes if node.stack_running]:
         what = "Pacemaker runs there, and can't stop a server whose data is gone"
-        raise RestoreRefused(what, where=", ".join(running), hint="reset the machine, and run this again")
+        raise RestoreRefused(what, where=", ".join(running), hint="reset the machine, then run the command again")

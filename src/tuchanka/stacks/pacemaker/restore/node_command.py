@@ -231,7 +231,7 @@ class Restore:
                     raise DeploymentError(
                         f"{missing[0]} does not stream",
                         where=self.settings.node,
-                        hint="the old data stays where it is; restore again later",
+                        hint="the old data is kept; restore again later",
                     )
                 await change_data(self.machine, self.settings.instance(step.instance).paths, step)
             case _:
@@ -258,7 +258,7 @@ class Restore:
         primary = await find_primary(self.machine, self.settings, kept)
         if primary is None:
             raise DeploymentError(
-                f"{name} has no primary any more", where=self.settings.cluster, hint="see 'mon' for why"
+                f"{name} has no primary any more", where=self.settings.cluster, hint="run 'mon' for the reason"
             )
         try:
             await copy_data(self.machine, kept.paths, primary=kept.others[primary], port=kept.port, note=self.note)
@@ -297,7 +297,7 @@ class Join(Restore):
     async def _plan_again(self, tried: Tried) -> tuple[RestoreStep, ...]:
         names = ", ".join(tried)
         raise DeploymentError(
-            f"{names} does not stream", where=self.settings.node, hint="'restore' here copies its data"
+            f"{names} does not stream", where=self.settings.node, hint="run 'restore' on this node to copy the data"
         )
 
 
@@ -353,7 +353,7 @@ def _settings(path: str) -> NodeSettings:
         return read_settings(Path(path).read_text(encoding="utf-8"))
     except OSError as error:
         raise DeploymentError(
-            f"{path} can't be read: {error.strerror}", hint="the install stage puts it there"
+            f"{path} can't be read: {error.strerror}", hint="run 'tuchanka apply' to install the file"
         ) from error
 
 

@@ -225,7 +225,7 @@ async def find_primary(machine: Runner, settings: NodeSettings, kept: KeptInstan
         raise DeploymentError(
             f"{kept.name} has two primaries, {' and '.join(found)}",
             where=settings.cluster,
-            hint="switch one of them off first",
+            hint="power off one of the two nodes first",
         )
     return found[0] if found else None
 
@@ -239,9 +239,9 @@ async def look_at_primary(machine: Runner, kept: KeptInstance, primary: str) -> 
     identity = (await ask(machine, kept, primary, "IDENTIFY_SYSTEM")).split("|")
     if len(identity) < 3:
         raise DeploymentError(
-            f"the primary {primary} of {kept.name} does not say who it is",
+            f"the primary {primary} of {kept.name} does not answer IDENTIFY_SYSTEM",
             where=machine.name,
-            hint="its pg_hba.conf has to let this node replicate",
+            hint="allow replication from this node in the primary's pg_hba.conf",
         )
     system, timeline, position = identity[:3]
     # The first timeline has no history, and the question would be an error.

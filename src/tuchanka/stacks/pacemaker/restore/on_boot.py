@@ -106,7 +106,7 @@ async def begin_together(machine: Runner, settings: NodeSettings, say: Callable[
     mine = {name: reached for name, copy in found.items() if (reached := Reached.of(copy))}
     for kept in settings.instances:
         if kept.name not in mine:
-            what = f"{kept.name} has no data here that a cluster could begin with"
+            what = f"{kept.name} has no usable data on this node to start the cluster with"
             raise DeploymentError(
                 what, where=settings.node, hint=f"'tuchanka restore {settings.cluster}' looks at all nodes"
             )
@@ -161,7 +161,7 @@ async def _must_be_one(
             raise DeploymentError(
                 f"{kept.name} was a primary here and on {node}, so either may have the only copy of something",
                 where=settings.node,
-                hint=f"'tuchanka restore {settings.cluster}' asks with which to begin",
+                hint=f"'tuchanka restore {settings.cluster}' asks which copy becomes the primary",
             )
 
 

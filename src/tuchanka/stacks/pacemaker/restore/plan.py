@@ -340,7 +340,7 @@ def make_plan(
         raise RestoreRefused(
             f"it holds the primary of {', '.join(held)}",
             where=node,
-            hint="switch it over first; --force does not help",
+            hint="run a switchover first; --force does not help",
         )
     left_over = tuple(drop_old(one) for one in seen if one.streaming and one.copy.kept)
     if mode and (broken or left_over):
@@ -355,7 +355,7 @@ def make_plan(
             raise DeploymentError(
                 "the cluster can't be stopped there: the other nodes would lose their quorum",
                 where=node,
-                hint="restore the nodes first that are down",
+                hint="first restore the nodes that are down",
             )
         steps.append(RestoreStep("stop-cluster", "", f"stop the cluster on {node}"))
     drop = list(left_over)
@@ -395,10 +395,10 @@ def _refuse_unknown_size(one: Seen, held: list[str]) -> None:
     """Refuse a copy that could fill the disk under a running primary of another instance."""
     if not one.copy.room.primary:
         raise RestoreRefused(
-            f"{one.instance}: how much its data takes is not known, and it shares a disk with the primary of "
+            f"{one.instance}: the size of the data is unknown, and the copy shares a disk with the primary of "
             f"{', '.join(held)}",
             where=one.node,
-            hint=f"compare the data's size on {one.primary} with what is free here, then use --force",
+            hint=f"compare the data's size on {one.primary} with the free disk space on this node, then use --force",
         )
 
 
@@ -489,7 +489,7 @@ def check(seen: Seen, *, force: bool) -> None:
             f"{seen.instance} has no primary to copy from{until}",
             where=seen.node,
             hint="'tuchanka status', or 'mon' on a node, shows why; another copy may have taken over since then, so "
-            "bring that one back before this one is started alone",
+            "bring that copy back before you start this node alone",
         )
     data = seen.copy.data
     # After an unfinished restore the data is the primary's own, and what it was before is kept, or was judged then.

@@ -228,7 +228,7 @@ async def _wait_streaming(
         interval_s=0.3,
         what=f"{instance.name} streaming on {machine.name}",
         remaining=transitions.remaining,
-        hint="the old data stays where it is; restore again later",
+        hint="the old data is kept; restore again later",
     )
 
 
@@ -369,7 +369,7 @@ async def wait_fenced(deployment: Deployment, cluster: Cluster, node: str) -> No
     async def fenced() -> bool:
         return not (await observe(deployment, cluster)).node(node).unclean
 
-    hint = "'tuchanka status' shows the whole"
+    hint = "run 'tuchanka status' for details"
     await wait_until(fenced, deadline_s=FENCED_S, interval_s=0.3, what=f"the fencing of {node}", hint=hint)
 
 
