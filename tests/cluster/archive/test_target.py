@@ -65,7 +65,7 @@ def refused(wanted: Target, now: float = FIRST + 100.0) -> str:
 def test_what_the_archive_can_not_have():
     before = Target("time", at=datetime.fromtimestamp(FIRST - 1, UTC))
     assert "is before the end of the first backup; the first time is " in refused(before)
-    assert "is in the future; say --latest" in refused(Target("time", at=datetime.fromtimestamp(FIRST + 101, UTC)))
+    assert "is in the future; pass --latest" in refused(Target("time", at=datetime.fromtimestamp(FIRST + 101, UTC)))
     assert refused(Target("lsn", position="0/1")) == (
         "0/1 is before the end of the first backup; the first position is 0/2000120"
     )

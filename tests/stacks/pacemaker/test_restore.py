@@ -81,7 +81,9 @@ async def test_after_a_base_backup_there_is_nothing_left_to_try():
 async def test_what_the_server_complains_of_is_quoted_and_costs_no_copy_that_would_not_help():
     said = 'could not access file "my_audit": No such file or directory'
     played = Played(BEHIND, fails=set(), mute={"restart"}, said=said)
-    with pytest.raises(DeploymentError, match=r"krogan2 can't start: could not access file .*a new copy would not help"):
+    with pytest.raises(
+        DeploymentError, match=r"krogan2 can't start: could not access file .*a new copy would not help"
+    ):
         await played.run()
     assert "base-backup" not in played.done
 
