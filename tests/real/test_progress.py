@@ -13,9 +13,10 @@ import pytest
 
 from tests.real import servers
 from tests.real.conftest import Watched
+from tests.real.test_logins import LIVED_IN, reached
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import CommandFailed, DeadlineExceeded
-from tuchanka.instance_paths import PG_SOCKETS
+from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.postgres import base_backup, long_work, pg_ctl, work_unit
 from tuchanka.postgres.long_work import psql_long
 from tuchanka.postgres.session import session
@@ -112,3 +113,24 @@ def test_a_restart_lets_a_slow_shutdown_checkpoint_finish(lab: Lab) -> None:
         return await servers.ask(lab, "v17", "select count(*) from carts", "postgres")
 
     assert asyncio.run(run()) == ["1"]  # an immediate stop empties an unlogged table
+
+
+@pytest.mark.parametrize("setup", ["", LIVED_IN], ids=["stock", "lived-in"])
+def test_work_outlives_a_lost_ssh_connection_and_the_command_finds_it_again(tmp_path: Path, setup: str) -> None:
+    script = "echo $$ >> /run/starts; echo '1/2 kB'; until [ -e /run/go ]; do sleep 0.1; done; echo whole"
+    work = work_unit.Work("copy", InstancePaths(17, "shop"), [work_unit.Command(["sh", "-c", script], user=None)])
+    with reached(tmp_path, setup) as (node, running):
+
+        async def cut_the_connection() -> str:
+            reported = asyncio.Event()
+            following = asyncio.create_task(work_unit.run_work(node, work, lambda _: reported.set()))
+            await reported.wait()
+            await node.disconnect()
+            reported.clear()
+            await reported.wait()
+            await node.tidy()
+            await node.run(["touch", "/run/go"])
+            return (await following).stdout
+
+        assert asyncio.run(cut_the_connection()) == "whole\n"
+        assert len(running.console("cat /run/starts").split()) == 1

@@ -59,8 +59,7 @@ sub write_state {
 sub take_line {
     my ( $stream, $line ) = @_;
     if ( $line =~ m{^\s*(\d+)/(\d+) kB} ) {
-        @state{qw(done total)} = ( $1 * 1024, $2 * 1024 );
-        $state{reported} = 1;
+        @state{qw(done total reported phase)} = ( $1 * 1024, $2 * 1024, 1, '' );
     }
     elsif ( $line =~ /\bP\d+ +(?:DETAIL|INFO): / ) {
         $share = $1 / 100 if $line =~ /, ([\d.]+)%\)/;
