@@ -1,19 +1,19 @@
-"""The whole error tree, and how an error is worded.
+"""The exception classes, with their exit statuses.
 
 ::
 
-    TuchankaError                 exit status 3: could not do it
+    TuchankaError                 exit status 3: the command failed
     ├── InputError                2: usage or bad input
     │   ├── TopologyError         the topology file can't be read or contradicts itself
     │   ├── NotConfirmed          an action needs a confirmation that wasn't given
     │   └── UnknownName           a node, cluster, instance, fault or snapshot that doesn't exist
-    ├── NotHeld                   1: it ran, and what was asked about doesn't hold (a failed trial)
-    ├── HostError                 this host lacks something (root, a program, a kernel feature, room)
+    ├── NotHeld                   1: the command ran, but its check failed (such as a trial)
+    ├── HostError                 this host lacks something (root, a program, a kernel feature, disk space)
     ├── ImageError                the base image can't be built, or the cached one is broken
-    ├── DeploymentError                  the lab's state doesn't allow it
-    │   └── DeploymentBusy               another command works on the lab
+    ├── DeploymentError           the deployment's state doesn't allow the operation
+    │   └── DeploymentBusy        another command holds the deployment's lock
     ├── MachineError              a machine can't be started, reached or stopped
-    │   ├── NoRoot                a server lets us in, and sudo refuses
+    │   ├── NoRoot                the SSH login succeeds, but sudo is refused
     │   └── CommandFailed         a command in a machine ended with a status other than 0
     ├── RestoreRefused            the restore could destroy data that nothing else has
     ├── SwitchoverRefused         a planned move would lose commits, or stop the service
@@ -82,7 +82,7 @@ class NotConfirmed(InputError):
 
 
 class UnknownName(InputError):
-    """A name that isn't in the topology or the lab.
+    """A name that isn't in the topology or the deployment.
 
     Where there are too many to be listed in an error, ``listed_by`` is the command that shows them.
     """
@@ -97,13 +97,13 @@ class UnknownName(InputError):
 
 
 class NotHeld(TuchankaError):
-    """The command ran, and what it was asked about doesn't hold."""
+    """The command ran, but its check failed: a trial failed, or a cluster is unhealthy."""
 
     exit_status = 1
 
 
 class HostError(TuchankaError):
-    """This host lacks something."""
+    """This host lacks root, a program, a kernel feature or disk space."""
 
 
 class ImageError(TuchankaError):
@@ -111,11 +111,11 @@ class ImageError(TuchankaError):
 
 
 class DeploymentError(TuchankaError):
-    """The lab's state doesn't allow it."""
+    """The deployment's state doesn't allow the operation."""
 
 
 class DeploymentBusy(DeploymentError):
-    """Another command works on the lab."""
+    """Another command holds the deployment's lock."""
 
 
 class MachineError(TuchankaError):
@@ -123,11 +123,11 @@ class MachineError(TuchankaError):
 
 
 class NoRoot(MachineError):
-    """A server lets us in, and sudo refuses."""
+    """The SSH login succeeds, but sudo is refused."""
 
 
 class NoWay(MachineError):
-    """A server doesn't pass connections on."""
+    """A server doesn't forward connections through SSH."""
 
 
 class CommandFailed(MachineError):
@@ -159,7 +159,7 @@ class DeadlineExceeded(TuchankaError):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that is wrong (``error``) or that the owner should know (``warning``)."""
+    """One thing that is wrong (``error``) or that the administrator should know (``warning``)."""
 
     severity: Literal["error", "warning"]
     file: str

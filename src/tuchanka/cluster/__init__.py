@@ -1,1 +1,1 @@
-"""A live cluster, whatever stack keeps it: its state, whether that is healthy, what changed, and who should look."""
+"""A running cluster of either stack: its state, health, changes and alarms."""

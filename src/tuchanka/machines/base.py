@@ -13,7 +13,7 @@ if TYPE_CHECKING:  # a node's own commands need nothing of an image
     from tuchanka.machines.systems.debian_image import Recipe
 
 
-# The end of a ``Cut`` that is no machine: every client of the lab.
+# As an end of a ``Cut``, this name stands for all clients of the lab.
 CLIENT = "client"
 # What a BMC's name ends with there; no machine's name has a dot.
 BMC = ".bmc"
@@ -56,7 +56,7 @@ class Latency(Protocol):
     """Delays what a machine hears, until it is taken back or the machine boots again."""
 
     async def delay(self, machine: str, milliseconds: int) -> float:
-        """Delay it. Returns when that began, in monotonic seconds."""
+        """Delay the machine's incoming packets. Returns when that began, in monotonic seconds."""
 
     async def undelay(self, machine: str) -> None:
         """Take the delay back; safe to repeat."""
@@ -143,7 +143,7 @@ class Ready(Protocol):
     """Says when the machine takes commands."""
 
     async def wait_ready(self) -> None:
-        """Wait until its system is up; at once where it is.
+        """Wait until the machine has booted; return immediately if it already has.
 
         Raises:
             MachineError: the machine is off.
@@ -153,7 +153,7 @@ class Ready(Protocol):
 
 @runtime_checkable
 class Login(Protocol):
-    """Is reached by a login, which takes its time, and ends by itself when the machine falls silent."""
+    """A machine reached by a login, which is slow to open and closes when the machine stops responding."""
 
     async def log_in(self) -> None:
         """Log in, unless that is done.
@@ -168,7 +168,7 @@ class Power(Protocol):
     """Switches the machine; each verb is safe to repeat, and returns when it took effect."""
 
     async def power_on(self) -> None:
-        """Switch it on, and end a pause. Its system takes commands later: see ``Ready``."""
+        """Power the machine on, or end a pause. Its system takes commands later: see ``Ready``."""
 
     async def power_off(self, reason: str = "power-off") -> float:
         """Cut the power, without an orderly stop of anything. Returns when, in monotonic seconds.
@@ -183,7 +183,7 @@ class Power(Protocol):
         """Ask the system to stop, and wait until it is off."""
 
     async def power_state(self) -> PowerState:
-        """Say whether it is switched on."""
+        """Say whether the machine is powered on."""
 
 
 @runtime_checkable
@@ -201,7 +201,7 @@ class Seeding(Protocol):
     async def seed(self, files: Mapping[str, File]) -> None:
         """Have the files (path → content), all of them root's, on the machine from its first boot on.
 
-        Its disk has to be empty.
+        The machine's disk must be empty.
         """
 
 
@@ -210,7 +210,7 @@ class Snapshots(Protocol):
     """Keeps states of the machine's disk; the machine must be off for each verb but ``snapshots``."""
 
     def snapshots(self) -> tuple[str, ...]:
-        """The names, oldest first."""
+        """Return the names of the snapshots, oldest first."""
 
     async def snapshot(self, name: str) -> None:
         """Keep the disk as it is now."""
@@ -224,7 +224,7 @@ class Console(Protocol):
     """Shows what the machine wrote to its console."""
 
     def console_log(self) -> str:
-        """The text so far; what is old may be missing."""
+        """Return the console's output so far; old output may be missing."""
 
 
 @runtime_checkable
@@ -243,7 +243,7 @@ class Pause(Protocol):
     """
 
     async def pause(self) -> float:
-        """Stop it. Returns when all of it had stopped, in monotonic seconds.
+        """Pause the machine. Returns when all its processes had stopped, in monotonic seconds.
 
         Raises:
             MachineError: the machine is off, or the host can't pause it.
@@ -261,7 +261,7 @@ class Stall(Protocol):
     """Stops the whole machine while its watchdog goes on counting, as hardware does, and resets it."""
 
     async def stall(self) -> float:
-        """Stop it. Returns when all of it had stopped, in monotonic seconds.
+        """Pause the machine. Returns when all its processes had stopped, in monotonic seconds.
 
         Raises:
             MachineError: the machine is off, or the host can't stall it.

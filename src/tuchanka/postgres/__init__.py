@@ -1,1 +1,1 @@
-"""PostgreSQL itself, without a cluster around it: its programs, its data directory, its log, its configuration."""
+"""One PostgreSQL server, regardless of its cluster: its programs, data directory, log and configuration."""

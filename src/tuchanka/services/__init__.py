@@ -1,1 +1,1 @@
-"""Optional services around the clusters: what each adds to machines, instances and trials. Pure: others act on it."""
+"""Optional services: the packages, files and settings that each adds to machines and instances. Pure."""

@@ -1,1 +1,1 @@
-"""What keeps PostgreSQL available on the nodes: a room for each stack."""
+"""The high-availability stacks, Pacemaker and Patroni, with a package for each."""

@@ -1,1 +1,1 @@
-"""From a TOML file to a frozen, cross-checked Topology. Pure but for reading the file."""
+"""Loads and validates a TOML file as a frozen ``Topology``. Pure, except for reading the file."""

@@ -207,7 +207,7 @@ def _of_servers(model: Table) -> Iterator[Problem]:
     """Yield what only a lab can have, and names of no node."""
     only_repository = model.network and all(machine.runs == [REPOSITORY] for machine in model.services.values())
     if "services" in model.model_fields_set and not only_repository:
-        hint = f'name your own S3 service, directory or KDC instead; a server can run only "{REPOSITORY}"'
+        hint = f'configure your own S3 service, LDAP directory or KDC instead; a server can run only "{REPOSITORY}"'
         yield Problem("services", "is valid only in a lab", hint)
     if model.network:
         yield from _of_keys(model, NOT_DEPLOYED, DEPLOYED)

@@ -1,1 +1,1 @@
-"""The state folder of a lab: lock, secrets, keys, which topology it was built from."""
+"""A deployment's state folder: the applied topology, the lock, and the secrets."""

@@ -1,6 +1,6 @@
 """A deployment at run time: the frozen topology, its folder, and its machines.
 
-A lab is one on machines of our own, made by a provider, with a stack on them.
+``Deployment`` is the interface. ``Lab`` implements it with a provider's machines, and ``servers.Servers`` by SSH.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -17,22 +17,22 @@ from tuchanka.services import registry
 from tuchanka.topology.types import Cluster, Topology
 
 Way: TypeAlias = tuple[dict[str, str], int]
-"""Address of a cluster's → the one by which this host reaches it, and the port of all of these."""
+"""Each cluster address → the address at which this host reaches it; and the port to use with all of them."""
 
 
 class Deployment(Protocol):
-    """Clusters on machines that can run commands and take files, and need not be able to do more.
+    """A topology on machines that can run commands and store files: a lab, or servers.
 
-    Whatever is typed with it works on servers, too: mypy proves that it asks no machine for a lab's capabilities.
+    A function that takes a ``Deployment`` also works on servers: mypy rejects any use of a lab's capabilities.
     """
 
     @property
     def topology(self) -> Topology:
-        """What was asked for."""
+        """The topology that describes the machines and clusters."""
 
     @property
     def folder(self) -> StateFolder:
-        """What is kept about it."""
+        """The state folder, with the applied topology, the secrets and the stages."""
 
     @property
     def path(self) -> Path:
@@ -40,7 +40,7 @@ class Deployment(Protocol):
 
     @property
     def stack_of(self) -> Callable[[Cluster], Stack]:
-        """What returns the stack that keeps a cluster available."""
+        """The function that returns a cluster's stack."""
 
     def at(self, topology: Topology) -> Self:
         """Return the same machines with another topology."""
@@ -52,29 +52,29 @@ class Deployment(Protocol):
         """Return the machines of a cluster."""
 
     def machines_of(self, clusters: tuple[Cluster, ...]) -> tuple[Node, ...]:
-        """Return the machines of the clusters, after the witness if any of them needs it, and the services'."""
+        """Return the machines that the clusters need: the witness, the service machines, and the nodes."""
 
     def inside(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` where the clusters' addresses can be reached."""
 
     def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
-        """Keep a way open from ``inside`` to a port of these addresses; the first one has to serve.
+        """Make a port of these addresses reachable from ``inside``; the first address must accept connections.
 
         Raises:
-            NoWay: there is none.
+            NoWay: the port can't be forwarded.
         """
 
     def secrets(self) -> Secrets:
         """Return the passwords and keys, made on the first call."""
 
     def stages(self, name: str) -> tuple[str, ...]:
-        """Return the stages that the machine has behind it, in order."""
+        """Return the stages that the machine has completed, in order."""
 
     def keep_stages(self, name: str, stages: Sequence[str]) -> None:
-        """Write them down; the caller holds the lock."""
+        """Record the stages that the machine has completed; the caller holds the lock."""
 
     def made(self, name: str) -> bool:
-        """Say whether the machine has any stage behind it."""
+        """Say whether the machine has completed any stage."""
 
     def snapshots(self) -> set[str]:
         """Return the names of all snapshots that any machine has."""
@@ -82,9 +82,9 @@ class Deployment(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Lab:
-    """Everything that a stage, an operation or a trial needs; nothing in it changes.
+    """A deployment on machines that a provider creates, which can be powered off, disconnected and snapshotted.
 
-    ``stack_of`` returns what keeps a cluster available.
+    ``stack_of`` returns a cluster's stack.
     """
 
     folder: StateFolder
@@ -110,19 +110,19 @@ class Lab:
         return tuple(self.machine(node.name) for node in cluster.nodes)
 
     def machines_of(self, clusters: tuple[Cluster, ...]) -> tuple[Machine, ...]:
-        """Return the machines of the clusters, after the witness if any of them needs it, and the services'."""
+        """Return the machines that the clusters need: the witness, the service machines, and the nodes."""
         return tuple(map(self.machine, needed_by(self.topology, clusters)))
 
     def stages(self, name: str) -> tuple[str, ...]:
-        """Return the stages that the machine has behind it, in order."""
+        """Return the stages that the machine has completed, in order."""
         return self._record().get(name, ())
 
     def reached(self, name: str) -> str | None:
-        """Return the last stage that the machine has behind it."""
+        """Return the last stage that the machine has completed."""
         return next(reversed(self.stages(name)), None)
 
     def made(self, name: str) -> bool:
-        """Say whether the machine has any stage behind it."""
+        """Say whether the machine has completed any stage."""
         return bool(self.stages(name))
 
     def snapshots(self) -> set[str]:
@@ -131,7 +131,7 @@ class Lab:
         return {name for machine in made for name in self.machine(machine).snapshots()}
 
     def keep_stages(self, name: str, stages: Sequence[str]) -> None:
-        """Write down which stages the machine has behind it; the caller holds the lab's lock."""
+        """Record the stages that the machine has completed; the caller holds the lab's lock."""
         write_stages(self.folder.record_file, {**self._record(), name: stages})
 
     def _record(self) -> Stages:
@@ -151,7 +151,7 @@ class Lab:
         return secrets_of(self)
 
     def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
-        """Return the addresses themselves."""
+        """Return the addresses unchanged: the lab's network reaches them directly."""
         del cluster
         return nullcontext(({address: address for address in addresses}, port))
 

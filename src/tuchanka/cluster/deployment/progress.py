@@ -1,4 +1,4 @@
-"""How stages and operations say what they are doing, without knowing who watches."""
+"""The interface through which stages and operations report their progress."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
@@ -11,12 +11,12 @@ class Progress(Protocol):
     """Shows timed steps. A step that raises is shown as failed, and the exception goes on."""
 
     def step(self, stage: str, node: str = "") -> AbstractContextManager[Note]:
-        """Show one step of a stage on a node (or of all); the note given back is told details as they come."""
+        """Show a step on one node, or on all; call the yielded function to report details."""
 
 
 class Silent:
     """Shows nothing."""
 
     def step(self, stage: str, node: str = "") -> AbstractContextManager[Note]:
-        """Yield a function that discards the step's notes."""
+        """Return a context that discards the step's notes."""
         return nullcontext(lambda _: None)

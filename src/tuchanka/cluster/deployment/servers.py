@@ -1,4 +1,4 @@
-"""A deployment on servers that exist. It is no ``Lab``, so nothing that makes or breaks a cluster takes it."""
+"""A deployment on existing servers, reached by SSH. Functions that require a ``Lab`` don't accept it."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -19,15 +19,15 @@ from tuchanka.topology.types import Cluster, Topology
 
 
 def folder_of(topology: Topology) -> StateFolder:
-    """Return this user's last copy of the state that these nodes keep; it need not exist."""
+    """Return this user's latest local copy of the deployment's state; the copy need not exist."""
     return find_last_copy(USERS_ROOT / "on.servers", topology)
 
 
 @dataclass(frozen=True, slots=True)
 class Servers:
-    """The servers of a topology; a command that changes something has a ``hold`` on them.
+    """The servers of a topology. ``hold`` is the lock of a command that changes them.
 
-    Other commands know the ``copy`` of their state.
+    Read-only commands have only ``copy``, the local copy of the deployment's state.
     """
 
     topology: Topology
@@ -37,7 +37,7 @@ class Servers:
 
     @property
     def folder(self) -> StateFolder:
-        """The copy of their state."""
+        """The local copy of the deployment's state."""
         return self.hold.folder if self.hold else self.copy or folder_of(self.topology)
 
     @property
@@ -47,11 +47,11 @@ class Servers:
 
     @property
     def is_deployed(self) -> bool:
-        """Whether a cluster was made on them, as far as the copy of their state knows."""
+        """Whether a cluster was created on the servers, according to the local copy of the state."""
         return any("setup" in stages for stages in self._record().values())
 
     def begin_with(self, text: str, relative_to: Path | None, profile: Mapping[str, int]) -> None:
-        """Have the state be of this topology, whatever an earlier attempt was of; nothing is deployed yet."""
+        """Initialize the state with this topology, replacing that of an earlier attempt that deployed nothing."""
         self.folder.topology_file.unlink(missing_ok=True)
         self.folder.found(text, SERVERS, relative_to, profile)
         self.folder.keep_profiles({self.topology.profile: profile})
@@ -76,18 +76,18 @@ class Servers:
         return tuple(self.machine(name) for name in names if self.topology.is_node(name) or not self.topology.adopted)
 
     def inside(self, argv: Sequence[str]) -> list[str]:
-        """Return the command as it is."""
+        """Return the command unchanged: it runs directly on this host."""
         return [*argv]
 
     def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
-        """Go through the SSH connection to a node: only the nodes' own network is let in."""
+        """Forward the port through the SSH connection to a node, because only the nodes' network may connect."""
         return server_of(self.topology, cluster.nodes[-1].name).forwarded([*addresses], port)
 
     def secrets(self) -> Secrets:
-        """Return them, made on the first call.
+        """Return the passwords and keys, made on the first call.
 
         Raises:
-            DeploymentError: the cluster is an adopted one.
+            DeploymentError: the cluster is adopted.
         """
         if self.topology.adopted:
             raise DeploymentError(
@@ -96,28 +96,28 @@ class Servers:
         return secrets_of(self)
 
     def stages(self, name: str) -> tuple[str, ...]:
-        """Return the stages that the server has behind it; ``create``: it was found bare, and is ours since."""
+        """Return the stages that the server has completed; ``create`` means that tuchanka has claimed it."""
         return self._record().get(name, ())
 
     def keep_stages(self, name: str, stages: Sequence[str]) -> None:
-        """Write them down."""
+        """Record the stages that the server has completed."""
         write_stages(self.folder.record_file, {**self._record(), name: stages})
 
     def _record(self) -> Stages:
         return read_stages(self.folder.record_file) or {}
 
     def made(self, name: str) -> bool:
-        """Say whether the server has any stage behind it."""
+        """Say whether the server has completed any stage."""
         return bool(self.stages(name))
 
     def snapshots(self) -> set[str]:
-        """Return none."""
+        """Return an empty set: servers have no snapshots."""
         return set()
 
 
 @dataclass(frozen=True, slots=True)
 class Bare(Servers):
-    """Servers that were just seen to have no cluster: a stack's ``setup`` takes no others. See ``deploy.bare``."""
+    """Servers that ``manage.apply.bare`` has just found without a cluster; a stack's ``setup`` accepts only these."""
 
 
 _: type[Deployment] = Servers  # mypy checks here that nothing of a deployment is missing

@@ -1,1 +1,1 @@
-"""Live clusters for monitoring: figures, alarms, and the files that Prometheus and Grafana import."""
+"""Monitoring of running clusters: the metrics endpoint, Prometheus rules and the Grafana dashboard."""

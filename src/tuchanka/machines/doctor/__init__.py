@@ -1,4 +1,4 @@
-"""What a host needs before a lab can be built on it, and the command that installs what it lacks."""
+"""Checks that the host has what a lab needs, and names the command that installs the rest."""
 
 from tuchanka.machines.doctor.examination import examine, require_host
 from tuchanka.machines.providers.host import HostCheck

@@ -1,1 +1,1 @@
-"""What makes and drives machines: small capability protocols and the providers behind them."""
+"""The providers that create and control a lab's machines: containers and virtual machines."""

@@ -1,1 +1,1 @@
-"""From servers that have a cluster to its topology, and to what is wrong there. Nothing is changed."""
+"""Reads an existing cluster's topology from its servers, and reports misconfigurations. Changes nothing."""

@@ -1,1 +1,1 @@
-"""image, create, install, setup: each idempotent, timed, and ended by a snapshot."""
+"""The stages that build a deployment (image, create, install, setup); each is idempotent."""

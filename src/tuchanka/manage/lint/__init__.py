@@ -1,1 +1,1 @@
-"""What can be said against a topology before anything is built from it. Pure."""
+"""The errors and warnings that ``tuchanka check`` reports about a topology. Pure."""

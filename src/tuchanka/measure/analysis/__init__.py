@@ -1,1 +1,1 @@
-"""What a history says of each trial: pure functions of the recorded events."""
+"""Computes each trial's outages, lost commits and verdict from the recorded events. Pure."""

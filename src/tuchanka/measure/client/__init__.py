@@ -1,1 +1,1 @@
-"""The client of PostgreSQL that everything measures with, in a lab or anywhere: libpq, deadlines, beats."""
+"""The PostgreSQL client of all measurements: libpq connections with deadlines, and test writes."""

@@ -1,1 +1,1 @@
-"""Writer, readers and role probes at 10 Hz, in a process inside the lab's network."""
+"""The recorder: a process that writes, reads and probes each node's role ten times a second."""

@@ -1,1 +1,1 @@
-"""Transactions of several sessions at once, and a history of what each saw: the ground for ``anomalies``."""
+"""A workload of concurrent transactions, which records the history that ``anomalies`` checks."""

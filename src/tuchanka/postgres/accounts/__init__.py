@@ -1,1 +1,1 @@
-"""What a directory says of people, and the roles that PostgreSQL has for them."""
+"""Synchronizes PostgreSQL roles with the users and groups of an LDAP directory."""

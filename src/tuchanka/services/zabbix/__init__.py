@@ -1,1 +1,1 @@
-"""Monitoring by Zabbix: a server of the lab with its frontend, and the agents of all machines."""
+"""Monitoring with Zabbix: a lab's Zabbix server with its frontend, and the agent of each machine."""

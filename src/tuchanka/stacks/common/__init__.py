@@ -1,1 +1,1 @@
-"""What the stacks do alike."""
+"""Code that both stacks share."""

@@ -1,1 +1,1 @@
-"""Pacemaker, Corosync, sbd and PAF: everything that knows them, and nothing else does."""
+"""The Pacemaker stack: all code that is specific to Pacemaker, Corosync, sbd and PAF."""

@@ -72,7 +72,7 @@ def _fencing(cluster: Cluster) -> Iterator[Remark]:
 def _tie_breaker(cluster: Cluster, node: str) -> Remark:
     key, pair = f"clusters.{cluster.name}.found.tie_breaker", len(cluster.nodes) == 2
     lost, ends = node if pair else f"the half with {node}", "resets" if cluster.fencing.watchdog else "stops"
-    what = f"auto_tie_breaker: the loss of {lost} {ends} the other, too"
+    what = f"auto_tie_breaker: losing {lost} also {ends} the other"
     return Remark("error" if pair else "warning", key, what, "use a quorum device instead")
 
 

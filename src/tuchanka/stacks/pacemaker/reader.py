@@ -123,7 +123,7 @@ def _instance(account: Account, cib: Cib, database: Database, taken: list[str]) 
         resource = primitive.attrib["id"]
         taken.append(plain_name(resource, taken))
         vips[primary].append({"name": taken[-1], "address": pairs(primitive)["ip"], "resource": resource})
-    account.notes += (f"{vip['resource']} follows the primary of {database.name}, too" for vip in vips[True][1:])
+    account.notes += (f"{vip['resource']} also follows the primary of {database.name}" for vip in vips[True][1:])
     return {
         "port": database.port,
         "primary_vip": next(iter(vips[True]), None),
@@ -192,7 +192,7 @@ def _fencing(account: Account, cib: Cib, *, watchdog: bool) -> Table:
     for member in account.members:
         able = [device for device in cib.devices if member.known_as in targets(device)]
         able += [device for device in cib.devices if not targets(device)]
-        account.notes += (f"{device.get('id')} may fence {member.name}, too" for device in able[1:])
+        account.notes += (f"{device.get('id')} may also fence {member.name}" for device in able[1:])
         for device in able[:1]:
             agent = device.attrib["type"]
             devices[member.name] = {

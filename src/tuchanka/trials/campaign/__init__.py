@@ -1,1 +1,1 @@
-"""Trials: planned, run, and kept in a history."""
+"""Plans a series of trials, runs them, and records their history."""

@@ -1,1 +1,1 @@
-"""Faults: pure descriptions, applied and healed over the machines' capabilities."""
+"""The catalogue of faults, with the functions that inject and heal each fault."""

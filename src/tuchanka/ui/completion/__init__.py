@@ -1,1 +1,1 @@
-"""What a shell offers while a command is typed. It is asked at every key, so it imports next to nothing."""
+"""Shell completion. It runs on every Tab, so it imports almost nothing."""

@@ -1,1 +1,1 @@
-"""A picture of a cluster: what is on it (``model``, ``plan``, ``live``), where (``layout``), as SVG (``draw``)."""
+"""Draws a cluster as SVG, from its topology (``plan``) or from its current state (``live``)."""

@@ -1,1 +1,1 @@
-"""What people and programs read of a history: console, HTML, JUnit, JSON. Pure."""
+"""Renders a recorded history as a report: console, HTML, Markdown, JUnit and JSON. Pure."""

@@ -1,1 +1,1 @@
-"""The live page: what is watched for it, what it shows, and its web server."""
+"""The live page of ``tuchanka serve``: its data sources, views and web server."""

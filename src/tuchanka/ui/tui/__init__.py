@@ -1,1 +1,1 @@
-"""Live views on a terminal: what is seen is handed in, so each can be tested without a machine."""
+"""Live terminal views. Each receives its data as arguments, so it can be tested without a machine."""

@@ -1,4 +1,4 @@
-"""What is checked of a trial: each check is a pure function that looks for one kind of harm."""
+"""The checks of a trial: each is a pure function that looks for one kind of violation."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -1,1 +1,1 @@
-"""What transactions saw of each other: histories of them, and which promises of a database they break."""
+"""Finds isolation anomalies and lost commits in a recorded history of transactions."""

@@ -1,1 +1,1 @@
-"""What is known of a live cluster: its state, audits, and what the journals say."""
+"""Reads a running Pacemaker cluster: its state, its failover readiness, and the journals."""

@@ -1,1 +1,1 @@
-"""What is done with a live cluster."""
+"""Operations on a Pacemaker cluster: setup, start and stop, switchover, fencing and membership."""

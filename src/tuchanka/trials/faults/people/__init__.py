@@ -1,4 +1,4 @@
-"""What administrators, jobs and clients do to a cluster."""
+"""Faults that are mistakes of administrators, jobs and clients."""
 
 from tuchanka.trials.faults.people import aftermath, mistakes, surroundings
 
