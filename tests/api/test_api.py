@@ -132,7 +132,7 @@ def test_a_restore_that_may_lose_commits_needs_confirmation(lab: api.Deployment,
         return ()
 
     monkeypatch.setattr(operating.restore, "plan_restore", plan)
-    monkeypatch.setattr(operating.restore, "restore", restore)
+    monkeypatch.setattr(operating.restore, "restore_copies", restore)
     for arguments in ({}, {"confirm": asked.append}):
         with pytest.raises(api.NotConfirmed, match=NODE):
             lab.restore("tuchanka2", **arguments)

@@ -69,13 +69,13 @@ def restore_target(
             raise InputError(what, hint="use tuchanka restore NODE INSTANCE")
         if from_archive and not is_cluster:
             raise InputError(f"{target} is a node; --from-archive is for clusters", hint=f"pass {cluster.name}")
-        wish = RestoreRequest(cluster, None if is_cluster else target, instance, force)
+        request = RestoreRequest(cluster, None if is_cluster else target, instance, force)
         if from_archive:
-            return _restore_from_archive(call, deployment, wish, dry_run=dry_run)
+            return _restore_from_archive(call, deployment, request, dry_run=dry_run)
         with call.frontend.show_progress() as progress:
             if dry_run:
-                return RestoreResult(run(restore.preview_restore(deployment, wish, progress)))
-            plan = run(restore.plan_restore(deployment, wish, progress))
+                return RestoreResult(run(restore.preview_restore(deployment, request, progress)))
+            plan = run(restore.plan_restore(deployment, request, progress))
         confirm_cold_start(call, cluster, plan.cold)
         if plan.of_node and plan.of_node.steps:
             announce(plan.of_node.steps)
@@ -88,12 +88,12 @@ def restore_target(
 
 
 def _restore_from_archive(
-    call: Call, deployment: Deployment, wish: RestoreRequest, *, dry_run: bool
+    call: Call, deployment: Deployment, request: RestoreRequest, *, dry_run: bool
 ) -> RestoreResult:
     with call.frontend.show_progress() as progress:
-        plan = run(archive.plan_total_loss(deployment, wish.cluster, progress, force=wish.force))
+        plan = run(archive.plan_total_loss(deployment, request.cluster, progress, force=request.force))
     if not dry_run:
-        call.frontend.confirm(f"restore {wish.cluster.name} from its archive; this discards {plan.discards}")
+        call.frontend.confirm(f"restore {request.cluster.name} from its archive; this discards {plan.discards}")
         with call.frontend.show_progress() as progress:
             run(archive.recover_from_archive(deployment, plan, progress))
     return RestoreResult(tuple(plan.steps))
