@@ -75,3 +75,10 @@ def test_the_program_is_called_as_it_was_found(monkeypatch: pytest.MonkeyPatch, 
     assert called() == ".venv/bin/tuchanka"
     monkeypatch.setenv("PATH", str(program.parent))
     assert called() == "tuchanka"
+
+
+def test_the_quick_help_is_that_of_the_whole_program(capsys: pytest.CaptureFixture[str]):
+    assert main(["--json", "--help"]) == 0  # another argument makes it load every command
+    whole = capsys.readouterr().out
+    assert main(["--help"]) == 0
+    assert capsys.readouterr().out == whole

@@ -39,6 +39,7 @@ def commands() -> dict[str, Any]:
 
     Each has its ``help`` in short, ``options`` (name → ``help`` and the kind of its ``value``, empty for a switch),
     ``arguments`` (the kind of each; ``*`` at the last: any number of them) and ``commands`` of its own.
+    A top-level command also has its ``summary`` for ``tuchanka --help``.
     """
     return _described(get_command(program()), "")
 
@@ -49,6 +50,7 @@ def _described(command: Any, name: str) -> dict[str, Any]:
     below = command.commands if isinstance(command, TyperGroup) else {}
     return {
         "help": _short(command.help),
+        **({"summary": command.help.partition("\n\n")[0]} if name and " " not in name else {}),
         "options": {
             word: {"help": _short(one.help), "value": "" if one.is_flag else _kind(name, one)}
             for one in options

@@ -1,6 +1,7 @@
 """The program: its own options, its commands, and what becomes of every outcome and every error."""
 
 import gc
+import json
 import os
 import signal
 import sys
@@ -74,7 +75,7 @@ def options(
     topology: Annotated[
         Path | None, typer.Option(help="The topology file; - is standard input.", show_default="built-in")
     ] = None,
-    json: Annotated[bool, typer.Option("--json", help="Print the result as JSON.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print the result as JSON.")] = False,
     debug: Annotated[bool, typer.Option("--debug", help="Show each program that is run, and its output.")] = False,
     without_majority: Annotated[
         bool, typer.Option("--without-majority", help="Change servers even if no majority of them can be locked.")
@@ -88,15 +89,11 @@ def options(
     ours.command, ours.without_majority = context.invoked_subcommand or "", without_majority
     if debug:
         logbook.show()
-    ours.lab, ours.topology, ours.json = lab, Path("/dev/stdin") if topology == Path("-") else topology, json
+    ours.lab, ours.topology, ours.json = lab, Path("/dev/stdin") if topology == Path("-") else topology, as_json
 
 
-def program(command: str = "") -> typer.Typer:
-    """Return the program with the commands of one module, that of ``command``: it starts sooner without the others.
-
-    Without a command, or with one that there isn't, it has them all.
-    """
-    app = typer.Typer(
+def _create_app() -> typer.Typer:
+    return typer.Typer(
         name="tuchanka",
         help="Deploys fault-tolerant PostgreSQL clusters, breaks them on purpose, and measures what happens.\n\n"
         "Example: [bold]tuchanka demo[/] builds a two-site cluster, cuts its primary's power and reports.",
@@ -108,6 +105,26 @@ def program(command: str = "") -> typer.Typer:
         pretty_exceptions_enable=False,
         callback=options,
     )
+
+
+def outline_program() -> typer.Typer:
+    """Return the program with only the summaries of its commands: enough for ``--help``, and no module is loaded."""
+    app = _create_app()
+    headings = {
+        name: heading for heading, modules in COMMANDS.items() for names in modules.values() for name in names.split()
+    }
+    described = json.loads((Path(__file__).parents[1] / "completion" / "commands.json").read_text(encoding="utf-8"))
+    for name, command in described["commands"].items():
+        app.command(name, help=command["summary"], rich_help_panel=headings[name])(lambda: None)
+    return app
+
+
+def program(command: str = "") -> typer.Typer:
+    """Return the program with the commands of one module, that of ``command``: it starts sooner without the others.
+
+    Without a command, or with an unknown command, it has all commands.
+    """
+    app = _create_app()
     known = any(command in names.split() for modules in COMMANDS.values() for names in modules.values())
     for heading, modules in COMMANDS.items():
         for module, names in modules.items():
@@ -202,8 +219,8 @@ def _run_command(arguments: list[str], ours: Globals) -> int:
 
     Not by calling the app, which would make of Ctrl-C and a closed pipe a status of its own.
     """
-    # --version ends the program before a command is looked up, so the command that loads fastest will do.
-    command = get_command(program("completion" if arguments == ["--version"] else _command_of(arguments)))
+    needs_no_command = len(arguments) == 1 and arguments[0] in {*HELP, "--version"}
+    command = get_command(outline_program() if needs_no_command else program(_command_of(arguments)))
     _without_types_of_flags(command)
     gc.freeze()  # see ``entry``
     gc.enable()
