@@ -151,7 +151,7 @@ For a lab (clusters in containers on this machine):
   up                   create, start or repair clusters until they are healthy
   status               show the health of the clusters, and how to fix problems
   test CLUSTER         measure every fault
-  rejoin NODE          bring a failed node back as a standby as a standby as a standby
+  rejoin NODE          bring a failed node back as a standby
   destroy              delete the lab
 
 'tuchanka --help' lists all commands; 'tuchanka COMMAND --help' has the details.
