@@ -176,7 +176,7 @@ def main() -> None:
         finally:
             tuchanka(bench.lab, "destroy", "--yes")
             rows = {f"{row}, {wanted.gigabytes:g} GB": figures for row, figures in bench.rows.items()}
-            record("size", "benchmarks/size.py", rows)
+            record("large databases", "benchmarks/size.py", rows)
     if bench.failed:
         sys.exit(f"failed: {', '.join(bench.failed)}")
 

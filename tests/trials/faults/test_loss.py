@@ -61,7 +61,7 @@ def servers(step: Step) -> Completed | None:
     answers = {
         " info": INFO,
         **FILES,
-        "df -B1": f"@@\n@@\nAvail\n{1 << 40}",
+        "df -B1": f"@@\n@@\n{1 << 40}",
         "select pg_walfile_name": "000000010000000000000009",
         "from pg_stat_archiver": "t",
         "select pg_is_in_recovery()": "f",

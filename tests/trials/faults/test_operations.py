@@ -84,5 +84,5 @@ async def test_a_cluster_that_runs_nowhere_is_taken_care_of_later(lab: Lab, monk
 async def test_a_restart_that_ended_leaves_no_mark(lab: Lab):
     target = make_target(lab, CLUSTER, CLUSTER.instances[0], CATALOGUE["restart"], "tuchanka2", A)
     await planned.restart(target)
-    assert commands(lab) == ["pcs resource restart krogan2-clone --wait=120"]
+    assert commands(lab) == ["pcs resource restart krogan2-clone --wait=604800"]
     assert not has_mark(lab, "restart", "tuchanka2")
