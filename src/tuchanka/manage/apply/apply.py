@@ -33,6 +33,7 @@ from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
 from tuchanka.stacks.common.replication_tls import secure_replication
+from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Cluster, Instance, Topology, Vip
 from tuchanka.waiting import apart, together, wait_until
@@ -80,17 +81,24 @@ async def settle_earlier_change(deployment: Lab | Servers, progress: Progress, *
 
 async def _wait_healthy(transition: Transition, cluster: str, progress: Progress) -> None:
     wrong: tuple[str, ...] = ()
+    servers = ServerProgress(transition.deployment, transition.lasting.topology.cluster(cluster))
     with progress.step("healthy", cluster) as note:
 
         async def is_healthy() -> bool:
             nonlocal wrong
-            wrong = await transition.find_problems(cluster)
+            wrong = await transition.find_problems(cluster, servers)
             note(next(iter(wrong), ""))
             return not wrong
 
         what = f"a healthy {cluster}"
         await wait_until(
-            is_healthy, deadline_s=2 * READY_S, interval_s=0.5, what=what, why_not=lambda: wrong[0], hint=AGAIN
+            is_healthy,
+            deadline_s=2 * READY_S,
+            interval_s=0.5,
+            what=what,
+            why_not=lambda: wrong[0],
+            remaining=servers.remaining,
+            hint=AGAIN,
         )
 
 

@@ -11,6 +11,7 @@ from tuchanka.cluster.health import problems
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.reshape import list_cluster_versions, narrow_to_lasting
 from tuchanka.manage.apply.wanted import instances_on
+from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.types import Topology
 
 
@@ -47,14 +48,17 @@ class Transition:
             self.deployment, narrow_to_lasting(had, (*self.topologies, self.deployment.topology), but=[machine])
         )
 
-    async def find_problems(self, cluster: str) -> tuple[str, ...]:
+    async def find_problems(self, cluster: str, servers: ServerProgress | None = None) -> tuple[str, ...]:
         """Return the problems of a cluster; none if it is healthy by any topology of the transition."""
         found = []
         for deployment in {
             repr(one.topology): one for one in (self.lasting, *self.earlier.values(), self.deployment)
         }.values():
             for own in list_cluster_versions(cluster, [deployment.topology]):
-                found.append(problems(await stack_of(own).observe(deployment, own), own))
+                state = await stack_of(own).observe(deployment, own)
+                if servers and deployment.topology == self.deployment.topology:
+                    await servers.measure(state)
+                found.append(problems(state, own))
                 if not found[-1]:
                     return ()
         return found[0]

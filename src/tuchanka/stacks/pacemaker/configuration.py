@@ -20,7 +20,7 @@ from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.postgres.long_work import STILL_S
 from tuchanka.sections import limited
 from tuchanka.stacks.common import replication_tls
-from tuchanka.stacks.common.transitions import watch_servers
+from tuchanka.stacks.common.server_progress import watch_servers
 from tuchanka.stacks.pacemaker import cib
 from tuchanka.stacks.pacemaker.helpers import files as helpers
 from tuchanka.stacks.pacemaker.observe.crm import CIB, device_resource

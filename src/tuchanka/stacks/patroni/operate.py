@@ -20,7 +20,7 @@ from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.trial_start import NOT_THE_DATA
 from tuchanka.postgres.work_state import Measurement
 from tuchanka.stacks.common import instance as instances
-from tuchanka.stacks.common.transitions import Transitions
+from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.patroni import etcd_tls
 from tuchanka.stacks.patroni.etcd import go_on_alone, make_room
 from tuchanka.stacks.patroni.names import (
@@ -472,14 +472,14 @@ async def wait_healthy(
     """
     last: tuple[str, ...] = ("not checked yet",)
     reached: Hashable = None
-    transitions = Transitions(deployment, cluster)
+    servers = ServerProgress(deployment, cluster)
 
     async def healthy() -> PatroniState | None:
         nonlocal last, reached
         state = await observe(deployment, cluster)
         last = problems(state, cluster) if node is None else missing(state, node)
         reached = state.reached
-        await transitions.measure(state)
+        await servers.measure(state)
         work = [work for seen in state.nodes if node in {None, seen.name} for work in seen.work]
         note(Measurement(work[0]) if work else last[0] if last else "")
         return None if last else state
@@ -491,7 +491,7 @@ async def wait_healthy(
         what=f"a healthy {cluster.name}" if node is None else f"the return of {node}",
         why_not=lambda: ", ".join(last),
         reached=lambda: reached,
-        remaining=transitions.remaining,
+        remaining=servers.remaining,
         hint="run 'tuchanka status' for details",
     )
 

@@ -12,7 +12,7 @@ from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
 from tuchanka.sizes import size
-from tuchanka.stacks.common.transitions import Transitions, watch_servers
+from tuchanka.stacks.common.server_progress import ServerProgress, watch_servers
 from tuchanka.stacks.patroni.operate import observe, patronictl, start_on, stop, wait_healthy
 from tuchanka.stacks.patroni.reports import PatroniState
 from tuchanka.stacks.patroni.restarting import restart_patroni
@@ -112,12 +112,12 @@ async def switch_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
     except DeploymentError as error:
         if UNKNOWN not in error.what:
             raise
-    transitions = Transitions(deployment, cluster)
+    servers = ServerProgress(deployment, cluster)
     note("waiting for the new primary")
 
     async def has_moved() -> bool:
         state = await observe(deployment, cluster)
-        await transitions.measure(state)
+        await servers.measure(state)
         copy = state.instance(instance.name).copy(switch.target)
         return copy is not None and copy.role == "primary" and copy.in_recovery is False
 
@@ -126,7 +126,7 @@ async def switch_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
         deadline_s=MOVED_S,
         interval_s=0.3,
         what=f"the primary on {switch.target}",
-        remaining=transitions.remaining,
+        remaining=servers.remaining,
     )
 
 

@@ -13,7 +13,7 @@ from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, Swi
 from tuchanka.instance_paths import START_AGREED
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.postgres.long_work import wait_for_servers
-from tuchanka.stacks.common.transitions import Transitions
+from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.switchover import catch_up_without, standby_refusal
@@ -136,13 +136,13 @@ async def wait_healthy(
     """
     last: tuple[str, ...] = ("not looked at yet",)
     reached: Hashable = None
-    transitions = Transitions(deployment, cluster)
+    servers = ServerProgress(deployment, cluster)
 
     async def healthy() -> PacemakerState | None:
         nonlocal last, reached
         state = await observe(deployment, cluster)
         last, reached = problems(state, cluster), state.reached
-        await transitions.measure(state)
+        await servers.measure(state)
         with contextlib.suppress(IndexError):
             note(last[0])
         return None if last and not unless(state) else state
@@ -153,7 +153,7 @@ async def wait_healthy(
         interval_s=0.3,
         what=f"a healthy {cluster.name}",
         why_not=lambda: ", ".join(last),
-        remaining=transitions.remaining,
+        remaining=servers.remaining,
         reached=lambda: reached,
         hint="run 'tuchanka status' for details",
     )
@@ -264,12 +264,12 @@ async def _until(
 ) -> PacemakerState:
     last = "not looked at yet"
     reached: Hashable = None
-    transitions = Transitions(deployment, cluster)
+    servers = ServerProgress(deployment, cluster)
 
     async def holds() -> PacemakerState | None:
         nonlocal last, reached
         state = await observe(deployment, cluster)
-        await transitions.measure(state)
+        await servers.measure(state)
         last, reached = missing(state), state.reached
         note(last)
         return None if last else state
@@ -280,7 +280,7 @@ async def _until(
         interval_s=0.3,
         what=what,
         why_not=lambda: last,
-        remaining=transitions.remaining,
+        remaining=servers.remaining,
         reached=lambda: reached,
         hint="run 'tuchanka status' for details",
     )

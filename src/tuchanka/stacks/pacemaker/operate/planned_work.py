@@ -4,7 +4,7 @@ from tuchanka.cluster.contract.operate import Absence, Unfinished
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.errors import DeadlineExceeded, DeploymentError
-from tuchanka.stacks.common.transitions import watch_servers
+from tuchanka.stacks.common.server_progress import watch_servers
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control, switchover
 from tuchanka.topology.types import Cluster, Instance

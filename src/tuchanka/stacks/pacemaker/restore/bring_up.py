@@ -7,7 +7,7 @@ from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
 from tuchanka.errors import DeadlineExceeded, RestoreRefused
 from tuchanka.machines.base import Power, make_ready
-from tuchanka.stacks.common.transitions import Transitions
+from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.control import wait_healthy
@@ -151,12 +151,12 @@ async def settle(deployment: Deployment, cluster: Cluster, progress: Progress) -
 async def _settle(deployment: Deployment, cluster: Cluster, note: Note) -> PacemakerState:
     """Wait until every node that runs the stack has what it should have, or until that can't be expected any more."""
     last: PacemakerState | None = None
-    transitions = Transitions(deployment, cluster)
+    servers = ServerProgress(deployment, cluster)
 
     async def settled() -> PacemakerState | None:
         nonlocal last
         last = await observe(deployment, cluster)
-        await transitions.measure(last)
+        await servers.measure(last)
         missing = problems(last, cluster)
         if missing:
             note(missing[0])
@@ -171,7 +171,7 @@ async def _settle(deployment: Deployment, cluster: Cluster, note: Note) -> Pacem
             interval_s=0.3,
             what=what,
             reached=lambda: last and last.reached,
-            remaining=transitions.remaining,
+            remaining=servers.remaining,
         )
     except DeadlineExceeded:
         if last is None or not all(instance.primary for instance in last.instances):

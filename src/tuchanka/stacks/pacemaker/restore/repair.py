@@ -26,7 +26,7 @@ from tuchanka.postgres.replicator import tablespaces
 from tuchanka.postgres.rewind import rewind, tidy
 from tuchanka.postgres.wal import SEGMENT_BYTES, segments
 from tuchanka.stacks.common.instance import replicator_files
-from tuchanka.stacks.common.transitions import Transitions
+from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.control import HEALTHY_S, end_wait, start_node, stop_node, wait_healthy
@@ -213,12 +213,12 @@ async def _tell_pacemaker(deployment: Deployment, cluster: Cluster, node: str, s
 async def _wait_streaming(
     deployment: Deployment, cluster: Cluster, machine: Node, instance: Instance, note: Note
 ) -> None:
-    transitions = Transitions(deployment, cluster)
+    servers = ServerProgress(deployment, cluster)
 
     async def streams() -> bool:
         state = await observe(deployment, cluster)
         copy = state.instance(instance.name).copy(machine.name)
-        await transitions.measure(state)
+        await servers.measure(state)
         note(f"{instance.name}: {(copy and copy.state) or 'not streaming yet'}")
         return copy is not None and copy.state == "streaming"
 
@@ -227,7 +227,7 @@ async def _wait_streaming(
         deadline_s=HEALTHY_S,
         interval_s=0.3,
         what=f"{instance.name} streaming on {machine.name}",
-        remaining=transitions.remaining,
+        remaining=servers.remaining,
         hint="the old data is kept; restore again later",
     )
 
@@ -399,12 +399,12 @@ async def _streams(
     happens to a node that was lost while the coordinator was fetching its configuration; the next time it is let in.
     """
     watch = StreamingWatch(waiting=list(names))
-    transitions = Transitions(deployment, cluster)
+    servers = ServerProgress(deployment, cluster)
 
     async def settled() -> bool:
         state = await observe(deployment, cluster)
         here = state.node(node)
-        await transitions.measure(state)
+        await servers.measure(state)
         if here.power == "on" and not here.stack_running and not here.unclean:
             note("Pacemaker has ended itself: starting it again")
             await start_node(cluster, deployment.machine(node))
@@ -414,7 +414,7 @@ async def _streams(
     deadline_s = HEALTHY_S + timing_of(deployment.topology, cluster).start_timeout_s
     try:
         await wait_until(
-            settled, deadline_s=deadline_s, interval_s=0.3, what="streaming", remaining=transitions.remaining
+            settled, deadline_s=deadline_s, interval_s=0.3, what="streaming", remaining=servers.remaining
         )
     except DeadlineExceeded:
         return watch.waiting

@@ -41,7 +41,7 @@ async def watch_servers(
     return await while_progressing(work, count_steps, still_s=still_s, what=what)
 
 
-class Transitions:
+class ServerProgress:
     """Gives ``wait_until`` its ``remaining``; the wait calls ``measure`` with each state that it has observed."""
 
     def __init__(self, deployment: Deployment, cluster: Cluster) -> None:
