@@ -30,7 +30,6 @@ INDEPENDENT = {
     "cluster/deployment/late_address.py WAIT_S": "waits for an IP address at boot",
     "manage/install/machines.py PREPARE_S": "prepares a machine that has no data",
     "manage/operations/reboot.py 60 * BOOT_MINUTES": "a reboot, after the servers were stopped",
-    "manage/operations/watchdog.py SYNC_S": "a flush that follows another at once",
     "stacks/pacemaker/configuration.py 5 * SETTLE_S": "changes the CIB in maintenance mode",
     "stacks/patroni/etcd.py DEFRAG_S": "etcd's store has a quota",
     "stacks/patroni/members.py operate.STOP_S": "stops etcd",
