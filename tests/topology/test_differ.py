@@ -5,7 +5,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.topology.differ import LEFT_OUT, differences, in_short
+from tests.conftest import ROOT
+from tuchanka.topology.differ import LEFT_OUT, differences, find_key_changes, in_short
 from tuchanka.topology.load import default_text, parse
 from tuchanka.topology.types import Topology
 
@@ -125,3 +126,18 @@ port = 5432
 home = "a"
 primary_vip = { name = "v", address = "10.1.0.9" }
 """
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "kinds"),
+    [
+        ('home = "pg1"', 'home = "pg2"', {"in place"}),
+        ("port = 5432", "port = 5433", {"never"}),  # its table can be added, but the key declares nothing
+        ('"10.77.0.102"', '"10.77.0.103"', {"standby VIPs"}),  # from all_keys of the table
+        ("[clusters.prod]", '[clusters.prod]\npatroni = { ttl = 40, watchdog = "off" }', {"in place", "never"}),
+    ],
+)
+def test_a_difference_has_the_kind_of_change_that_its_key_declares(old: str, new: str, kinds: set[str]):
+    text = (ROOT / "examples/servers.toml").read_text()
+    changes = find_key_changes(parse(text, "was"), parse(text.replace(old, new), "now"))
+    assert {change.kind for change in changes} == kinds

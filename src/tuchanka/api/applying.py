@@ -131,7 +131,7 @@ class _Change:
         """Have the plan confirmed, and repeat that until the plan is the same before and after the question."""
         found = self._compare(options)
         while True:
-            if found.plan.obstacles[1:]:  # ``decide`` names only the first
+            if found.plan.obstacles[1:]:  # ``decide_steps`` names only the first
                 self.reviewer.show_plan(Proposal(found.topology, found.plan))
             work = decide_steps(
                 found.plan,

@@ -196,6 +196,7 @@ def test_another_version_on_the_host_is_named(on_host: Archived):
         asyncio.run(contents.info(node, STANZA))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("on_host", [False, True])
 def test_the_keeper_makes_a_backup_from_which_a_point_in_time_is_recovered(
     on_host: bool, monkeypatch: pytest.MonkeyPatch

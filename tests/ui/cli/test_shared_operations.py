@@ -16,9 +16,9 @@ SHARED = [
     ("switchover.switch_over", "switchover krogan2", f"switchover {C}", {}),
     ("standby.put_in_standby", f"standby {A}", f"standby {A}", {}),
     ("standby.set_maintenance", f"maintenance on {C}", f"maintenance {C}", {}),
-    ("up.stop", f"cluster stop {C}", f"cluster-stop-start {C}", {}),
-    ("up.start", f"cluster start {C}", f"cluster-stop-start {C}", {"manage.operations.up.plan_start": None}),
-    ("update.update", f"update {C}", f"update {C}", {"manage.operations.update.plan_update": {A: ()}}),
+    ("up.stop_cluster", f"cluster stop {C}", f"cluster-stop-start {C}", {}),
+    ("up.start_cluster", f"cluster start {C}", f"cluster-stop-start {C}", {"manage.operations.up.plan_start": None}),
+    ("update.update_cluster", f"update {C}", f"update {C}", {"manage.operations.update.plan_update": {A: ()}}),
     ("upgrade.upgrade_online", "--json upgrade krogan2 --to 17", f"upgrade {C}", {}),
     (
         "restore.plan_restore",
@@ -27,7 +27,7 @@ SHARED = [
         {"trials.faults.double.lose_standby": (B, A)},
     ),
     (
-        "move.start",
+        "move.start_move",
         "move start krogan2.shop --to second",
         f"cut-refused {C}",
         {"trials.faults.moves.create_database": ("krogan2.shop", "second")},
@@ -91,4 +91,4 @@ def test_faults_only_look_at_stacks_and_moves():
             or "stack_of" in owner
         )
     }
-    assert used == {"roles", "is_lost", "standing", "compare_served"}
+    assert used == {"read_roles", "is_lost", "standing", "compare_served"}

@@ -1,4 +1,4 @@
-"""Pacemaker takes over what was changed during a maintenance: see ``lab.stack.Reconfigurer``."""
+"""Pacemaker takes over what was changed during a maintenance: see ``cluster.contract.operate``."""
 
 import re
 from typing import Literal

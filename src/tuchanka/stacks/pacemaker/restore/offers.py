@@ -1,4 +1,4 @@
-"""Restores and cold starts in the form in which any stack offers them: see ``lab.stack``."""
+"""Restores and cold starts in the form in which any stack offers them: see ``cluster.contract.restore``."""
 
 from collections.abc import Collection, Iterable
 from contextlib import suppress
