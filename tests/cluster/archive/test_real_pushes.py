@@ -9,6 +9,8 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -17,6 +19,7 @@ from tests.patience import HANGS_S, until
 from tuchanka.cluster.archive import contents, keeper
 from tuchanka.cluster.archive.pgbackrest import Unavailable, push_command
 from tuchanka.cluster.archive.restore import Target, find_start
+from tuchanka.manage.apply.archive_place import inspect_place
 from tuchanka.services.archive.paths import KeptInstance
 from tuchanka.services.archive.service import LEAST_VERSION_WITH_HOST
 
@@ -80,6 +83,9 @@ def test_nothing_is_archived_into_an_empty_mount_point(in_directory: Archived):
     with pytest.raises(Unavailable, match=r"tuchanka-archive is missing.*mount the file system"):
         asyncio.run(keeper.keep(node, KeptInstance(STANZA, 17, node.server.port, 1, 1)))
     assert ([*node.mount_point.iterdir()], node.with_status("ready")) == ([], {*names})
+    deployment: Any = SimpleNamespace(topology=node.topology, machine=lambda _: node)
+    obstacles, (warning,) = asyncio.run(inspect_place(deployment, [node.topology], bare=(), seen=["pg1"]))
+    assert (obstacles, warning.hint) == ([], "mount the file system of the archive")
     away.replace(node.mount_point)
     node.wait_for_archive()
     assert {*names} <= node.archived()
