@@ -1,4 +1,4 @@
-"""Each step of the busy mode once, against the primary, while its standby is far behind."""
+"""Each step of the busy mode once, against the primary, while its standby is far behind or cut off."""
 
 import os
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(os.geteuid() != 0, reason="real machines need root"),
 ]
-FAR_BEHIND = 2
+FAR_BEHIND, CUT_OFF = 2, 5
 
 
 @pytest.fixture(scope="module")
@@ -25,10 +25,11 @@ def busy() -> Iterator[Room]:
         yield made
 
 
+@pytest.mark.parametrize("lag", [FAR_BEHIND, CUT_OFF])
 @pytest.mark.parametrize("name", steps.load("tests.random.busy_steps"))
-def test_no_commit_is_lost_and_no_base_backup_is_needed(busy: Room, name: str) -> None:
+def test_no_commit_is_lost_and_no_base_backup_is_needed(busy: Room, name: str, lag: int) -> None:
     step = busy.steps[name]
     with busy.begin() as world:
-        said = step(world, **dict.fromkeys(steps.arguments(step), 0) | {"lag": FAR_BEHIND})
+        said = step(world, **dict.fromkeys(steps.arguments(step), 0) | {"lag": lag})
         assert said
         busy.judge(world, said)

@@ -81,10 +81,9 @@ def restore_target(
             announce(plan.of_node.steps)
         with call.frontend.show_progress() as progress:
             steps = run(restore.restore_copies(deployment, plan, progress))
-        starts_cluster = is_cluster and plan.cold is not None
-        if starts_cluster:
+        if is_cluster:
             report_absent_nodes(call, cluster, plan.cold)
-        return RestoreResult(steps, deployment.stack_of(cluster).plans_restores and not starts_cluster)
+        return RestoreResult(steps, deployment.stack_of(cluster).plans_restores and plan.cold is None)
 
 
 def _restore_from_archive(

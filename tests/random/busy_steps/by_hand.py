@@ -2,6 +2,7 @@
 
 from tests.random.busy import BusyCluster
 from tests.random.cluster import INSTANCE
+from tests.random.mortal import Wrong
 from tests.random.steps import Which, step
 from tests.random.world import pick
 
@@ -52,5 +53,6 @@ def reboot(world: BusyCluster, lag: Which, node: Which) -> str:
     before = world.lab.leaders(name)
     world.lab.execute(name, "reboot", status=None)
     world.wait(lambda: world.lab.leaders(name) not in ([], before) and world.lab.is_booted(name), "the reboot")
-    world.command("restore", name, "--yes")
+    if why := world.command("restore", name, "--yes"):
+        raise Wrong(f"{name} does not return: {why}")
     return f"{name} reboots"

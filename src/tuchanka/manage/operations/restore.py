@@ -31,7 +31,7 @@ class RestoreRequest:
 
 @dataclass(frozen=True, slots=True)
 class RestorePlan:
-    """What is known before a restore. Somebody has to agree to ``cold``; nodes can be planned for only after it."""
+    """What is known before a restore. The user has to confirm ``cold``; the nodes are planned after it."""
 
     wish: RestoreRequest
     cold: ColdStart | None = None
@@ -87,11 +87,20 @@ async def restore_copies(deployment: Deployment, plan: RestorePlan, progress: Pr
     if wish.node is None:
         away = plan.cold.away if plan.cold else ()
         return (*saved, *await stack.restore_all(deployment, wish.cluster, progress, force=wish.force, away=away))
+    if plan.cold is not None and await _has_only_primaries(deployment, wish):
+        return saved
     of_node = plan.of_node or await stack.plan_restore(
         deployment, wish.cluster, wish.node, wish.instance, force=wish.force
     )
     await of_node.carry_out(progress)
     return (*saved, *of_node.steps)
+
+
+async def _has_only_primaries(deployment: Deployment, wish: RestoreRequest) -> bool:
+    """Say whether every requested copy on the node is a primary, so that a cold start has left nothing to restore."""
+    state = await deployment.stack_of(wish.cluster).observe(deployment, wish.cluster)
+    held = [instance.name for instance in wish.cluster.instances if wish.node in instance.nodes]
+    return all(state.instance(name).primary == wish.node for name in held if wish.instance in {None, name})
 
 
 async def _save_discarded_wal(
