@@ -77,7 +77,7 @@ def test_every_node_is_online_with_its_watchdog_armed(state: dict[str, Any]) -> 
 
 def test_the_quorum_device_gives_the_third_of_three_votes(state: dict[str, Any]) -> None:
     whole = {"quorate": True, "votes": 3, "expected": 3, "device": True, "needed": 2, "without": []}
-    assert state["quorum"] == whole | {"tie_breaker": None}
+    assert state["quorum"] == whole | {"tie_breaker": None, "voteless": []}
 
 
 def test_one_node_is_primary_and_the_other_streams_from_it(state: dict[str, Any]) -> None:

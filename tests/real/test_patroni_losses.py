@@ -50,7 +50,7 @@ def test_commits_go_on_without_the_synchronous_standby_which_needs_no_copy(watch
         assert lab.sql(standby, "select count(*) from orders") == "2"
 
 
-def test_two_silent_members_of_five_hide_neither_votes_nor_ready_standbys(watched: Watched, tmp_path: Path) -> None:
+def test_two_silent_members_of_five_hide_no_other_answer(watched: Watched, tmp_path: Path) -> None:
     assert watched
     with lab_with(tmp_path, "[clusters.tuchanka2.nodes]\n", MORE_NODES) as lab:
         primary = lab.primary
@@ -60,8 +60,10 @@ def test_two_silent_members_of_five_hide_neither_votes_nor_ready_standbys(watche
 
         def shows_the_rest() -> bool:
             state = lab.state()
-            ready = [copy["node"] for copy in state["readiness"] if copy["ready"]]
-            return (state["quorum"]["votes"], ready) == (3, others) and state["coordinator"] in {primary, *others}
+            against = {copy["node"]: [reason["kind"] for reason in copy["reasons"]] for copy in state["readiness"]}
+            # The primary's node has the third vote, so the loss of that node would end the quorum.
+            only_quorum = all(against[node] == ["quorum"] for node in others)
+            return state["quorum"]["votes"] == 3 and state["coordinator"] in {primary, *others} and only_quorum
 
-        wait_for(shows_the_rest, "three votes, a leader of etcd and two ready standbys")
+        wait_for(shows_the_rest, "three votes, a leader of etcd and two sound standbys")
         assert "3 of 5 votes" in lab.run("status", CLUSTER, status=1).stdout

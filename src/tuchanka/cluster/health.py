@@ -232,6 +232,7 @@ def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = F
         yield copy.unelectable
     # A node that the device doesn't vote for would lose that vote, too.
     lost = 1 + (copy.node in state.quorum.without) - (state.quorum.tie_breaker not in {None, seen.primary})
+    lost -= seen.primary in state.quorum.voteless
     if state.quorum.quorate and not state.quorum.spares(lost):
         yield Reason(
             "quorum",

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.stacks.patroni.clusters import VIP, changed, example, many
 from tuchanka.cluster.alarms import figures, judged
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import against, problems
 from tuchanka.postgres.readiness import Facts
 from tuchanka.stacks.common.readiness import Inspected
 from tuchanka.stacks.patroni.audit_facts import read
@@ -147,3 +147,11 @@ def test_each_member_of_etcd_has_a_deadline_of_its_own() -> None:
         shown += f"\n@@{section}\n{json.dumps([status]) if number >= 2 else ''}"
     state = join_reports(five, cluster, dict.fromkeys(("n0", "n1", "n2", "n3"), read_report(shown)))
     assert (state.quorum.votes, state.coordinator, state.absent) == (3, "n2", ("n0", "n1"))
+
+
+def test_a_standby_is_ready_while_the_quorum_would_outlast_the_node_of_the_primary() -> None:
+    for silent, kinds in (("192.168.98.11", []), ("192.168.98.12", ["quorum"])):
+        answering = {address: leads for address, leads in PRIMARY.etcds.items() if address != silent}
+        state = seen(replace(PRIMARY, etcds=answering), replace(STANDBY, etcds=answering))
+        standby = state.instances[0].copies[1]
+        assert [reason.kind for reason in against(state, "krogan2", standby)] == kinds

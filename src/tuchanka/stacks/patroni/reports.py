@@ -298,7 +298,7 @@ def join_reports(topology: Topology, cluster: Cluster, reports: Mapping[str, Nod
     return PatroniState(
         name=cluster.name,
         nodes=tuple(_node(cluster, node.name, node.site, reports[node.name], keys, whole) for node in cluster.nodes),
-        quorum=_quorum(etcds, cluster, leads, quorate=known is not None),
+        quorum=_quorum(etcds, cluster, leads, reports, quorate=known is not None),
         instances=tuple(_instance(cluster, one, reports, keys, stuck=stuck, whole=whole) for one in races.values()),
         vips=tuple(_vip(one, reports) for one in cluster.instances if one.vips),
         coordinator=next((name for name, at in etcds.items() if leads.get(at)), unseen),
@@ -355,11 +355,23 @@ def _node(
     )
 
 
-def _quorum(etcds: Mapping[str, str], cluster: Cluster, leads: Mapping[str, bool], *, quorate: bool) -> QuorumState:
+def _quorum(
+    etcds: Mapping[str, str],
+    cluster: Cluster,
+    leads: Mapping[str, bool],
+    reports: Mapping[str, NodeReport],
+    *,
+    quorate: bool,
+) -> QuorumState:
     own = {node.name for node in cluster.nodes}
     witness = next((at in leads for name, at in etcds.items() if cluster.witness and name not in own), None)
-    votes = sum(at in leads for at in etcds.values())
-    return QuorumState(quorate, votes, len(etcds), witness, len(etcds) // 2 + 1)
+    voting = {name for name, at in etcds.items() if at in leads}
+    # An adopted member that is known only by a host name may run on any node.
+    is_located = not cluster.found or all(name in own or re.fullmatch(r"[0-9.]+", name) for name in voting)
+    voteless = tuple(
+        name for name, report in reports.items() if is_located and voting.isdisjoint((name, *report.addresses))
+    )
+    return QuorumState(quorate, len(voting), len(etcds), witness, len(etcds) // 2 + 1, voteless=voteless)
 
 
 def _vip(instance: Instance, reports: Mapping[str, NodeReport]) -> VipState:
