@@ -12,6 +12,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -328,10 +329,24 @@ def test_what_has_no_postmaster_is_stopped_however_it_ended(server: Server, acti
             orphan.kill()
 
 
-def test_a_write_that_waits_for_a_disk_that_does_others_is_no_trouble(server: Server):
-    probe = server.data / "pgsql_tmp.first-aid"
+@pytest.fixture
+def other_disk(server: Server) -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
+        if Path(directory).stat().st_dev == server.data.stat().st_dev:
+            pytest.skip("needs two file systems")
+        yield Path(directory)
+
+
+@pytest.mark.parametrize(
+    ("slow", "busy", "status"), [(".", ".", GOES_ON), ("pg_wal", "pg_wal", GOES_ON), ("pg_wal", ".", 4)]
+)
+def test_a_slow_write_is_no_trouble_while_its_own_disk_completes_others(
+    server: Server, other_disk: Path, slow: str, busy: str, status: int
+):
+    (server.data / "pg_wal").symlink_to(other_disk)
+    probe = server.data / slow / "pgsql_tmp.first-aid"
     os.mkfifo(probe)
-    device = server.data.stat().st_dev
+    device = (server.data / busy).stat().st_dev
     disk = f" {os.major(device)} {os.minor(device)} vda 1 0 8 1"
     ended = threading.Event()
 
@@ -345,12 +360,12 @@ def test_a_write_that_waits_for_a_disk_that_does_others_is_no_trouble(server: Se
     others = threading.Thread(target=write)
     others.start()
     try:
-        assert server.aid(storage_s=3).returncode == GOES_ON
+        assert server.aid(storage_s=3).returncode == status
     finally:
         ended.set()
         others.join()
         os.close(os.open(probe, os.O_RDONLY | os.O_NONBLOCK))
-    assert server.noted() == ""
+    assert bool(server.noted()) == (status != GOES_ON)
 
 
 @pytest.mark.parametrize(("action", "status"), [("demote", 4), ("stop", 0)])
