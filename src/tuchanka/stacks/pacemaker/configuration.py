@@ -2,6 +2,7 @@
 
 import hashlib
 import re
+import shlex
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -120,9 +121,6 @@ for resource; do crm_resource --refresh --resource "$resource"; done
 $settle
 """
 BOTH_CIBS = "/run/tuchanka-cibs.tar"
-# Pacemaker's own restart of a primary is a failover, so the node is in maintenance meanwhile.
-# Arguments: the node, then the command that restarts the server.
-RESTART = f'{IN_MAINTENANCE}shift\n"$@"\n'
 
 
 class PacemakerConfiguration:
@@ -239,7 +237,9 @@ class PacemakerConfiguration:
     async def restart_in_place(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
         """Use pg_ctl, while the node is in maintenance."""
         command = pg_ctl.restart_command(instance.paths, timing_of(deployment.topology, cluster).stop_timeout_s)
-        work = run_to_its_end(deployment.machine(node), "pg_ctl restart", RESTART, [node, *command], UNLIMITED_S)
+        # Pacemaker's own restart of a primary is a failover. The command is no argument: systemd expands "$" there.
+        script = f"{IN_MAINTENANCE}{shlex.join(command)}\n"
+        work = run_to_its_end(deployment.machine(node), "pg_ctl restart", script, [node], UNLIMITED_S)
         await watch_servers(deployment, [instance], work, what=f"the restart of {instance.name}", still_s=STILL_S)
 
 
