@@ -16,6 +16,7 @@ Description=Drops the replication slot of a standby before its WAL fills the dis
 
 [Service]
 User=postgres
+SyslogLevel=warning
 ExecStart={program} {reserve} {sockets} {instances}
 Restart=always
 RestartSec=5s

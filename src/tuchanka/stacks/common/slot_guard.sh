@@ -26,7 +26,7 @@ SELECT min(slot_name::text) AS slot, count(*) > 0 AS found FROM (
 \if :found
 SELECT count(pg_terminate_backend(active_pid)) AS ended, pg_sleep(0.2) AS slept
 FROM pg_replication_slots WHERE slot_name = :'slot' \gset
-SELECT format('<4>dropped the slot %s on port %s: the WAL disk is nearly full', :'slot', :PORT)
+SELECT format('dropped the slot %s on port %s: the WAL disk is nearly full', :'slot', :PORT)
 FROM pg_drop_replication_slot(:'slot');
 CHECKPOINT;
 \endif
