@@ -32,7 +32,8 @@ def test_of_a_stock_cluster_nothing_is_ours_but_what_the_lab_needs():
     differing = {path for path in {*files, *ours} if files.get(path) != ours.get(path)}
     # All of it is files that aren't there, but for the instance's script, which names PAF's own agent, and the time
     # that a lost node is waited for: nobody kills a frozen corosync.
-    died = {f"nodes/{node.name}/etc/systemd/system/corosync.service.d/died.conf" for node in stock.clusters[0].nodes}
+    timed = ("systemd/system/corosync.service.d/died.conf", "corosync/corosync.conf", "default/corosync-qdevice")
+    died = {f"nodes/{node.name}/etc/{path}" for node in stock.clusters[0].nodes for path in timed}
     inside = {path for path in files if path.endswith("/around-postgres.conf")}  # PostgreSQL has no unit of its own
     assert differing & set(files) == {"pcs/tuchanka2/00-cluster.sh", "pcs/tuchanka2/01-krogan2.sh"} | died | inside
     script = files["pcs/tuchanka2/00-cluster.sh"]

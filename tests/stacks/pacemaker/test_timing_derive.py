@@ -47,7 +47,9 @@ def test_the_loss_of_one_of_three_nodes_is_over_sooner_without_a_quorum_device()
     (cluster,) = THREE.clusters
     timing = timing_of(THREE, cluster)
     assert FAST.stonith_watchdog_timeout_ms - timing.stonith_watchdog_timeout_ms == 500
-    assert predict_power_off(FAST).seconds - predict_power_off(timing).seconds == pytest.approx(0.5)
+    assert predict_power_off(FAST).seconds - predict_power_off(timing).seconds == pytest.approx(
+        0.5 + 0.125
+    )  # the vote
 
 
 def test_what_the_topology_says_itself_is_left_as_it_is():

@@ -104,6 +104,7 @@ def test_a_helper_never_predicts_a_longer_reaction(timing: Timing, helpers: Help
 
 @pytest.mark.parametrize("timing", PROFILES.values(), ids=str)
 def test_without_helpers_the_stock_stack_takes_its_own_time(timing: Timing):
+    timing = replace(timing, quorum_device=False)  # its heartbeat depends on the helpers, too
     stock, ours = predict_all(replace(timing, helpers=STOCK), REACTIONS), predict_all(timing, REACTIONS)
     assert stock["power-off"].seconds - ours["power-off"].seconds == pytest.approx(SLEEPS_S - REQUEST_S + ASKED_S)
     waits = timing.monitor_timeout_s + timing.demote_timeout_s + timing.stop_timeout_s
@@ -114,7 +115,7 @@ def test_without_helpers_the_stock_stack_takes_its_own_time(timing: Timing):
 
 
 def test_a_slow_quorum_device_delays_the_decision():
-    slow = predict_power_off(replace(FAST, qdevice_timeout_ms=10000))
+    slow = predict_power_off(replace(FAST, qdevice_timeout_ms=10000, stock_qdevice=True))
     # One heartbeat of 8 s from the fault on, on average, whatever corosync already knows.
     assert slow.phases[0].seconds + slow.phases[1].seconds == pytest.approx(8)
 

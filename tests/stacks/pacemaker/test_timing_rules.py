@@ -3,7 +3,7 @@ from typing import Any
 
 import pytest
 
-from tuchanka.stacks.pacemaker.timing.predict import SLACK_S, qdevice_heartbeat_ms, safety_margin_s
+from tuchanka.stacks.pacemaker.timing.predict import SLACK_S, safety_margin_s
 from tuchanka.stacks.pacemaker.timing.rules import LEVELS, RULES, SUSE_RULES, least_fencing_ms, rules
 from tuchanka.stacks.pacemaker.timing.timeouts import CAUTIOUS, FAST, PROFILES, STEADY, Timing
 from tuchanka.topology.failover import ALL, STOCK, Fencing, Helpers
@@ -32,11 +32,18 @@ def test_names_are_unique_and_every_rule_says_where_it_comes_from():
         assert hasattr(CAUTIOUS, rule.key) or rule.key == LEVELS
 
 
+WITHOUT_HELPERS = {"helpers": STOCK, "qdevice_timeout_ms": 852}
+
+
 @pytest.mark.parametrize(
     ("change", "names"),
     [
         ({"consensus_ms": 479}, {"consensus over token"}),
-        ({"qdevice_sync_timeout_ms": 720}, {"quorum device decides in time"}),
+        (
+            {"qdevice_timeout_ms": 600, "qdevice_sync_timeout_ms": 720, "stock_qdevice": True},
+            {"quorum device decides in time"},
+        ),
+        ({"qdevice_timeout_ms": 1441}, {"stale vote expires in time"}),
         ({"watchdog_s": 3, "qdevice_sync_timeout_ms": 3001}, {"sbd trusts the quorum", "safety margin"}),
         (
             {"stonith_watchdog_timeout_ms": 3000, "wal_sender_timeout_ms": 3800},
@@ -46,8 +53,8 @@ def test_names_are_unique_and_every_rule_says_where_it_comes_from():
         ({"watchdog_s": 2}, {"watchdog outlasts sbd's loops"}),
         ({"dc_deadtime_s": 1, "token_ms": 1001, "consensus_ms": 1300}, {"first election hears a peer"}),
         ({"monitor_standby_s": 2}, {"monitor intervals differ"}),
-        ({"stonith_watchdog_timeout_ms": 4619, "helpers": STOCK}, {"frozen corosync is reset in time"}),
-        ({"monitor_timeout_s": 7, "stonith_watchdog_timeout_ms": 4620, "helpers": STOCK}, set()),
+        ({"stonith_watchdog_timeout_ms": 4619, **WITHOUT_HELPERS}, {"frozen corosync is reset in time"}),
+        ({"monitor_timeout_s": 7, "stonith_watchdog_timeout_ms": 4620, **WITHOUT_HELPERS}, set()),
         ({"qdevice_sync_timeout_ms": 9000, "quorum_device": False}, set()),
         ({"stonith_watchdog_timeout_ms": 3799, "quorum_device": False}, {"safety margin"}),
         (
@@ -77,13 +84,6 @@ def test_the_suse_formula_is_asked_of_the_profile_that_promises_it():
     assert broken(replace(CAUTIOUS, stonith_watchdog_timeout_ms=29999)) == {"SUSE: fencing twice the watchdog"}
     assert broken(replace(CAUTIOUS, watchdog_s=14)) == {"SUSE: watchdog outlasts the quorum device"}
     assert broken(replace(STEADY, stonith_watchdog_timeout_ms=9999)) == set()
-
-
-@pytest.mark.parametrize(
-    ("timeout", "heartbeat"), [(100, 100), (125, 100), (600, 480), (2000, 1600), (10**6, 120_000)]
-)
-def test_the_heartbeat_of_the_quorum_device_has_bounds(timeout: int, heartbeat: float):
-    assert qdevice_heartbeat_ms(replace(FAST, qdevice_timeout_ms=timeout)) == heartbeat
 
 
 @pytest.mark.parametrize("timing", PROFILES.values(), ids=str)
@@ -123,4 +123,4 @@ def test_a_watchdog_before_the_device_is_found():
 def test_slow_watchdogs_and_devices_are_no_matter_of_stonith_timeout(helpers: Helpers):
     # It is the default of each action, and every action here has its own; the watchdog's is as long as it has to be.
     slow = replace(CAUTIOUS, fencing=BOTH, watchdog_s=60, stonith_watchdog_timeout_ms=120_000, device_timeout_s=58)
-    assert broken(replace(slow, helpers=helpers)) == set()
+    assert broken(replace(slow, helpers=helpers, qdevice_timeout_ms=10000)) == set()

@@ -7,6 +7,7 @@ from tuchanka.cluster.contract.blueprint import Blueprint
 from tuchanka.prediction import Reaction, TimingSheet
 from tuchanka.stacks.pacemaker import lint
 from tuchanka.stacks.pacemaker.render.fencing import password_files
+from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, deployed, derive, timing_of, without_failover
 from tuchanka.stacks.pacemaker.timing.predict import (
     SLACK_S,
@@ -94,6 +95,12 @@ def _margins(timing: Timing) -> tuple[str, ...]:
     if timing.reset_factor != 1:
         lines.append(f"the watchdogs are assumed to reset after {timing.reset_factor:g} x their timeout")
     lines.append(f"a node that is paused is fenced after about {fenced_when_paused_s(timing):.1f} s")
+    if timing.quorum_device:
+        pause_s = min(qdevice.tolerated_pause_ms(timing) / 1000, fenced_when_paused_s(timing))
+        lines.append(
+            f"with half of the nodes away, the others survive a pause of {pause_s:.1f} s (theirs or the witness's) "
+            f"and {qdevice.tolerated_cut_ms(timing) / 1000:.1f} s of lost packets to the witness"
+        )
     return tuple(lines)
 
 

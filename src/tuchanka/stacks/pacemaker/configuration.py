@@ -31,7 +31,13 @@ from tuchanka.stacks.pacemaker.operate import members as membership
 from tuchanka.stacks.pacemaker.operate.members import RELOAD
 from tuchanka.stacks.pacemaker.operate.setup import SCRIPT_S, WORK
 from tuchanka.stacks.pacemaker.render import pcs_scripts
-from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
+from tuchanka.stacks.pacemaker.render.files import (
+    COROSYNC_KEY,
+    QDEVICE_OPTIONS,
+    QDEVICE_PRIORITY,
+    QNETD_OPTIONS,
+    QNETD_PRIORITY,
+)
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.stacks.pacemaker.restore import node_command
 from tuchanka.stacks.pacemaker.timing import between
@@ -61,13 +67,15 @@ OF_HELPERS = (
     *(helpers.SETTINGS, helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES, helpers.INSTANCE_UNIT),
     *(f"{helpers.UNITS}/{name}" for name in (*helpers.SERVICES, "pacemaker.service.d/")),
 )
+RESTART_QNETD = ChangeImpact("qdevice", activation="systemctl daemon-reload; systemctl try-restart corosync-qnetd")
+RESTART_QDEVICE = ChangeImpact(
+    "qdevice", activation="systemctl daemon-reload; systemctl try-restart corosync-qdevice"
+)
 USAGES = {
     # Nodes with different tokens lose each other. The device keeps its heartbeat until it is restarted.
     COROSYNC: ChangeImpact("qdevice", together=RELOAD, activation="systemctl restart corosync-qdevice", fences=True),
-    f"{PATHS.environments}/corosync-qnetd": ChangeImpact(
-        "qdevice", activation="systemctl try-restart corosync-qnetd"
-    ),
-    f"{PATHS.environments}/corosync-q": ChangeImpact("qdevice", activation=""),
+    **dict.fromkeys((QNETD_OPTIONS, QNETD_PRIORITY), RESTART_QNETD),
+    **dict.fromkeys((QDEVICE_OPTIONS, QDEVICE_PRIORITY), RESTART_QDEVICE),
     "/etc/corosync/": ChangeImpact("stack"),
     # sbd can't be restarted without corosync.
     f"{PATHS.environments}/sbd": ChangeImpact("stack", activation="", while_away=True, fences=True),

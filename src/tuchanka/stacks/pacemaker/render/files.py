@@ -26,8 +26,8 @@ from tuchanka.stacks.pacemaker.render import pcs
 from tuchanka.stacks.pacemaker.render.fencing import fencing_files
 from tuchanka.stacks.pacemaker.restore import node_command, on_boot
 from tuchanka.stacks.pacemaker.restore.node_state import KeptInstance, NodeSettings, write_settings
+from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
-from tuchanka.stacks.pacemaker.timing.predict import HEARTBEAT_LEAST_MS, qdevice_connect_ms
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.system_paths import PATHS
 from tuchanka.templating import fill
@@ -35,6 +35,10 @@ from tuchanka.topology.types import Cluster, Topology
 
 COROSYNC_KEY = "/etc/corosync/authkey"
 COROSYNC_STATE = "/run/corosync"
+QDEVICE_OPTIONS = f"{PATHS.environments}/corosync-qdevice"
+QDEVICE_PRIORITY = f"{UNITS}/corosync-qdevice.service.d/realtime.conf"
+QNETD_OPTIONS = f"{PATHS.environments}/corosync-qnetd"
+QNETD_PRIORITY = f"{UNITS}/corosync-qnetd.service.d/realtime.conf"
 WATCHDOG = "/dev/watchdog"
 AROUND_POSTGRESQL = """\
 # PAF's own agent leaves PostgreSQL inside this unit. A backend that the kernel kills for lack of memory must not stop
@@ -106,7 +110,8 @@ def node_settings(cluster: Cluster, name: str) -> NodeSettings:
 def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str = "") -> dict[str, File]:
     """Return path → file of corosync and sbd; the same on every node, but that sbd is told a server's name."""
     witness = topology.witness if cluster.witness else None
-    facts = {"cluster": cluster, "witness": witness, "timing": timing, "connect_ms": qdevice_connect_ms(timing)}
+    connect_ms = qdevice.connect_timeout_ms(timing)
+    facts = {"cluster": cluster, "witness": witness, "timing": timing, "connect_ms": connect_ms}
     corosync = fill("tuchanka.stacks.pacemaker.render", "corosync.j2", state=COROSYNC_STATE, **facts)
     files = {readiness.COROSYNC: File(corosync)}
     folder = f"[Service]\nRuntimeDirectory={COROSYNC_STATE.rpartition('/')[2]}\nRuntimeDirectoryPreserve=yes\n"
@@ -120,8 +125,9 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     if not wrapped(topology.helpers):
         files[f"{UNITS}/pacemaker.service.d/around-postgres.conf"] = File(AROUND_POSTGRESQL)
     if witness:
-        qdevice = fill("tuchanka.stacks.pacemaker.render", "qdevice.j2", least_ms=HEARTBEAT_LEAST_MS)
-        files[f"{PATHS.environments}/corosync-qdevice"] = File(qdevice)
+        bounds = {"least_ms": qdevice.HEARTBEAT_LEAST_MS, "most_ms": qdevice.longest_heartbeat_ms(timing)}
+        files[QDEVICE_OPTIONS] = File(fill("tuchanka.stacks.pacemaker.render", "qdevice.j2", **bounds))
+        files[QDEVICE_PRIORITY] = File(fill("tuchanka.stacks.pacemaker.render", "realtime.j2"))
     if cluster.fencing.watchdog:
         sets = topology.on_servers or providers.kind(topology.provider).sets_watchdog
         device = {"watchdog": WATCHDOG, "sets_watchdog": sets, "node": node if topology.on_servers else ""}
@@ -135,10 +141,13 @@ def noticed_ms(timing: Timing) -> int:
     return timing.token_ms + timing.consensus_ms + timing.decision_ms + timing.stonith_watchdog_timeout_ms
 
 
-def witness_files() -> dict[str, File]:
-    """Return path → file of the quorum device's server."""
-    qnetd = fill("tuchanka.stacks.pacemaker.render", "qnetd.j2", least_ms=HEARTBEAT_LEAST_MS)
-    return {f"{PATHS.environments}/corosync-qnetd": File(qnetd)}
+def witness_files(topology: Topology) -> dict[str, File]:
+    """Return path → file of the quorum device's server. In a lab it shares its processors with the nodes."""
+    options = {"least_ms": qdevice.HEARTBEAT_LEAST_MS, "coefficient": qdevice.COEFFICIENT}
+    files = {QNETD_OPTIONS: File(fill("tuchanka.stacks.pacemaker.render", "qnetd.j2", **options))}
+    if not topology.on_servers:
+        files[QNETD_PRIORITY] = File(fill("tuchanka.stacks.pacemaker.render", "realtime.j2"))
+    return files
 
 
 SERVICES_S = 8
@@ -170,7 +179,7 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     """Return path → file of one machine, without its secrets and what every machine has."""
     files = look_files(topology, machine)
     if topology.witness is not None and machine == topology.witness.name:
-        return files | witness_files()
+        return files | witness_files(topology)
     if not topology.is_node(machine):
         return files
     cluster = topology.cluster_of(machine)

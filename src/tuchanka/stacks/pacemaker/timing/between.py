@@ -14,7 +14,7 @@ from tuchanka.errors import DeploymentError
 from tuchanka.prediction import RuleResult
 from tuchanka.stacks.pacemaker.helpers.files import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import KEYS
-from tuchanka.stacks.pacemaker.timing.rules import rules
+from tuchanka.stacks.pacemaker.timing.rules import asked, quorum_device_decides_in_time, stale_vote_expires_in_time
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 
 OF_COROSYNC = ("token_ms", "consensus_ms", "qdevice_timeout_ms", "qdevice_sync_timeout_ms")
@@ -27,6 +27,8 @@ FIELDS: dict[Part, tuple[str, ...]] = {
     "nodes": OF_NODES,
     "shared": tuple(key for key in KEYS if key not in {*OF_COROSYNC, *OF_NODES}),
 }
+OF_THE_VOTE = (quorum_device_decides_in_time, stale_vote_expires_in_time)
+"""Asked at both ends only: the heartbeat's bound is in a node's file, but follows from Corosync's timeouts."""
 
 
 def _states(was: Timing, now: Timing, parts: Sequence[Part]) -> Iterator[Timing]:
@@ -57,7 +59,8 @@ def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
     factor = min(was.reset_factor, now.reset_factor)
 
     def broken_rules(states: Iterable[Timing], reset_factor: float) -> list[RuleResult]:
-        results = (rule for state in states for rule in rules(replace(state, reset_factor=reset_factor)))
+        late = (replace(state, reset_factor=reset_factor) for state in states)
+        results = (rule(state) for state in late for rule in asked(state) if rule not in OF_THE_VOTE)
         return [rule for rule in results if not rule.holds]
 
     ends = {rule.name for rule in broken_rules((was, now), factor)}

@@ -11,6 +11,7 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import DeadlineExceeded, MachineError, TopologyError
 from tuchanka.stacks.pacemaker.adopt.cib import seconds
 from tuchanka.stacks.pacemaker.observe.crm import CIB
+from tuchanka.stacks.pacemaker.timing.qdevice import longest_heartbeat_ms
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms
 from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES, Timing
 from tuchanka.topology.failover import IPMI_AGENTS, Fencing, FencingDevice
@@ -64,6 +65,7 @@ def timing_with_exact_watchdogs(topology: Topology, cluster: Cluster) -> Timing:
         waits = max(map(_waits_s, cluster.fencing.devices), default=0.0)
         synchronous = topology.adopted and any(own.synchronous for own in cluster.instances)
         timing = replace(timing, device_waits=waits, synchronous=synchronous, waits_for_tcp=synchronous)
+        timing = replace(timing, stock_qdevice=topology.adopted)
     if "stonith_watchdog_timeout_ms" in topology.overrides:
         return timing
     if topology.adopted and not cluster.fencing.watchdog:
@@ -120,7 +122,11 @@ def derive(topology: Topology) -> Timing:
     overrides: dict[str, Any] = {
         key: _value(topology.source, key, value) for key, value in topology.overrides.items()
     }
-    return replace(base, helpers=topology.helpers, **(_as_made(topology) | overrides))
+    timing = replace(base, helpers=topology.helpers, **(_as_made(topology) | overrides))
+    if "qdevice_timeout_ms" in overrides:
+        return timing
+    # Not kept as a deployment was made: it follows from the other timeouts, and ``apply`` brings it up to date.
+    return replace(timing, qdevice_timeout_ms=2 * longest_heartbeat_ms(timing))
 
 
 def _as_made(topology: Topology) -> dict[str, Any]:

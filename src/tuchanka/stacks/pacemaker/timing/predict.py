@@ -8,26 +8,14 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from tuchanka.prediction import Phase, Prediction, Reaction
+from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 
 SLACK_S = 0.5
 """The least safety margin: room for late timers and for clocks that tick differently."""
 
-QNETD_PATIENCE = 1.5
-"""corosync-qnetd calls a client dead after so many of its heartbeats (dpd_interval_coefficient)."""
-
-HEARTBEAT_SHARE = 0.8
-"""The heartbeat of corosync-qdevice's net model is this share of ``quorum.device.timeout``."""
-
-HEARTBEAT_LEAST_MS = 100
-HEARTBEAT_MOST_MS = 120_000
-"""The heartbeat's bounds: both daemons are told the least (heartbeat_interval_min; by default 1 s), and know the most
-(heartbeat_interval_max). Source: corosync-qdevice(8) and corosync-qnetd(8), advanced settings."""
-
 # What doesn't follow from a timeout is calibrated, here and nowhere else, with the journals of power losses under
 # "fast" on two cores: medians of 5.9 s (two nodes) and 6.5 s (four). "steady", three trials, 18.2 s, checks it.
-DECISION_HEARTBEATS = QNETD_PATIENCE - 0.5
-"""When qnetd calls a dead client dead, in heartbeats after the fault: on average half of one was over by then."""
 DEVICE_S = 0.35
 """A BMC that answers: the agent asks for the state, switches off, and asks again."""
 REQUEST_S = 0.3
@@ -74,19 +62,6 @@ SYSTEMD_S = 1.0
 """How long systemd waits before it starts pacemakerd again, without the drop-in of ``pacemaker-watch``."""
 SBD_BELIEVES = 3
 """So many of its loops sbd needs at most to believe in a pacemakerd that was started again."""
-
-
-def qdevice_heartbeat_ms(timing: Timing) -> float:
-    """Return the heartbeat between corosync-qdevice and corosync-qnetd in milliseconds."""
-    return min(max(HEARTBEAT_SHARE * timing.qdevice_timeout_ms, HEARTBEAT_LEAST_MS), HEARTBEAT_MOST_MS)
-
-
-def qdevice_connect_ms(timing: Timing) -> int:
-    """Return how long an attempt to reach the quorum device may take: by default a heartbeat, here at least a second.
-
-    Source: corosync-qdevice(8): connect_timeout, net_min_connect_timeout.
-    """
-    return max(round(qdevice_heartbeat_ms(timing)), 1000)
 
 
 def safety_margin_s(timing: Timing) -> float:
@@ -139,9 +114,8 @@ def _failover(timing: Timing, *, device: bool) -> tuple[Phase, ...]:
     """Return the phases where the node falls silent; ``device``: one answers that switches it off."""
     token = timing.token_ms / 1000
     consensus = timing.consensus_ms / 1000
-    heartbeat = qdevice_heartbeat_ms(timing) / 1000
-    # qnetd may notice the dead node later than corosync does; it counts from the fault.
-    late = max(0.0, DECISION_HEARTBEATS * heartbeat - token - consensus) if timing.quorum_device else 0.0
+    heartbeat = qdevice.heartbeat_ms(timing) / 1000
+    late = qdevice.mean_vote_delay_ms(timing) / 1000 if timing.quorum_device else 0.0
     vote = f", then the quorum device's vote (heartbeat {heartbeat:g} s; corosync-qdevice(8))"
     made_sure, by = _made_sure(timing, device=device)
     request = requested(timing)

@@ -3,13 +3,8 @@
 from collections.abc import Callable
 
 from tuchanka.prediction import RuleResult
-from tuchanka.stacks.pacemaker.timing.predict import (
-    QNETD_PATIENCE,
-    SBD_LOOP_S,
-    SLACK_S,
-    qdevice_heartbeat_ms,
-    safety_margin_s,
-)
+from tuchanka.stacks.pacemaker.timing import qdevice
+from tuchanka.stacks.pacemaker.timing.predict import SBD_LOOP_S, SLACK_S, safety_margin_s
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 
 AID_S = 5
@@ -241,20 +236,44 @@ def consensus_over_token(timing: Timing) -> RuleResult:
 
 
 def quorum_device_decides_in_time(timing: Timing) -> RuleResult:
-    """1.5 x heartbeat < sync_timeout, where the heartbeat is 0.8 x timeout and at least 0.1 s.
+    """2 x heartbeat < token + consensus + sync_timeout; in an adopted cluster, 1.5 x heartbeat < sync_timeout.
 
-    corosync-qnetd calls a silent node dead after 1.5 of its heartbeats; corosync has to wait for that answer.
+    corosync-qnetd gives up a silent node after so many heartbeats, and Corosync has to wait for that answer. Without
+    ``pacemaker-watch``, half of the device's timeout is added: so long it may outlive a frozen Corosync.
     Source: corosync-qdevice(8); dpd_interval_coefficient in corosync-qnetd(8).
     """
-    patience = QNETD_PATIENCE * qdevice_heartbeat_ms(timing)
+    heartbeat, silent = qdevice.heartbeat_ms(timing), qdevice.dead_peer_ms(timing)
+    left, right, before = f"{silent / heartbeat:g} x heartbeat {heartbeat:g} ms", "sync_timeout", 0
+    if not timing.stock_qdevice:
+        right, before = "token + consensus + sync_timeout =", timing.token_ms + timing.consensus_ms
+        if not timing.helpers.pacemaker_watch:
+            left, silent = f"{left} + timeout / 2", silent + timing.qdevice_timeout_ms / 2
     return RuleResult(
         name="quorum device decides in time",
-        holds=patience < timing.qdevice_sync_timeout_ms,
-        text=f"1.5 x heartbeat {qdevice_heartbeat_ms(timing):g} ms = {patience:g} ms "
-        f"< sync_timeout {timing.qdevice_sync_timeout_ms} ms",
+        holds=silent < before + timing.qdevice_sync_timeout_ms,
+        text=f"{left} = {silent:g} ms < {right} {before + timing.qdevice_sync_timeout_ms} ms",
         source="corosync-qdevice(8); corosync-qnetd(8): dpd_interval_coefficient",
         key="qdevice_sync_timeout_ms",
-        instead=f"write more than {patience:g}",
+        instead=f"write more than {silent - before:g}",
+    )
+
+
+def stale_vote_expires_in_time(timing: Timing) -> RuleResult:
+    """The quorum device's timeout - heartbeat <= sync_timeout.
+
+    A node whose corosync-qdevice hangs keeps the vote for the timeout, and the witness can give it to another node
+    after one heartbeat. The safety margin allows for ``sync_timeout`` between the two.
+    Source: Corosync's votequorum.c, qdevice_timer_fn.
+    """
+    heartbeat = qdevice.heartbeat_ms(timing)
+    return RuleResult(
+        name="stale vote expires in time",
+        holds=timing.qdevice_timeout_ms - heartbeat <= timing.qdevice_sync_timeout_ms,
+        text=f"timeout {timing.qdevice_timeout_ms} ms - heartbeat {heartbeat:g} ms "
+        f"<= sync_timeout {timing.qdevice_sync_timeout_ms} ms",
+        source="Corosync: votequorum.c, qdevice_timer_fn",
+        key="qdevice_timeout_ms",
+        instead=f"write at most {timing.qdevice_sync_timeout_ms + heartbeat:g}",
     )
 
 
@@ -415,6 +434,7 @@ def device_before_watchdog(timing: Timing) -> RuleResult:
 RULES: tuple[Callable[[Timing], RuleResult], ...] = (
     consensus_over_token,
     quorum_device_decides_in_time,
+    stale_vote_expires_in_time,
     sbd_trusts_the_quorum,
     fencing_outlasts_the_watchdog,
     safety_margin,
@@ -436,6 +456,7 @@ WATCHDOG_RULES: tuple[Callable[[Timing], RuleResult], ...] = (
 LEVEL_RULES: tuple[Callable[[Timing], RuleResult], ...] = (device_before_watchdog,)
 QUORUM_DEVICE_RULES: tuple[Callable[[Timing], RuleResult], ...] = (
     quorum_device_decides_in_time,
+    stale_vote_expires_in_time,
     sbd_trusts_the_quorum,
     suse_watchdog,
 )

@@ -30,7 +30,11 @@ class Timing:
     profile: str
     token_ms: Annotated[int, "corosync: a node that sends nothing for this time is lost"]
     consensus_ms: Annotated[int, "corosync: how long the others may take to agree on the new membership"]
-    qdevice_timeout_ms: Annotated[int, "quorum device: 0.8 of it is the interval of its heartbeat"]
+    qdevice_timeout_ms: Annotated[
+        int,
+        "quorum device: how long its vote is valid. Unless set, it is two heartbeats, which follow from the token, "
+        "the consensus and the next timeout",
+    ]
     qdevice_sync_timeout_ms: Annotated[
         int,
         "quorum device: how long corosync waits for its vote after a change of the membership",
@@ -99,6 +103,8 @@ class Timing:
     synchronous: bool = True
     # on servers: commits wait for a standby that learns of a new primary by nothing but TCP's own attempts
     waits_for_tcp: bool = False
+    # adopted: corosync-qdevice and corosync-qnetd run with their default options
+    stock_qdevice: bool = False
     # the slowest watchdog resets its node after this multiple of ``watchdog_s``
     reset_factor: float = 1.0
 
@@ -179,11 +185,9 @@ class Timing:
 
 FAST = Timing(
     profile="fast",
-    # Together above the 0.72 s after which qnetd calls a client dead, so that nobody waits for its vote.
     token_ms=400,
     consensus_ms=480,
-    qdevice_timeout_ms=600,
-    # Just above those 0.72 s.
+    qdevice_timeout_ms=1280,
     qdevice_sync_timeout_ms=800,
     watchdog_s=3,
     sbd_servant_s=1,
@@ -224,7 +228,7 @@ STEADY = Timing(
     profile="steady",
     token_ms=3000,
     consensus_ms=3600,
-    qdevice_timeout_ms=2000,
+    qdevice_timeout_ms=8000,
     qdevice_sync_timeout_ms=4000,
     watchdog_s=5,
     sbd_servant_s=2,
@@ -261,7 +265,7 @@ CAUTIOUS = Timing(
     profile="cautious",
     token_ms=5000,
     consensus_ms=6000,
-    qdevice_timeout_ms=5000,
+    qdevice_timeout_ms=16000,
     qdevice_sync_timeout_ms=10000,
     # SUSE's crmsh: the watchdog outlasts sync_timeout by 5 s, stonith-watchdog-timeout is twice the watchdog.
     watchdog_s=15,
