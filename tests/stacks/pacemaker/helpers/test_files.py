@@ -28,6 +28,7 @@ from tuchanka.stacks.pacemaker.helpers.files import (
     SETTINGS,
     SHORTCUTS,
     STORAGE_PROGRESS,
+    SWITCHOVER,
     WAL_SLOTS,
     WATCH,
     Settings,
@@ -48,7 +49,7 @@ OWN = {
         "/etc/systemd/system/pacemaker.service.d/postgres-watch.conf",
     },
     "paf_order": {AGENT},
-    "paf_shortcuts": {AGENT, SERVER, SHORTCUTS},
+    "paf_shortcuts": {AGENT, SERVER, SHORTCUTS, SWITCHOVER},
     "forget_address": {AGENT},
     "pacemaker_watch": {
         WATCH,

@@ -18,6 +18,7 @@ OWN_UNIT = f"{FOLDER}/own_unit.pl"
 STORAGE_PROGRESS = f"{FOLDER}/storage_progress.pl"
 SERVER = f"{FOLDER}/server.pl"
 SHORTCUTS = f"{FOLDER}/paf_shortcuts.pl"
+SWITCHOVER = f"{FOLDER}/switchover.pl"
 FIRST_AID = f"{FOLDER}/first_aid.pl"
 LAST_RECORD = f"{FOLDER}/last_record.pl"
 WAL_SLOTS = f"{FOLDER}/wal_slots.pl"
@@ -108,7 +109,7 @@ def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
     if helpers.paf_shortcuts or helpers.first_aid:
         files[SERVER] = File(text("server.pl"))
     if helpers.paf_shortcuts:
-        files[SHORTCUTS] = File(text("paf_shortcuts.pl"))
+        files |= {SHORTCUTS: File(text("paf_shortcuts.pl")), SWITCHOVER: File(text("switchover.pl"))}
     if helpers.first_aid:
         files |= _as_they_are(FIRST_AID, STORAGE_PROGRESS, LAST_RECORD, WAL_SLOTS)
     if watched(helpers):

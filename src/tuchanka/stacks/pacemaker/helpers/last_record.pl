@@ -18,6 +18,10 @@ use warnings;
 my $ANYWAY = 100_000;
 my $NOTES  = $ENV{TUCHANKA_LAST_RECORDS} // '/var/lib/tuchanka/last-record';
 
+my $NOT_SET  = 105;    # CRM_EX_NOSUCH
+my $POSITION = q{greatest( pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn() ) - '0/0'};
+my ( $LEAST_BYTES, $MOST_BYTES ) = ( 112, 176 );    # a checkpoint record, and the same with the header of a page that it crosses
+
 my ($instance) = ( $ENV{OCF_RESOURCE_INSTANCE} // '' ) =~ /^([^:]*)/;
 my $here       = $ENV{OCF_RESKEY_CRM_meta_on_node} // '';
 my %server     = main::tuchanka_server();
@@ -43,7 +47,8 @@ sub end_demotion {
     my ( $system, $checkpoint, $redo, $timeline ) = read_control() or return;
     return if !defined $before || $checkpoint == $before || $checkpoint != $redo;
     my @others = grep { $_ ne $here } @nodes;
-    system @attribute, "--node=$_", "--update=$system-$timeline-$checkpoint" for @others;
+    my @updates = map { start( @attribute, "--node=$_", "--update=$system-$timeline-$checkpoint" ) } @others;
+    close $_ for @updates;
     set_score( $_, 1 ) for grep { $limits_lag && score($_) < 0 } @others;
     return;
 }
@@ -51,8 +56,7 @@ sub end_demotion {
 # Returns why this standby may not be promoted, or nothing.
 sub refusal {
     my $note = "$NOTES/$instance";
-    my $told = output( @attribute, "--node=$here", '--query' ) =~ /value="([\d-]+)"/ ? $1 : undef;
-    my ($lacking) = grep { defined && lacks($_) } $told, read_note($note);
+    my ($lacking) = grep { $_ && lacks($_) } query_told(), read_note($note);
     if ( !defined $lacking || score($here) >= $ANYWAY ) {
         unlink $note;
         return;
@@ -61,6 +65,27 @@ sub refusal {
     if ( open my $file, '>', $note ) { print {$file} "$lacking\n" }
     set_score( $here, -1 );
     return 'it lacks the last WAL of the primary, which was stopped cleanly at ' . position_text( ( split /-/, $lacking )[2] );
+}
+
+# The record that this node was told last: empty if there is none, undef if Pacemaker did not answer.
+sub query_told {
+    my $said = output( @attribute, "--node=$here", '--query' );
+    return $said =~ /value="([\d-]*)"/ ? $1 : $? >> 8 == $NOT_SET ? '' : undef;
+}
+
+# Whether the WAL of this standby ends with the record, its replay is not paused, and it has not refused a promotion.
+sub is_end_of_wal {
+    my ( $system, $timeline, $checkpoint ) = split /-/, $_[0];
+    return 0 if -e "$NOTES/$instance";
+    return 0 if ( ( read_control() )[0] // '' ) ne $system || find_newest_timeline() != $timeline;
+    my ($row) = main::tuchanka_ask( \%server, "SELECT $POSITION WHERE NOT pg_is_wal_replay_paused()" );
+    return $row && $row->[0] >= $checkpoint + $LEAST_BYTES && $row->[0] <= $checkpoint + $MOST_BYTES;
+}
+
+sub find_newest_timeline {
+    opendir my $files, "$server{data}/pg_wal" or return 0;
+    my ($newest) = sort { $b <=> $a } map { /^([0-9A-F]{8})[0-9A-F]{16}$/ ? hex $1 : () } readdir $files;
+    return $newest // 0;
 }
 
 sub read_note {
@@ -73,9 +98,8 @@ sub read_note {
 sub lacks {
     my ( $system, $timeline, $checkpoint ) = split /-/, $_[0];
     my ($own_system) = read_control();
-    my ($newest)     = sort { $b <=> $a } map { m{/([0-9A-F]{8})[0-9A-F]{16}$} ? hex $1 : () } glob "$server{data}/pg_wal/0*";
-    return 0 if ( $own_system // '' ) ne $system || ( $newest // 0 ) > $timeline;
-    my ($row) = main::tuchanka_ask( \%server, q{SELECT greatest( pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn() ) - '0/0'} );
+    return 0 if ( $own_system // '' ) ne $system || find_newest_timeline() > $timeline;
+    my ($row) = main::tuchanka_ask( \%server, "SELECT $POSITION" );
     return 0 if $row && $row->[0] > $checkpoint;
     my @record = ( '--path', "$server{data}/pg_wal", '--timeline', $timeline, '--start', position_text($checkpoint), '--limit', 1 );
     return main::tuchanka_says( 3, 'pg_waldump', @record ) !~ /CHECKPOINT_SHUTDOWN/;
@@ -93,12 +117,20 @@ sub score {
 sub set_score { return system score_words( $_[0] ), "--update=$_[1]" }
 
 sub output {
-    my $pid = open( my $said, '-|' ) // return '';
+    my $said = start(@_) // return '';
+    my $text = join '', readline $said;
+    close $said;
+    return $text;
+}
+
+# Returns the program's output as a handle; closing that waits for its end.
+sub start {
+    my $pid = open( my $said, '-|' ) // return;
     if ( !$pid ) {
         open STDERR, '>', '/dev/null';    # that an attribute is not set
         exec @_ or CORE::exit 1;
     }
-    return join '', readline $said;
+    return $said;
 }
 
 1;

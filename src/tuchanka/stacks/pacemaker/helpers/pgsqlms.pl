@@ -94,7 +94,7 @@ sub tuchanka_agent {
 
     # A demotion that has stopped the server need not ask whether it answers, and has seen that it is stopped, and how, when
     # it starts it as a standby.
-    $text =~ s/(\# Double check that the instance is stopped correctly\.\n\s+\$rc = )pgsql_monitor\(\);$/$1_confirm_stopped();/m;
+    $text =~ s/(\# Double check that the instance is stopped correctly\.\n\s+\$rc = )pgsql_monitor\(\);$/$1tuchanka_state(\$datadir) == 1 ? \$OCF_NOT_RUNNING : _confirm_stopped();/m;
     $text =~ s/(my \$rc\s+= )(pgsql_monitor\(\);\n\s+my %cdata\s+= _get_controldata\(\);)$/$1\$__OCF_ACTION eq 'demote' ? \$OCF_NOT_RUNNING : $2/m;
 
     # Its server may not be up again: it has all that it has written, up to its shutdown checkpoint.
@@ -284,10 +284,19 @@ if ( $recurs && $watch && $tuchanka_spares && !-e "$place.permit" ) {
     select undef, undef, undef, 0.3;    # the first look after a promotion or a demotion: the addresses come first
 }
 unlink "$place.permit" if $acts && !$recurs;
+
+# The nodes with a copy; without the setting no last record is told.
+my ($name) = ( $ENV{OCF_RESOURCE_INSTANCE} // '' ) =~ /^([^:]*)/;
+my @copies   = map { s/^\d+://r } split /,/, $tuchanka_settings{"COPIES_$name"} // '';
+my $tells    = $tuchanka_aids && @copies && -e "$tuchanka_folder/last_record.pl";
+my $switches = $tells && $tuchanka_spares && $acts && $action ne 'monitor' && -e "$tuchanka_folder/switchover.pl";
+require "$tuchanka_folder/switchover.pl" if $switches;
+my $has_all_wal = $switches && $action ne 'notify' && Switchover::begin_action( "$place.switchover", $action );
 my ( $path, $text ) = tuchanka_paf();
 if ( $action eq 'notify' ) {
     my $promotes = ( $ENV{OCF_RESKEY_CRM_meta_notify_operation} // '' ) eq 'promote';
     tuchanka_forget_address() if $promotes && tuchanka_does('FORGET_ADDRESS');
+    exit 0 if $switches && Switchover::notify( "$place.switchover", $tuchanka_folder );
     exit 0 if $tuchanka_spares && tuchanka_ignores($text);    # most end here, and need no more than this file
 }
 if ( $acts && -e "$tuchanka_folder/identity.pl" ) {
@@ -318,11 +327,9 @@ if ( $tuchanka_aids && ( $recurs || $action =~ /^(?:demote|stop)$/ ) ) {
     $asked = $recurs && !$left;
 }
 
-# The nodes with a copy, and for the slots the addresses of the others; without the settings there is neither guard nor slot.
-my ($name) = ( $ENV{OCF_RESOURCE_INSTANCE} // '' ) =~ /^([^:]*)/;
-my @copies = map { s/^\d+://r } split /,/, $tuchanka_settings{"COPIES_$name"} // '';
+# The addresses of the nodes with a copy; without the setting there are no slots.
 my @slots  = split /,/, $tuchanka_settings{"SLOTS_$name"} // '';
-my $guards = $tuchanka_aids && @copies && $action =~ /^(?:promote|demote)$/ && -e "$tuchanka_folder/last_record.pl";
+my $guards = $tells && $action =~ /^(?:promote|demote)$/;
 $ENV{OCF_RESKEY_maxlag} = $tuchanka_settings{"MAX_LAG_$name"} if $tuchanka_settings{"MAX_LAG_$name"};
 require "$tuchanka_folder/last_record.pl" if $guards;
 LastRecord::begin_demotion()              if $guards && $action eq 'demote';
@@ -335,7 +342,7 @@ END {
     }
     if ( $guards && $action eq 'demote' && $$ == $self ) {
         local $? = 0;
-        LastRecord::end_demotion( $ENV{OCF_RESKEY_maxlag}, @copies );
+        LastRecord::end_demotion( $ENV{OCF_RESKEY_maxlag} && !( $switches && Switchover::find_target() ), @copies );
     }
     if ( $asked && $$ == $self ) {
         my $well = $? == 0 || $? == 8;    # OCF_SUCCESS, OCF_RUNNING_MASTER
@@ -378,7 +385,7 @@ if ( $tuchanka_aids && $action eq 'promote' ) {
     FirstAid::settle(%tuchanka_settings);
     my $refusal = FirstAid::allow_promotion($lock);
     exit $refusal if $refusal;
-    if ( my $why = $guards && LastRecord::refusal() ) {
+    if ( my $why = $guards && !$has_all_wal && LastRecord::refusal() ) {
         print STDERR "ocf-exit-reason:$why\n";
         exit 1;
     }
@@ -393,5 +400,6 @@ my %still_s = map { $_ => 30 } qw(start stop promote demote);    # the first two
 $still_s{promote} = $tuchanka_settings{PROMOTE_STILL_S} // 30;
 $still_s{demote}  = $tuchanka_settings{DEMOTE_STILL_S}  // 30;
 tuchanka_see_through( $action, $still_s{$action} ) if $tuchanka_aids && $still_s{$action};
+exit Switchover::promote("$place.switchover") if $has_all_wal;
 eval tuchanka_agent( $action, $path, $text );    ## no critic - that is its purpose
 die $@ if $@;

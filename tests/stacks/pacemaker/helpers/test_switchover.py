@@ -1,0 +1,142 @@
+"""Without PAF the agent promotes only a standby that has this switchover's shutdown checkpoint: real servers."""
+
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.measure.heartbeat.server import Server, binaries, created
+from tests.patience import HANGS_S, until
+from tuchanka.stacks.pacemaker.helpers.files import text
+
+PROGRAMS = binaries()
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host"),
+    pytest.mark.skipif(PROGRAMS is None, reason="no PostgreSQL server programs on this host"),
+]
+PAF = r"""
+open my $log, '>>', "$ENV{HOME}/paf"; print {$log} "$ENV{OCF_RESKEY_CRM_meta_on_node} $ARGV[0]\n"; close $log;
+if ( $ARGV[0] eq 'demote' ) { kill 'INT', $ENV{POSTMASTER}; select undef, undef, undef, 0.01 while -e $ENV{PID_FILE} }
+exit 0;
+# ORDER BY location DESC /^pre-promote$/ /^post-promote$/
+"""
+ATTRD_UPDATER = """#!/bin/sh
+file=$HOME/told-${3#--node=}
+test "$4" = --query || exec echo "${4#*=}" > "$file"
+test -e "$file" || exit 105
+echo "value=\\"$(cat "$file")\\""
+"""
+
+
+@dataclass
+class Nodes:
+    """The agent on the nodes a (the primary), b (the target) and c, without Pacemaker; PAF only logs and stops."""
+
+    home: Path
+    primary: Server
+    standby: Server
+
+    def run(self, node: str, action: str, **variables: str) -> int:
+        server = self.primary if node == "a" else self.standby
+        when, _, operation = action.rpartition("-")
+        meta = {"on_node": node, "notify_type": when, "notify_operation": operation, "timeout": "600000"}
+        meta |= {"notify_demote_uname": "a", "notify_promote_uname": "b"}
+        given = {"pghost": server.folder, "pgport": server.port, "datadir": server.data, "bindir": PROGRAMS}
+        assert self.primary.process is not None
+        environment = {
+            **{f"OCF_RESKEY_CRM_meta_{name}": value for name, value in meta.items()},
+            **{f"OCF_RESKEY_{name}": str(value) for name, value in given.items()},
+            "PATH": f"{self.home}:{os.environ['PATH']}",
+            "HOME": str(self.home),
+            "POSTMASTER": str(self.primary.process.pid),
+            "PID_FILE": str(self.primary.data / "postmaster.pid"),
+            "OCF_RESOURCE_INSTANCE": "db",
+            "TUCHANKA_HELPERS_CONF": str(self.home / "helpers.conf"),
+            "TUCHANKA_RUN": str(self.home / f"run-{node}"),
+            "TUCHANKA_LAST_RECORDS": str(self.home / "records" / node),
+            **variables,
+        }
+        (self.home / f"run-{node}").mkdir(exist_ok=True)
+        command = ["perl", str(self.home / "tuchanka/pgsqlms.pl"), "notify" if when else action]
+        return subprocess.run(command, env=environment, check=False, timeout=HANGS_S).returncode
+
+    def list_paf_actions(self, node: str) -> list[str]:
+        lines = (self.home / "paf").read_text().splitlines()
+        return [line.removeprefix(f"{node} ") for line in lines if line.startswith(f"{node} ")]
+
+    def is_promoted(self) -> bool:
+        return not self.standby.sql("select pg_is_in_recovery()")[0][0]
+
+
+@pytest.fixture
+def nodes(tmp_path: Path) -> Iterator[Nodes]:
+    assert PROGRAMS is not None
+    parts = ("pgsqlms", "server", "paf_shortcuts", "first_aid", "last_record", "switchover")
+    files = {f"tuchanka/{part}.pl": text(f"{part}.pl") for part in parts}
+    files |= {"heartbeat/pgsqlms": PAF, "helpers.conf": "COPIES_db=1:a,2:b,3:c\n", "paf": ""}
+    for name, content in (files | {"attrd_updater": ATTRD_UPDATER, "crm_attribute": "#!/bin/sh\n"}).items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(content)
+        (tmp_path / name).chmod(0o755)
+    with created(PROGRAMS) as primary, tempfile.TemporaryDirectory(prefix="tuchanka-pg-") as folder:
+        standby = Server(Path(folder), PROGRAMS)
+        where = ["-h", primary.folder, "-p", str(primary.port), "-U", "postgres", "-D", standby.data]
+        command = [PROGRAMS / "pg_basebackup", *where, "-c", "fast", "--no-sync", "--write-recovery-conf"]
+        subprocess.run(list(map(str, command)), check=True, timeout=HANGS_S, cwd=folder, **standby.account)
+        try:
+            standby.start()
+            until(lambda: primary.sql("select from pg_stat_replication where state = 'streaming'"), "streaming")
+            yield Nodes(tmp_path, primary, standby)
+        finally:
+            standby.stop()
+
+
+def test_the_target_is_promoted_without_paf_and_no_election_is_held(nodes: Nodes):
+    nodes.primary.sql("create table last_commit ()")
+    steps = [("b", "pre-demote"), ("a", "demote"), ("c", "pre-promote"), ("b", "pre-promote"), ("b", "promote")]
+    for node, action in (*steps, ("b", "post-promote"), ("c", "post-promote")):
+        assert nodes.run(node, action, TUCHANKA_ELECTION_S="30") == 0
+    assert nodes.is_promoted()
+    nodes.standby.sql("insert into last_commit default values")
+    assert nodes.list_paf_actions("b") == nodes.list_paf_actions("c") == []
+    assert (nodes.home / "told-c").read_text() == (nodes.home / "told-b").read_text()
+
+
+def test_a_target_that_lacks_the_last_record_is_refused_and_the_others_report_their_positions(nodes: Nodes):
+    nodes.standby.sql("alter system set primary_conninfo = ''", "select pg_reload_conf()")
+    until(lambda: not nodes.primary.sql("select from pg_stat_replication"), "the standby's disconnection")
+    for node, action in (("b", "pre-demote"), ("a", "demote"), ("b", "pre-promote"), ("c", "pre-promote")):
+        assert nodes.run(node, action, TUCHANKA_ELECTION_S="0") == 0
+    assert nodes.run("b", "promote") == 1
+    assert not nodes.is_promoted()
+    until(lambda: nodes.list_paf_actions("c") == ["notify"], "the election on the third node")
+
+
+def test_any_doubt_leaves_the_promotion_to_paf(nodes: Nodes):
+    def is_left_to_paf(*actions: str, **variables: str) -> bool:
+        for action in actions:
+            assert nodes.run("b", action, **variables) == 0
+        return nodes.list_paf_actions("b")[-1] == "promote" and not nodes.is_promoted()
+
+    def begin_switchover() -> None:
+        told.unlink()
+        nodes.run("b", "pre-demote")
+        told.write_text(record)
+
+    nodes.run("a", "demote")
+    told = nodes.home / "told-b"
+    record = told.read_text()
+    assert is_left_to_paf("pre-demote", "pre-promote", "promote"), "the record of an earlier demotion"
+    begin_switchover()
+    assert is_left_to_paf("pre-promote", "promote", OCF_RESKEY_CRM_meta_notify_stop_uname="a"), "a failover"
+    begin_switchover()
+    assert is_left_to_paf("pre-promote", "start", "promote"), "a restart in between"
+    begin_switchover()
+    nodes.standby.sql("select pg_wal_replay_pause()")
+    assert is_left_to_paf("pre-promote", "promote"), "a paused replay"
