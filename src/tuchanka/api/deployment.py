@@ -34,6 +34,7 @@ from tuchanka.measure.client.target import Target
 from tuchanka.measure.events import Event as Recorded
 from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.session import MeasureOptions, Session
+from tuchanka.postgres.prewarm import PREWARM_S
 from tuchanka.postgres.work_unit import limit_rate, parse_rate
 from tuchanka.ranges import length
 
@@ -154,9 +155,12 @@ class Deployment:
             downtime={name: _convert_gap(gap) for name, gap in done.gaps.items()},
         )
 
-    def switchover(self, instance: str, *, to: str | None = None) -> results.Switchover:
-        """Move an instance's primary to the node ``to`` or to the best standby, and wait for a healthy cluster."""
-        done = self._call("switchover", lambda call: switch_primary(call, instance, to))
+    def switchover(self, instance: str, *, to: str | None = None, prewarm_s: float = PREWARM_S) -> results.Switchover:
+        """Move an instance's primary to the node ``to`` or to the best standby, and wait for a healthy cluster.
+
+        The standby first reads the blocks that the primary has cached, for at most ``prewarm_s`` seconds.
+        """
+        done = self._call("switchover", lambda call: switch_primary(call, instance, to, prewarm_s=prewarm_s))
         downtime = _convert_gap(done.gap) if done.gap else None
         return results.Switchover(done.result.source, done.result.target, downtime)
 

@@ -15,11 +15,17 @@ from tuchanka.manage.operations.outage import Watched
 from tuchanka.manage.operations.restore import RestoreRequest
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.manage.operations.up import wait_healthy
+from tuchanka.postgres.prewarm import PREWARM_S
 from tuchanka.topology.types import Cluster
 
 
 def switch_primary(
-    call: Call, instance: str, to: str | None, report: Callable[[Watched[Switch]], object] = lambda _: None
+    call: Call,
+    instance: str,
+    to: str | None,
+    report: Callable[[Watched[Switch]], object] = lambda _: None,
+    *,
+    prewarm_s: float = PREWARM_S,
 ) -> Watched[Switch]:
     """Move an instance's primary to the node ``to`` or to the best standby, and wait until the cluster is healthy.
 
@@ -28,7 +34,9 @@ def switch_primary(
     with lock_deployment(call) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
         with call.frontend.show_progress() as progress:
-            done = run(switch_over(deployment, cluster, cluster.instance(instance), progress, to=to))
+            done = run(
+                switch_over(deployment, cluster, cluster.instance(instance), progress, to=to, prewarm_s=prewarm_s)
+            )
         report(done)
         with call.frontend.show_progress() as progress:
             run(wait_healthy(deployment, cluster, progress))

@@ -5,8 +5,11 @@ import time
 from tuchanka.cluster.contract.operate import Switch
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.machines.base import Runner
 from tuchanka.manage.operations.outage import Watched, watch_outage
+from tuchanka.postgres.prewarm import PREWARM_S, prewarm
+from tuchanka.sizes import size
 from tuchanka.topology.types import Cluster, Instance
 
 
@@ -18,10 +21,12 @@ async def switch_over(
     *,
     to: str | None = None,
     measure: bool = True,
+    prewarm_s: float = PREWARM_S,
 ) -> Watched[Switch]:
     """Move the primary to the node ``to``, or to the best standby, once that has caught up.
 
-    The old primary need not be a standby yet at the end: ``up.wait_healthy`` waits for that.
+    The standby first reads what the primary has cached, for at most ``prewarm_s`` seconds. The old primary need not
+    be a standby yet at the end: ``up.wait_healthy`` waits for that.
 
     Raises:
         UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.
@@ -33,6 +38,13 @@ async def switch_over(
     if await _has_unlogged(deployment.machine(switch.source), instance):
         with progress.step("unlogged", instance.name) as note:
             note("has unlogged tables or sequences, which are empty after the switchover")
+    if prewarm_s:
+        with progress.step("prewarm", switch.target) as note:
+            source, target = deployment.machine(switch.source), deployment.machine(switch.target)
+            try:
+                note(f"read {size(await prewarm(source, target, instance.paths, instance.port, prewarm_s))}")
+            except (MachineError, DeadlineExceeded) as error:  # a cold cache is no reason to refuse
+                note(f"skipped: {error}")
     with progress.step("catch up", switch.target) as note:
         await stack.catch_up(deployment, cluster, switch, note)
 

@@ -11,6 +11,7 @@ from tuchanka.api.running import run
 from tuchanka.cluster.contract.operate import Switch
 from tuchanka.manage.operations.outage import Gap, Watched
 from tuchanka.manage.operations.standby import put_in_standby, set_maintenance, take_out_of_standby
+from tuchanka.postgres.prewarm import PREWARM_S
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
@@ -29,6 +30,12 @@ def switchover(
     context: typer.Context,
     instance: Annotated[str, typer.Argument(help="The name of an instance.")],
     to: Annotated[str | None, typer.Option(help="The new primary's node.", show_default="the best standby")] = None,
+    prewarm: Annotated[
+        int,
+        typer.Option(
+            min=0, metavar="SECONDS", help="Time limit for reading the primary's cached blocks on the standby first."
+        ),
+    ] = PREWARM_S,
 ) -> None:
     """Move an instance's primary to a standby, and measure the write outage.
 
@@ -52,7 +59,7 @@ def switchover(
         else:
             show(f"{instance}: {switch.source} → {switch.target}, {words(gap) if gap else 'not measured'}")
 
-    gap = switch_primary(call_of(context), instance, to, report).gap
+    gap = switch_primary(call_of(context), instance, to, report, prewarm_s=prewarm).gap
     if gap is not None and gap.lost:
         raise typer.Exit(1)
 
