@@ -6,8 +6,10 @@ constraint, which `pcs resource move` makes, would stay where the command is kil
 """
 
 import json
+import math
 import time
 from collections.abc import Collection, Iterator
+from dataclasses import replace
 from pathlib import Path
 
 from tuchanka.cluster.contract.operate import Switch, make_switchover_refusal
@@ -19,13 +21,14 @@ from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, Swi
 from tuchanka.files import write_atomically
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.controldata import lsn
+from tuchanka.postgres.long_work import Meter
 from tuchanka.postgres.psql import psql
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import NEVER_BACK
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import paced, together, wait_until
+from tuchanka.waiting import paced, wait_until
 
 
 def choose_standby(state: PacemakerState, instance: Instance, to: str | None = None) -> Switch:
@@ -150,6 +153,8 @@ SCORE = 9000
 # A primary that serves on so long after the score was set won't move: a monitor, which was under way, undid it.
 BEGIN_S = 5.0
 TRIES = 3
+# A checkpoint is repeated if it took longer than this, and at most this share of the checkpoint before it.
+QUICK_CHECKPOINT_S, SHORTER = 0.5, 0.7
 ANSWER_S = 2.0
 # Attributes travel in a moment; agents and notifications take theirs, on a busy machine.
 SLACK_S = 30.0
@@ -200,21 +205,42 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
 async def make_ready(
     deployment: Deployment, cluster: Cluster, instance: Instance, switch: Switch, note: Note
 ) -> None:
-    """Wait until the target has what the primary has, and write out what the primary's stop would have to write.
+    """Wait until the target has what the primary has, and write the dirty buffers of both.
 
     Raises:
         SwitchoverRefused: the target did not catch up.
     """
     await _catch_up(deployment, cluster, switch, note)
-    # The primary's shutdown checkpoint is part of the gap, and so is the standby's restart point.
-    began, nodes = time.monotonic(), (switch.source, switch.target)
-    await together(*(checkpoint(deployment.machine(node), instance.paths, instance.port) for node in nodes))
-    if time.monotonic() - began > BEGIN_S:  # the standby may have fallen behind meanwhile
-        await _catch_up(deployment, cluster, switch, note)
+    source, target = deployment.machine(switch.source), deployment.machine(switch.target)
+    await checkpoint(source, instance.paths, instance.port)
+    # A restartpoint writes nothing unless the standby has replayed a newer checkpoint.
+    flushed = await psql(
+        source, instance.port, "select pg_current_wal_flush_lsn();\n", programs=instance.paths.programs
+    )
+    await _catch_up(deployment, cluster, replace(switch, position=flushed.stdout.strip()), note)
+    await checkpoint(target, instance.paths, instance.port)
     ask = END_STUCK.format(nodes=",".join(instance.nodes), position=switch.position)
     ended = (await psql(deployment.machine(switch.source), instance.port, ask)).stdout.split("\n")
     if names := ", ".join(filter(None, ended)):
         note(f"ended {names}: it did not confirm the WAL that it was sent")
+
+
+async def _shorten_shutdown(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
+    """Repeat the primary's checkpoint while that makes it shorter: no client can write during the last, at shutdown.
+
+    Raises:
+        SwitchoverRefused: the target fell behind meanwhile, and did not catch up.
+    """
+    instance, began, previous_s = cluster.instance(switch.instance), time.monotonic(), math.inf
+    while True:
+        asked = time.monotonic()
+        await checkpoint(deployment.machine(switch.source), instance.paths, instance.port)
+        took_s = time.monotonic() - asked
+        if took_s < paced(QUICK_CHECKPOINT_S) or took_s > SHORTER * previous_s:
+            break
+        previous_s = took_s
+    if time.monotonic() - began > paced(BEGIN_S):
+        await _catch_up(deployment, cluster, switch, note)
 
 
 async def _catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
@@ -228,8 +254,7 @@ async def _catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, no
     async def has_caught_up() -> bool:
         nonlocal why, backlog
         state = await observe(deployment, cluster)
-        own = f" of {switch.instance} on {switch.target}"
-        why, backlog = caught_up(state, switch), {part: n for part, n in state.backlog.items() if part.endswith(own)}
+        why, backlog = caught_up(state, switch), _backlog_of_target(state, switch)
         note(why)
         return not why
 
@@ -239,6 +264,11 @@ async def _catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, no
     except DeadlineExceeded as error:
         what = f"it would lose commits: after {paced(CATCH_UP_S):g} s without progress {why}"
         raise SwitchoverRefused(what, where=switch.instance, hint="see 'tuchanka status'") from error
+
+
+def _backlog_of_target(state: ClusterState, switch: Switch) -> dict[str, int]:
+    suffix = f" of {switch.instance} on {switch.target}"
+    return {part: left for part, left in state.backlog.items() if part.endswith(suffix)}
 
 
 async def catch_up_without(deployment: Deployment, cluster: Cluster, leaving: Collection[str], note: Note) -> None:
@@ -265,8 +295,9 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
 
     Raises:
         SwitchoverRefused: Pacemaker and PAF would not have it; the old primary serves again.
-        DeadlineExceeded: it didn't come to an end in time.
+        DeadlineExceeded: the old primary's shutdown, or the target's replay, stopped making progress.
     """
+    await _shorten_shutdown(deployment, cluster, switch, note)
     memory = _memory(deployment, switch.instance)
     write_atomically(memory, json.dumps({"to": switch.target}))
     try:
@@ -292,15 +323,18 @@ async def _set_score(deployment: Deployment, switch: Switch, score: int) -> None
 async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> bool:
     """Wait for the target's promotion; false where the old primary serves on as if nothing had been asked."""
     timing = timing_of(deployment.topology, cluster)
-    began = time.monotonic()
+    began, backlog = time.monotonic(), dict[str, int]()
+    stopping = Meter(deployment.machine(switch.source), servers=[cluster.instance(switch.instance).paths.data])
 
     async def decision() -> str | None:
+        nonlocal backlog
         # To look at the whole cluster costs its nodes time that the promotion and the address need; this hardly any.
-        taken = await _accepts_writes(deployment, cluster, switch)
-        serves = taken and await _has_address(deployment, cluster, switch)
-        if not serves and time.monotonic() - began < paced(BEGIN_S):
+        if time.monotonic() - began < paced(BEGIN_S) and not await _has_address(deployment, cluster, switch):
             return None
+        taken = await _accepts_writes(deployment, cluster, switch)
         state = await observe(deployment, cluster)
+        backlog = _backlog_of_target(state, switch)
+        await stopping.measure()
         primary = state.instance(switch.instance).primary
         note(f"primary: {primary or 'none'}")
         if taken:  # Pacemaker may learn of it a moment later
@@ -313,6 +347,7 @@ async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
         deadline_s=longest,
         interval_s=0.3,
         what=f"the promotion of {switch.instance} on {switch.target}",
+        remaining=lambda: {**stopping.remaining, **backlog},
         hint="'tuchanka status' shows where it is",
     )
     if result == "stayed":
