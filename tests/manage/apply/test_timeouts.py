@@ -51,7 +51,7 @@ def test_a_cut_off_primary_is_reset_before_it_is_replaced_whichever_nodes_have_c
     try:
         parts = order("shop", was, (), now)
     except DeploymentError as error:
-        assume("with an apply each" not in str(error))
+        assume("in separate runs of apply" not in str(error))
         raise
     for done in range(len(parts)):
         # The part that is under way has either value, on any node.
@@ -70,7 +70,7 @@ def test_each_profile_leads_to_each_other_and_back_the_same_way(was: str, now: s
 
 
 def test_a_change_that_has_not_ended_leads_nowhere_else():
-    with pytest.raises(DeploymentError, match="hasn't ended; run that apply again"):
+    with pytest.raises(DeploymentError, match="is unfinished; run that apply again"):
         order("shop", FAST, [STEADY], PROFILES["cautious"])
 
 

@@ -191,4 +191,4 @@ def test_a_full_network_has_no_address_to_propose():
 
 def test_an_unsafe_margin_is_an_error():
     text = default_text().replace("# stonith_watchdog_timeout_ms = 4300", "stonith_watchdog_timeout_ms = 4290")
-    assert found(text)["timing.stonith_watchdog_timeout_ms"].endswith("write at least 4300")
+    assert found(text)["timing.stonith_watchdog_timeout_ms"].endswith("set it to at least 4300")

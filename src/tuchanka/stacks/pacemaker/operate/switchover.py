@@ -46,14 +46,14 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
     source = seen.copy(seen.primary or "")
     against = next(_against_any(state, seen), "")
     if against or source is None or source.lsn is None:
-        raise SwitchoverRefused(against, where=instance.name, hint="'tuchanka status' shows the whole")
+        raise SwitchoverRefused(against, where=instance.name, hint="see 'tuchanka status'")
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)
     if to is not None and instance.failback == "automatic" and to != instance.home:
         raise SwitchoverRefused(
-            f"{to} is not its home {instance.home}: with failback = automatic it would move back at once",
+            f"{to} is not its home {instance.home}: with failback = automatic the primary would move back at once",
             where=instance.name,
-            hint=f"'tuchanka standby {source.node}' keeps it away from there",
+            hint=f"run 'tuchanka standby {source.node}' to keep the primary off that node",
         )
     unfit = {copy.node: unfitness(state, instance.name, copy) for copy in seen.copies if copy is not source}
     if to is not None and unfit[to]:
@@ -66,9 +66,9 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
     best = to or min(fit, key=lambda one: _rank(one, instance)).node
     if to is None and instance.failback == "automatic" and best != instance.home:
         raise SwitchoverRefused(
-            f"it is at its home {source.node}, where failback = automatic would take it back at once",
+            f"the primary is at its home {source.node}, and with failback = automatic it would move back at once",
             where=instance.name,
-            hint=f"'tuchanka standby {source.node}' keeps it away from there",
+            hint=f"run 'tuchanka standby {source.node}' to keep the primary off that node",
         )
     return Switch(instance.name, source.node, best, source.lsn)
 
@@ -82,7 +82,7 @@ def _against_any(state: PacemakerState, seen: InstanceState) -> Iterator[str]:
     if state.maintenance:
         yield "the cluster is in maintenance, so Pacemaker would move nothing"
     if seen.primary is None:
-        yield "there is no primary that could hand over"
+        yield "there is no primary to switch over from"
     for node in state.nodes:
         if node.unclean:
             yield f"{node.name} waits to be fenced"
@@ -195,7 +195,7 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
 
     await wait_until(has_primary, deadline_s=PRIMARY_S, interval_s=0.5, what=f"a primary of {instance.name}")
     if state is None:
-        raise DeploymentError("nothing was seen", where=cluster.name)
+        raise DeploymentError("no node reported the cluster's state", where=cluster.name, hint="see 'tuchanka status'")
     switch = choose_standby(state, instance, to or _recall(deployment, instance))
     if switch.done:
         _memory(deployment, instance.name).unlink(missing_ok=True)
@@ -222,7 +222,7 @@ async def make_ready(
     ask = END_STUCK.format(nodes=",".join(instance.nodes), position=switch.position)
     ended = (await psql(deployment.machine(switch.source), instance.port, ask)).stdout.split("\n")
     if names := ", ".join(filter(None, ended)):
-        note(f"ended {names}: it did not confirm the WAL that it was sent")
+        note(f"terminated WAL clients that did not confirm the WAL sent to them: {names}")
 
 
 async def _shorten_shutdown(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
@@ -262,7 +262,7 @@ async def _catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, no
     try:
         await wait_until(has_caught_up, deadline_s=CATCH_UP_S, interval_s=0.3, what=what, remaining=lambda: backlog)
     except DeadlineExceeded as error:
-        what = f"it would lose commits: after {paced(CATCH_UP_S):g} s without progress {why}"
+        what = f"the switchover would lose commits: after {paced(CATCH_UP_S):g} s without progress {why}"
         raise SwitchoverRefused(what, where=switch.instance, hint="see 'tuchanka status'") from error
 
 
@@ -306,9 +306,9 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
             if await _taken_over(deployment, cluster, switch, note):
                 return
         raise SwitchoverRefused(
-            f"{switch.target} was not promoted in {TRIES} tries, {switch.source} serves again",
+            f"{switch.target} was not promoted in {TRIES} attempts, and {switch.source} is the primary again",
             where=switch.instance,
-            hint=f"'tuchanka logs {switch.target}' says why",
+            hint=f"run 'tuchanka logs {switch.target}' for the reason",
         )
     finally:
         # Killed with SIGKILL, the file stays: the next call goes on. In every other way this is over.
@@ -348,7 +348,7 @@ async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
         interval_s=0.3,
         what=f"the promotion of {switch.instance} on {switch.target}",
         remaining=lambda: {**stopping.remaining, **backlog},
-        hint="'tuchanka status' shows where it is",
+        hint="see 'tuchanka status'",
     )
     if result == "stayed":
         await _set_score(deployment, switch, 1000)  # as PAF's next monitor would

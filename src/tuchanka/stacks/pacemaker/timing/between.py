@@ -49,8 +49,8 @@ def order(cluster: str, was: Timing, begun: Sequence[Timing], now: Timing) -> tu
     if under_way and now == was:
         return _safe_order(cluster, was, under_way.pop())[::-1]
     if under_way - {now}:
-        hint = "run that apply again, or take it back by 'tuchanka apply' without --topology"
-        raise DeploymentError("a change to other timeouts or helpers hasn't ended", where=cluster, hint=hint)
+        hint = "run that apply again, or revert it with 'tuchanka apply' without --topology"
+        raise DeploymentError("a change to other timeouts or helpers is unfinished", where=cluster, hint=hint)
     return _safe_order(cluster, was, now)
 
 
@@ -77,9 +77,9 @@ def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
     best = min(broken, key=count_broken)
     if broken[best]:
         rule = broken[best][0]
-        what = f'in every order a rule is broken on the way, at best "{rule.name}": {rule.text}'
+        what = f'every order of the changes violates a rule, at best "{rule.name}": {rule.text}'
         raise DeploymentError(
-            what, where=cluster, hint="change helpers, longer and shorter timeouts with an apply each"
+            what, where=cluster, hint="change helpers, longer and shorter timeouts in separate runs of apply"
         )
     return best
 

@@ -96,13 +96,13 @@ def unfenced(cluster: Cluster) -> list[str]:
 
 
 def without_failover(cluster: Cluster) -> dict[str, str]:
-    """Return node → why nobody takes over after its loss."""
-    lost = dict.fromkeys(unfenced(cluster), "nothing fences it, so the others wait")
+    """Return node → why no node takes over after its loss."""
+    lost = dict.fromkeys(unfenced(cluster), "it has no fencing device, so the other nodes wait")
     if len(cluster.nodes) == 2 and not cluster.witness:
         if cluster.found and cluster.found.tie_breaker:
-            lost[cluster.found.tie_breaker] = "auto_tie_breaker leaves the other without quorum"
+            lost[cluster.found.tie_breaker] = "auto_tie_breaker leaves the other node without quorum"
         elif cluster.fencing.watchdog:
-            lost |= {node.name: "sbd resets the other, too" for node in cluster.nodes}
+            lost |= {node.name: "sbd resets the other node, too" for node in cluster.nodes}
     return lost
 
 
@@ -151,7 +151,7 @@ def _value(source: str, key: str, value: object) -> int:
         raise TopologyError(
             f"must be a whole number of {unit}",
             where=f"{source}: timing.{key}",
-            hint=f"write a number from 1 to {longest}",
+            hint=f"set a value from 1 to {longest}",
         )
     return int(value)
 
