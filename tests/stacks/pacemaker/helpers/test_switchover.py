@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -29,7 +30,7 @@ exit 0;
 ATTRD_UPDATER = """#!/bin/sh
 file=$HOME/told-${3#--node=}
 test "$4" = --query || exec echo "${4#*=}" > "$file"
-test -e "$file" || exit 105
+test -e "$file" || { echo 'Could not query value: attribute does not exist' >&2; exit 78; }
 echo "value=\\"$(cat "$file")\\""
 """
 
@@ -116,6 +117,24 @@ def test_a_target_that_lacks_the_last_record_is_refused_and_the_others_report_th
     assert nodes.run("b", "promote") == 1
     assert not nodes.is_promoted()
     until(lambda: nodes.list_paf_actions("c") == ["notify"], "the election on the third node")
+
+
+def test_a_primary_has_sent_all_only_when_its_standby_has_confirmed_the_shutdown_checkpoint(nodes: Nodes):
+    def ask(expression: str) -> str:
+        parts = "".join(f"require '{nodes.home}/tuchanka/{part}.pl';" for part in ("server", "paf_shortcuts"))
+        return subprocess.check_output(["perl", "-e", f"{parts} print 0 + {expression}(@ARGV)", data], text=True)
+
+    data, postmaster = nodes.primary.data, nodes.primary.process
+    assert postmaster is not None
+    ((walsender,),) = nodes.primary.sql("select pid from pg_stat_replication")
+    nodes.standby.freeze()
+    postmaster.send_signal(signal.SIGINT)
+    until(lambda: ask("tuchanka_state") == "1", "the checkpoint")
+    assert ask("tuchanka_has_sent_all") == "0"
+    postmaster.send_signal(signal.SIGSTOP)  # as if it were freeing its memory
+    nodes.standby.thaw()
+    os.kill(walsender, signal.SIGUSR2)
+    until(lambda: ask("tuchanka_has_sent_all") == "1", "the walsender's end")
 
 
 def test_any_doubt_leaves_the_promotion_to_paf(nodes: Nodes):

@@ -18,7 +18,6 @@ use warnings;
 my $ANYWAY = 100_000;
 my $NOTES  = $ENV{TUCHANKA_LAST_RECORDS} // '/var/lib/tuchanka/last-record';
 
-my $NOT_SET  = 105;    # CRM_EX_NOSUCH
 my $POSITION = q{greatest( pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn() ) - '0/0'};
 my ( $LEAST_BYTES, $MOST_BYTES ) = ( 112, 176 );    # a checkpoint record, and the same with the header of a page that it crosses
 
@@ -48,7 +47,7 @@ sub end_demotion {
     return if !defined $before || $checkpoint == $before || $checkpoint != $redo;
     my @others = grep { $_ ne $here } @nodes;
     my @updates = map { start( @attribute, "--node=$_", "--update=$system-$timeline-$checkpoint" ) } @others;
-    close $_ for @updates;
+    () = readline $_ for @updates;
     set_score( $_, 1 ) for grep { $limits_lag && score($_) < 0 } @others;
     return;
 }
@@ -70,7 +69,7 @@ sub refusal {
 # The record that this node was told last: empty if there is none, undef if Pacemaker did not answer.
 sub query_told {
     my $said = output( @attribute, "--node=$here", '--query' );
-    return $said =~ /value="([\d-]*)"/ ? $1 : $? >> 8 == $NOT_SET ? '' : undef;
+    return $said =~ /value="([\d-]*)"/ ? $1 : $said =~ /attribute does not exist/ ? '' : undef;
 }
 
 # Whether the WAL of this standby ends with the record, its replay is not paused, and it has not refused a promotion.
@@ -111,23 +110,18 @@ sub score_words { return ( qw(crm_attribute --quiet --lifetime=forever), "--node
 
 sub score {
     my $said = output( score_words( $_[0] ), '--query' );
-    return $said =~ /^\+?INFINITY/ ? 1_000_000 : $said =~ /^(-?\d+)/ ? $1 : 0;
+    return $said =~ /^\+?INFINITY/m ? 1_000_000 : $said =~ /^(-?\d+)/m ? $1 : 0;
 }
 
 sub set_score { return system score_words( $_[0] ), "--update=$_[1]" }
 
-sub output {
-    my $said = start(@_) // return '';
-    my $text = join '', readline $said;
-    close $said;
-    return $text;
-}
+sub output { return join '', map { readline $_ } start(@_) }
 
-# Returns the program's output as a handle; closing that waits for its end.
+# Returns the program's output as a handle.
 sub start {
     my $pid = open( my $said, '-|' ) // return;
     if ( !$pid ) {
-        open STDERR, '>', '/dev/null';    # that an attribute is not set
+        open STDERR, '>&', \*STDOUT;    # that an attribute is not set
         exec @_ or CORE::exit 1;
     }
     return $said;

@@ -84,13 +84,16 @@ sub tuchanka_system {
 
 sub tuchanka_waits { return $_[0] =~ m{/pg_ctl$} && $_[-1] =~ /^(?:stop|promote)$/ && grep { $_ eq '-w' } @_ }
 
-# As "pg_ctl --wait", but a hundred looks a second.
+# As "pg_ctl --wait", but a hundred looks a second. With $tuchanka_hands_over it returns once the WAL has left the server.
+our $tuchanka_hands_over;
+
 sub tuchanka_pg_ctl {
     my ( $data, @words ) = @_;
     my $seconds = "@words" =~ /--timeout (\d+)/ ? $1 : $ENV{PGCTLTIMEOUT} // 60;
     my $status  = _runas( map { $_ eq '-w' ? '-W' : $_ } @words );
     my ( $end, $looks ) = ( time + $seconds, 0 );
     until ( $status != 0 || tuchanka_is_done( $data, $words[-1] ) ) {
+        last if $tuchanka_hands_over && tuchanka_has_sent_all($data);
 
         # A standby that can't be promoted ends instead.
         return 1 if time > $end || $words[-1] eq 'promote' && tuchanka_is_done( $data, 'stop' );
@@ -100,17 +103,42 @@ sub tuchanka_pg_ctl {
     return $status;
 }
 
+# Whether the server has written its shutdown checkpoint, and no process is left that sends or archives WAL. The postmaster
+# then still has to free the shared memory, which takes longer the more of it was used.
+sub tuchanka_has_sent_all {
+    my ($data) = @_;
+    return 0 if tuchanka_state($data) != 1;
+    my ( $pid, @children ) = tuchanka_list_children($data) or return 0;
+    return !grep { tuchanka_command($_) =~ /: (?:walsender|archiver|checkpointer)\b/ } @children;
+}
+
+# Waits until that postmaster has gone, so that the standby can start; the start reports one that has not.
+sub tuchanka_wait_for_exit {
+    my ($data) = @_;
+    my $end = time + 600;
+    until ( !$tuchanka_hands_over || tuchanka_is_done( $data, 'stop' ) || time > $end ) {
+        tuchanka_hang_up($data);
+        select undef, undef, undef, 0.05;
+    }
+    return;
+}
+
+# The postmaster, and then its children.
+sub tuchanka_list_children {
+    open my $file, '<', "$_[0]/postmaster.pid" or return;
+    my ($pid) = ( readline($file) // '' ) =~ /^(\d+)/ or return;
+    open my $children, '<', "/proc/$pid/task/$pid/children" or return;
+    return ( $pid, split ' ', readline($children) // '' );
+}
+
 # Who connects while the server starts or stops is to be refused, once it has said who it is. One that says nothing, because
 # the address that it connected to has moved meanwhile, would keep a server before version 18 from its end until
 # authentication_timeout. Its process is told to end, as fast shutdown tells all others: it still has the postmaster's
 # command line.
 sub tuchanka_hang_up {
-    my ($data) = @_;
-    open my $file, '<', "$data/postmaster.pid" or return;
-    my ($pid) = ( readline($file) // '' ) =~ /^(\d+)/ or return;
-    open my $children, '<', "/proc/$pid/task/$pid/children" or return;
+    my ( $pid, @children ) = tuchanka_list_children(@_) or return;
     my $own = tuchanka_command($pid);
-    return kill 'TERM', grep { $own ne '' && tuchanka_command($_) eq $own } split ' ', readline($children) // '';
+    return kill 'TERM', grep { $own ne '' && tuchanka_command($_) eq $own } @children;
 }
 
 sub tuchanka_command {

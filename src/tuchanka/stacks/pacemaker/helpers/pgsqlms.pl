@@ -94,7 +94,7 @@ sub tuchanka_agent {
 
     # A demotion that has stopped the server need not ask whether it answers, and has seen that it is stopped, and how, when
     # it starts it as a standby.
-    $text =~ s/(\# Double check that the instance is stopped correctly\.\n\s+\$rc = )pgsql_monitor\(\);$/$1tuchanka_state(\$datadir) == 1 ? \$OCF_NOT_RUNNING : _confirm_stopped();/m;
+    my $trusts = $text =~ s/(\# Double check that the instance is stopped correctly\.\n\s+\$rc = )pgsql_monitor\(\);$/$1tuchanka_state(\$datadir) == 1 ? \$OCF_NOT_RUNNING : _confirm_stopped();/m;
     $text =~ s/(my \$rc\s+= )(pgsql_monitor\(\);\n\s+my %cdata\s+= _get_controldata\(\);)$/$1\$__OCF_ACTION eq 'demote' ? \$OCF_NOT_RUNNING : $2/m;
 
     # Its server may not be up again: it has all that it has written, up to its shutdown checkpoint.
@@ -106,8 +106,10 @@ sub tuchanka_agent {
     # A node that leaves has its primary demoted and then stopped. A demotion starts the server as a standby, and the stop
     # stops that one: what is stopped already may stay so.
     # Where another node is promoted next it may be started beside Pacemaker: what is asked of it next waits for that.
-    my $before = 'return $OCF_SUCCESS if tuchanka_stops_next(); tuchanka_step_aside(0.3) if $lock && tuchanka_moves();';
-    $text =~ s/(\$rc = pgsql_start\(\);\n\s+if \( \$rc == \$OCF_SUCCESS \) \{\n\s+ocf_log\( 'info', 'pgsql_demote:)/$before $1/m;
+    my $before = 'return $OCF_SUCCESS if tuchanka_stops_next(); tuchanka_step_aside(0.3) if $lock && tuchanka_moves();'
+        . ' tuchanka_wait_for_exit($datadir);';
+    my $steps_aside = $text =~ s/(\$rc = pgsql_start\(\);\n\s+if \( \$rc == \$OCF_SUCCESS \) \{\n\s+ocf_log\( 'info', 'pgsql_demote:)/$before $1/m;
+    our $tuchanka_hands_over = $trusts && $steps_aside && tuchanka_moves() && !tuchanka_stops_next();
 
     # To set or delete an attribute costs two processes, to ask for one costs one, and the four of an election are hardly ever
     # set before it: what this node has set or deleted since is known. What was set or deleted is seen after some

@@ -18,7 +18,7 @@ package Switchover;
 use strict;
 use warnings;
 
-my $ELECTION_S = $ENV{TUCHANKA_ELECTION_S} // 3;
+my $ELECTION_S = $ENV{TUCHANKA_ELECTION_S} // 2;
 
 sub meta { return $ENV{"OCF_RESKEY_CRM_meta_$_[0]"} // '' }
 
