@@ -109,9 +109,12 @@ class Lab:
         self.folder, self.nodes = folder, nodes
         self.switchovers = dict.fromkeys(STACKS, 0)
 
-    def run(self, *words: str, stdin: str = "") -> str:
+    def run(self, *words: str, stdin: str = "", attempts: int = 1) -> str:
         command = [str(COMMAND), "--lab", str(self.folder), *words]
         done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
+        if done.returncode and not done.stdout and attempts > 1:  # a busy node that answers late causes a refusal
+            print(done.stderr.strip(), flush=True)
+            return self.run(*words, stdin=stdin, attempts=attempts - 1)
         if done.returncode:
             sys.exit(f"tuchanka {' '.join(words)} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
         return done.stdout
@@ -127,7 +130,8 @@ class Lab:
     def switch_over(self, stack: str = "pacemaker", *, prewarm_s: int = 0) -> Sample:
         """Return the write downtime."""
         target = self.find_node(stack, ahead=1)
-        gap = json.loads(self.run("switchover", f"{stack}db", "--to", target, f"--prewarm={prewarm_s}", "--json"))
+        words = ("switchover", f"{stack}db", "--to", target, f"--prewarm={prewarm_s}", "--json")
+        gap = json.loads(self.run(*words, attempts=3))
         self.switchovers[stack] += 1
         sample = Sample(gap["write_s"], os.getloadavg()[0])
         print(f"{time.strftime('%T')} {target}: {sample.seconds:.2f} s, load {sample.load:.1f}", flush=True)
@@ -223,7 +227,8 @@ def measure_recovery(lab: Lab, prewarm_s: int) -> Sample:
 
 
 def compare_cache(lab: Lab, rounds: int) -> tuple[float, dict[str, str]]:
-    lab.switch_over()  # the next target has been restarted then, so its shared buffers are empty
+    """The target of each switchover was restarted by the one before, so its shared buffers are empty."""
+    lab.switch_over()
     kinds = {"prewarmed": lambda: measure_recovery(lab, 60), "cold": lambda: measure_recovery(lab, 0)}
     return summarize(take_turns(rounds, kinds))
 
@@ -241,11 +246,14 @@ def main() -> None:
         record(table, "benchmarks/switchover.py", {row: result[1]})
         missed.extend([f"{table}, {row}"] * (result[0] > goal))
 
-    for nodes in (wanted.nodes or (2, 3, 4)) if "nodes" in parts else ():
-        with open_lab(nodes, STACKS) as lab:
-            report("switchover by nodes", f"{nodes} nodes", compare_stacks(lab, wanted.rounds), OF_PATRONI)
-    if {"dirty", "cache"} & {*parts}:
-        with open_lab(2, STACKS[:1]) as lab:
+    for nodes in wanted.nodes or ((2, 3, 4) if "nodes" in parts else (2,)):
+        with open_lab(nodes, STACKS if "nodes" in parts else STACKS[:1]) as lab:
+            if "nodes" in parts:
+                report("switchover by nodes", f"{nodes} nodes", compare_stacks(lab, wanted.rounds), OF_PATRONI)
+            if nodes != 2 or not {"dirty", "cache"} & {*parts}:
+                continue
+            if "nodes" in parts:
+                lab.run("power-off", *(f"patroni{number}" for number in (1, 2)))
             lab.run_sql(FILL)
             if "dirty" in parts:
                 report("switchover with dirty buffers", f"{DIRTY_MB} MB", compare_dirty(lab, wanted.rounds), OF_IDLE)

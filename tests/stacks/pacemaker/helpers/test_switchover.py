@@ -107,6 +107,10 @@ def test_the_target_is_promoted_without_paf_and_no_election_is_held(nodes: Nodes
     nodes.standby.sql("insert into last_commit default values")
     assert nodes.list_paf_actions("b") == nodes.list_paf_actions("c") == []
     assert (nodes.home / "told-c").read_text() == (nodes.home / "told-b").read_text()
+    assert [note.parent.name for note in nodes.home.glob("run-*/db.switchover.quiet")] == ["run-c"]
+    os.utime(nodes.home / "run-c/db.switchover.quiet", (0, 0))
+    nodes.run("c", "monitor", OCF_RESKEY_CRM_meta_interval="3000", OCF_RESKEY_CRM_meta_role="Promoted")
+    assert not [*nodes.home.glob("run-*/db.switchover.quiet")]
 
 
 def test_a_target_that_lacks_the_last_record_is_refused_and_the_others_report_their_positions(nodes: Nodes):

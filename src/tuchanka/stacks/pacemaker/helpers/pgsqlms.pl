@@ -282,6 +282,10 @@ my $recurs = $action eq 'monitor' && ( $ENV{OCF_RESKEY_CRM_meta_interval} // 0 )
 my $acts   = $action =~ /^(?:start|stop|promote|demote|notify|monitor)$/;
 my $place  = "$tuchanka_run/" . ( $ENV{OCF_RESOURCE_INSTANCE} // '' );
 my $watch  = $tuchanka_aids && $acts && tuchanka_does('POSTGRES_WATCH');
+if ( $recurs && -e "$place.switchover.quiet" && -e "$tuchanka_folder/switchover.pl" ) {
+    require "$tuchanka_folder/switchover.pl";
+    exit 0 if Switchover::skips_monitor("$place.switchover");
+}
 if ( $recurs && $watch && $tuchanka_spares && !-e "$place.permit" ) {
     select undef, undef, undef, 0.3;    # the first look after a promotion or a demotion: the addresses come first
 }

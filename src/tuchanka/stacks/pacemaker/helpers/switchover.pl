@@ -13,12 +13,16 @@
 #
 # In any other case the target leaves the promotion to PAF, and the other nodes report their positions after $ELECTION_S.
 #
+# Pacemaker runs one action at a time on each copy, and waits for the notifications of all copies. So a standby that keeps
+# its role skips its monitor for $QUIET_S after a notification.
+#
 # What is called here without a definition is in server.pl or paf_shortcuts.pl.
 package Switchover;
 use strict;
 use warnings;
 
 my $ELECTION_S = $ENV{TUCHANKA_ELECTION_S} // 2;
+my $QUIET_S    = 3;
 
 sub meta { return $ENV{"OCF_RESKEY_CRM_meta_$_[0]"} // '' }
 
@@ -48,6 +52,7 @@ sub notify {
     return 0 if $kind !~ /^(?:pre-demote|pre-promote|post-promote)$/;
     my $noted  = take_note($note);
     my $target = find_target() or return 0;
+    write_note( "$note.quiet", 1 ) if !grep { $_ eq meta('on_node') } $target, split ' ', meta('notify_demote_uname');
     return $noted eq 'no election' if $kind eq 'post-promote';
     return $kind eq 'pre-promote' && defer_election($note) if $target ne meta('on_node');
     { package main; require "$folder/$_.pl" for qw(server last_record) }
@@ -76,7 +81,15 @@ sub defer_election {
 # Returns whether the action is the promotion of a target that has received everything.
 sub begin_action {
     my ( $note, $action ) = @_;
+    unlink "$note.quiet";
     return take_note($note) eq 'received' && $action eq 'promote' && find_target() eq meta('on_node');
+}
+
+sub skips_monitor {
+    my $noted = ( stat "$_[0].quiet" )[9] // return 0;
+    return 1 if abs( time - $noted ) < $QUIET_S && meta('role') !~ /^(?:Promoted|Master)$/;
+    unlink "$_[0].quiet";
+    return 0;
 }
 
 # Returns the OCF status. The caller ends the wait when the replay stops making progress.

@@ -195,7 +195,7 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
 
     await wait_until(has_primary, deadline_s=PRIMARY_S, interval_s=0.5, what=f"a primary of {instance.name}")
     if state is None:
-        raise DeploymentError("no node reported the cluster's state", where=cluster.name, hint="see 'tuchanka status'")
+        raise DeploymentError("no node reported its state", where=cluster.name, hint="see 'tuchanka status'")
     switch = choose_standby(state, instance, to or _recall(deployment, instance))
     if switch.done:
         _memory(deployment, instance.name).unlink(missing_ok=True)
