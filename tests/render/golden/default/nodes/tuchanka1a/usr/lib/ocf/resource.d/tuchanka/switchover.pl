@@ -1,0 +1,1 @@
+stacks/pacemaker/helpers/switchover.pl, as it is
