@@ -96,7 +96,8 @@ def test_a_slow_checkpoint_is_waited_for_and_a_statement_that_only_waits_is_not(
         await node.run(["touch", "/run/fast"])
         with pytest.raises(DeadlineExceeded, match="the sleep made no progress"):
             await psql_long(node, PORT, "select pg_sleep(20);", what="the sleep", still_s=1)
-        busy = "do $$ begin while clock_timestamp() < now() + '12 s' loop end loop; end $$;"
+        read = "pg_sleep(0.3), length(pg_read_binary_file('/proc/self/exe'))"
+        busy = f"do $$ begin for n in 1..40 loop perform {read}; end loop; end $$;"
         async with session(node, PORT) as opened:
             await opened.ask_long(busy, what="the loop", still_s=2 * STILL_S)
 
