@@ -19,6 +19,7 @@ from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.postgres.long_work import STILL_S
+from tuchanka.quoting import with_variables
 from tuchanka.sections import limited
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.common.server_progress import watch_servers
@@ -48,19 +49,9 @@ from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import UNLIMITED_S
 
 QUERY_S, SETTLE_S = 8, 60
-# Keeps the node $1 in maintenance until the script ends, by an attribute that goes with the node: the loss of the
-# node is a failover as ever.
-IN_MAINTENANCE = f"""\
-maintenance="crm_attribute --node $1 --name maintenance --lifetime reboot"
-in_cib="cibadmin --query --xpath //node_state[@uname='$1']//nvpair[@name='maintenance']"
-set -f
-trap '$maintenance --delete > /dev/null' EXIT
-trap 'exit 1' TERM
-$maintenance --update true
-for _ in $(seq {10 * SETTLE_S}); do $in_cib > /dev/null 2>&1 && break; sleep 0.1; done
-$in_cib > /dev/null
-crm_resource --wait --timeout={SETTLE_S}s
-"""
+IN_MAINTENANCE = with_variables(
+    Path(__file__).with_name("node_maintenance.sh").read_text(encoding="utf-8"), settle_s=SETTLE_S
+)
 WITHOUT_MONITORS = f"if systemctl is-active --quiet pacemaker; then\n{IN_MAINTENANCE}fi\n"
 """A monitor that read one half of the agent before an update and the other half after it could fail."""
 OF_HELPERS = (
@@ -112,22 +103,9 @@ DISABLE = """\
 for clone; do crm_resource --resource "$clone" --meta --set-parameter target-role --parameter-value Stopped; done
 crm_resource --wait --timeout=168h
 """
-# Pacemaker would restart a resource whose agent changes. In a maintenance it restarts nothing, and by a refresh it
-# forgets how the resource was started. Arguments: the archive with both CIBs, then the resources.
-EXCHANGE = f"""\
-exec < "$1"
-{IN_A_FOLDER}\
-maintenance="crm_attribute --type crm_config --name maintenance-mode"
-settle="crm_resource --wait --timeout={SETTLE_S}s"
-trap '$maintenance --update false; rm -rf "$folder"' EXIT
-trap 'exit 1' TERM
-rm "$1"; shift
-$maintenance --update true
-$settle
-{PATCH_HERE}\
-for resource; do crm_resource --refresh --resource "$resource"; done
-$settle
-"""
+EXCHANGE = f"unpack() {{\n{IN_A_FOLDER}}}\npatch_cib() {{\n{PATCH_HERE}}}\n" + with_variables(
+    Path(__file__).with_name("exchange_agents.sh").read_text(encoding="utf-8"), settle_s=SETTLE_S
+)
 BOTH_CIBS = "/run/tuchanka-cibs.tar"
 
 
