@@ -51,8 +51,8 @@ def test_only_words_that_a_dba_would_use():
 MANUAL = sorted(
     [ROOT / "README.md", ROOT / "SECURITY.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("README.md")]
 )
-# Code and quoted output are not the manual's prose, and generated tables are written in the source.
-NOT_PROSE = re.compile(r"^<!-- made: [^>]* -->\n.*?^<!-- end -->|^```.*?^```|`[^`]*`", re.DOTALL | re.MULTILINE)
+# Code and quoted output are not the manual's prose.
+NOT_PROSE = re.compile(r"^```.*?^```|`[^`]*`", re.DOTALL | re.MULTILINE)
 # Informal wording → the term that the manual uses.
 INFORMAL = {
     r"(no|some|any|every)body|no one|someone": "the program or the role that acts",

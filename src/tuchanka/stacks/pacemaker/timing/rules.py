@@ -32,9 +32,10 @@ def monitors_differ(timing: Timing) -> RuleResult:
 
 
 def first_aid_fits_in_the_monitor(timing: Timing) -> RuleResult:
-    """The monitor's timeout >= 2 x hang_timeout + 5 s: to kill a server that hangs, to start it again, and for PAF.
+    """The monitor's timeout >= 2 x hang_timeout + 5 s.
 
-    Twice, because a server may begin to hang while PAF looks at it; then the monitor begins anew.
+    The monitor must be able to detect a hung server, kill and restart it, and run PAF's checks. hang_timeout counts
+    twice, because the monitor starts again if the server hangs during PAF's checks.
     Source: the resource agent (``first_aid.pl``): 2 s to kill, 2 s for PAF's own monitor, the rest to start.
     """
     least = 2 * timing.hang_timeout_s + AID_S
@@ -50,8 +51,9 @@ def first_aid_fits_in_the_monitor(timing: Timing) -> RuleResult:
 
 
 def storage_fits_in_the_monitor(timing: Timing) -> RuleResult:
-    """What a monitor may take >= storage_timeout + hang_timeout + 5 s: the storage comes first, then the server.
+    """The monitor's time limit >= storage_timeout + hang_timeout + 5 s.
 
+    The monitor checks the storage first, and then the server.
     Source: the resource agent (``first_aid.pl``).
     """
     longest = timing.longest_s("monitor")
@@ -83,10 +85,11 @@ def demote_includes_a_stop(timing: Timing) -> RuleResult:
 
 
 def frozen_postgres_is_stopped(timing: Timing) -> RuleResult:
-    """The stop timeout <= 60 s, PAF's own suggestion.
+    """The stop timeout <= 60 s, as PAF recommends.
 
-    What first aid can't kill (hung storage) is found by the monitor's timeout and fenced after the stop's, so both
-    are part of the reaction. Source: PAF's quick start; measured.
+    If first aid cannot kill the server (hung storage), the node is fenced only after the monitor and the stop have
+    both timed out.
+    Source: PAF's quick start; measured.
     """
     return RuleResult(
         name="frozen PostgreSQL is stopped",
@@ -101,8 +104,9 @@ def frozen_postgres_is_stopped(timing: Timing) -> RuleResult:
 def silent_standby_is_dropped(timing: Timing) -> RuleResult:
     """wal_sender_timeout <= token + consensus + stonith-watchdog-timeout.
 
-    Until the primary drops a synchronous standby that went silent, commits wait for it; that must not last
-    longer than a failover. Source: PostgreSQL documentation, wal_sender_timeout and synchronous_standby_names.
+    Commits block until the primary drops a silent synchronous standby, and must not block for longer than a failover
+    takes.
+    Source: PostgreSQL documentation, wal_sender_timeout and synchronous_standby_names.
     """
     failover = timing.token_ms + timing.consensus_ms + timing.stonith_watchdog_timeout_ms
     return RuleResult(
@@ -119,8 +123,8 @@ def silent_standby_is_dropped(timing: Timing) -> RuleResult:
 def standby_tries_again(timing: Timing) -> RuleResult:
     """wal_retrieve_retry_interval <= wal_receiver_timeout.
 
-    A standby that waits longer before it tries again than it waited for the primary lengthens every
-    reconnection, and with it the first synchronous commit. Source: PostgreSQL documentation.
+    A longer retry interval delays every reconnection, and therefore the first synchronous commit after a failover.
+    Source: PostgreSQL documentation.
     """
     return RuleResult(
         name="standby tries again",
@@ -136,8 +140,8 @@ def standby_tries_again(timing: Timing) -> RuleResult:
 def promotion_outlasts_a_fetch(timing: Timing) -> RuleResult:
     """archive_fetch_timeout + 3 s <= the promote timeout.
 
-    A standby that is promoted asks the archive once more for the rest of the WAL. Source: PostgreSQL,
-    restore_command; measured with a store that hangs.
+    During its promotion, a standby queries the archive once more for remaining WAL.
+    Source: PostgreSQL, restore_command; measured with a store that hangs.
     """
     return RuleResult(
         name="promotion outlasts a fetch from the archive",
@@ -238,8 +242,9 @@ def consensus_over_token(timing: Timing) -> RuleResult:
 def quorum_device_decides_in_time(timing: Timing) -> RuleResult:
     """2 x heartbeat < token + consensus + sync_timeout; in an adopted cluster, 1.5 x heartbeat < sync_timeout.
 
-    corosync-qnetd gives up a silent node after so many heartbeats, and Corosync has to wait for that answer. Without
-    ``pacemaker-watch``, half of the device's timeout is added: so long it may outlive a frozen Corosync.
+    corosync-qnetd declares a silent node dead after that number of heartbeats, and Corosync must wait for the
+    resulting vote. Without ``pacemaker-watch``, half of the quorum device's timeout is added, because
+    corosync-qdevice can outlive a frozen Corosync by that time.
     Source: corosync-qdevice(8); dpd_interval_coefficient in corosync-qnetd(8).
     """
     heartbeat, silent = qdevice.heartbeat_ms(timing), qdevice.dead_peer_ms(timing)
@@ -296,7 +301,7 @@ def sbd_trusts_the_quorum(timing: Timing) -> RuleResult:
 def fencing_outlasts_the_watchdog(timing: Timing) -> RuleResult:
     """SBD_WATCHDOG_TIMEOUT < stonith-watchdog-timeout.
 
-    Otherwise Pacemaker takes a node for fenced before its watchdog has fired.
+    Otherwise Pacemaker considers a node fenced before its watchdog has fired.
     Source: Pacemaker Explained, cluster option stonith-watchdog-timeout.
     """
     return RuleResult(
@@ -312,8 +317,8 @@ def fencing_outlasts_the_watchdog(timing: Timing) -> RuleResult:
 def safety_margin(timing: Timing) -> RuleResult:
     """stonith-watchdog-timeout >= SBD_WATCHDOG_TIMEOUT + sync_timeout + slack.
 
-    A cut-off primary first waits out ``sync_timeout``, then its watchdog; the majority starts its own
-    countdown at once. Without a quorum device there is no ``sync_timeout``.
+    An isolated primary waits for ``sync_timeout`` and then for its watchdog, whereas the majority starts its
+    countdown immediately. Without a quorum device there is no ``sync_timeout``.
     Source: measured, see ``safety_margin_s``.
     """
     least = timing.reset_ms + timing.decision_ms + round(SLACK_S * 1000)
@@ -346,11 +351,11 @@ def watchdog_outlasts_sbd_loops(timing: Timing) -> RuleResult:
 
 
 def frozen_stack_is_reset_in_time(timing: Timing) -> RuleResult:
-    """What a node with a frozen corosync lives, and slack <= token + consensus + stonith-watchdog-timeout.
+    """The time until a node with a frozen Corosync is reset + slack <= token + consensus + stonith-watchdog-timeout.
 
-    With a frozen corosync a primary goes on serving, while the others miss the token and start to count. It lives
-    for a sixth of SBD_WATCHDOG_TIMEOUT (``pacemaker-watch``) and SBD_WATCHDOG_TIMEOUT. Without that helper sbd's
-    servant of the cluster has to fall silent, and after ``-I`` and a loop sbd stops feeding the watchdog.
+    The primary keeps accepting writes while the other nodes lose the token and start their countdown. With
+    ``pacemaker-watch``, the node is reset after 7/6 of SBD_WATCHDOG_TIMEOUT. Without that helper, sbd stops feeding
+    the watchdog only after its cluster servant has been silent for ``-I`` plus one loop.
     Source: sbd's inquisitor (``sbd-inquisitor.c``, timeout_io + timeout_loop); measured.
     """
     dead = frozen_lives_ms(timing)
@@ -417,7 +422,7 @@ def suse_watchdog(timing: Timing) -> RuleResult:
 
 
 def device_before_watchdog(timing: Timing) -> RuleResult:
-    """The device is the first level: the watchdog's always succeeds, so what comes after it is never tried.
+    """The device is the first fencing level, because the watchdog level always succeeds and hides any later level.
 
     Source: Pacemaker Explained, "Fencing topologies".
     """

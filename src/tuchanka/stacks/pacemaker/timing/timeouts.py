@@ -28,22 +28,24 @@ class Timing:
     """
 
     profile: str
-    token_ms: Annotated[int, "corosync: a node that sends nothing for this time is lost"]
-    consensus_ms: Annotated[int, "corosync: how long the others may take to agree on the new membership"]
+    token_ms: Annotated[int, "Corosync: a node that is silent for this time is declared lost"]
+    consensus_ms: Annotated[int, "Corosync: the time allowed for agreeing on a new membership"]
     qdevice_timeout_ms: Annotated[
         int,
-        "quorum device: how long its vote is valid. Unless set, it is two heartbeats, which follow from the token, "
-        "the consensus and the next timeout",
+        (
+            "quorum device: how long its vote is valid. By default this is two heartbeat intervals, derived "
+            "from `token_ms`, `consensus_ms` and `qdevice_sync_timeout_ms`"
+        ),
     ]
     qdevice_sync_timeout_ms: Annotated[
         int,
-        "quorum device: how long corosync waits for its vote after a change of the membership",
+        "quorum device: how long Corosync waits for the device's vote after a membership change",
     ]
     watchdog_s: Annotated[
         int,
         "`SBD_WATCHDOG_TIMEOUT`: the watchdog resets a node when sbd hasn't fed it for this time",
     ]
-    sbd_servant_s: Annotated[int, "sbd (`-I`): corosync and Pacemaker may be silent for this time, and 1 s more"]
+    sbd_servant_s: Annotated[int, "sbd (`-I`): Corosync and Pacemaker may be silent for this time plus 1 s"]
     stonith_watchdog_timeout_ms: Annotated[
         int,
         "Pacemaker: after this time a lost node counts as reset by its watchdog",
@@ -51,48 +53,56 @@ class Timing:
     dc_deadtime_s: Annotated[int, "Pacemaker: how long the first election waits for other nodes"]
     device_timeout_s: Annotated[
         int,
-        "deadline of a fencing device before the next level is tried; where the watchdog's time counts at "
-        "once, the device has that time instead",
+        (
+            "the timeout of a fencing device before the next level is tried; with `fencing_at_once`, the "
+            "device has the watchdog's wait instead"
+        ),
     ]
-    device_monitor_s: Annotated[int, "interval at which a fencing device is asked for its state"]
+    device_monitor_s: Annotated[int, "the monitor interval of a fencing device"]
     device_start_s: Annotated[
         int,
-        "timeout of that question; a device that is being started keeps all other actions waiting",
+        "the timeout of a fencing device's start and monitor; a start blocks all other actions",
     ]
-    device_delay_s: Annotated[int, "of two nodes without a witness the first is fenced this much later"]
+    device_delay_s: Annotated[int, "in a pair without a witness, the delay before the first node is fenced"]
     monitor_primary_s: Annotated[int, "PAF: monitor interval of the primary"]
     monitor_standby_s: Annotated[int, "PAF: monitor interval of a standby"]
     monitor_timeout_s: Annotated[
         int,
-        "PAF: timeout of a monitor, first aid included; with first aid a busy machine has three times as long",
+        "PAF: timeout of a monitor, including first aid; with first aid, a busy node gets three times as long",
     ]
     hang_timeout_s: Annotated[int, "first aid: a server that doesn't answer for this time is killed"]
     storage_timeout_s: Annotated[
-        int, "first aid: a primary whose storage answers nothing for this time makes way for a standby"
+        int, "first aid: a primary whose storage stalls for this time is replaced by a standby"
     ]
-    first_aid_again_s: Annotated[int, "first aid: trouble that comes back within this time is left to Pacemaker"]
+    first_aid_again_s: Annotated[int, "first aid: a failure that recurs within this time is left to Pacemaker"]
     start_timeout_s: Annotated[int, "PAF: timeout of start"]
     stop_timeout_s: Annotated[
         int,
-        "PAF: timeout of stop; after it the node is fenced. With first aid the server is killed 3 s before",
+        "PAF: timeout of stop, after which the node is fenced; first aid kills the server 3 s earlier",
     ]
-    promote_timeout_s: Annotated[int, "PAF: timeout of promote; with first aid, how long nothing may move"]
-    demote_timeout_s: Annotated[int, "PAF: timeout of demote; with first aid, how long nothing may move"]
-    busy_timeout_s: Annotated[int, "first aid: timeout of promote and demote as long as the server gets on with it"]
+    promote_timeout_s: Annotated[int, "PAF: timeout of promote; with first aid, the longest time without progress"]
+    demote_timeout_s: Annotated[int, "PAF: timeout of demote; with first aid, the longest time without progress"]
+    busy_timeout_s: Annotated[int, "first aid: timeout of promote and demote while the server makes progress"]
     notify_timeout_s: Annotated[int, "PAF: timeout of notify"]
-    failure_forgotten_s: Annotated[int, "Pacemaker: a resource that failed may come back after this time"]
+    failure_forgotten_s: Annotated[int, "Pacemaker: a resource's fail count expires after this time"]
     vip_monitor_s: Annotated[int, "VIP: monitor interval"]
     vip_timeout_s: Annotated[int, "VIP: timeout of each operation"]
-    wal_retrieve_retry_interval_ms: Annotated[int, "PostgreSQL: how long a standby waits before it connects again"]
+    wal_retrieve_retry_interval_ms: Annotated[int, "PostgreSQL: how long a standby waits before it reconnects"]
     wal_sender_timeout_ms: Annotated[int, "PostgreSQL: a standby that is silent for this time is dropped"]
-    wal_receiver_timeout_ms: Annotated[int, "PostgreSQL: a standby gives up a primary that is silent for this time"]
+    wal_receiver_timeout_ms: Annotated[
+        int, "PostgreSQL: a standby disconnects from a primary that is silent for this time"
+    ]
     tcp_user_timeout_ms: Annotated[
         int,
-        "a standby gives up a connection, or an attempt to connect, that isn't answered for this time; while "
-        "the VIP moves, its first attempts go to a dead node",
+        (
+            "PostgreSQL: a standby abandons a connection or a connection attempt that is unanswered for this "
+            "time, such as an attempt to reach the VIP on a dead node"
+        ),
     ]
-    archive_push_timeout_s: Annotated[int, "archive: how long a push may take while more WAL waits than the limit"]
-    archive_fetch_timeout_s: Annotated[int, "archive: how long the fetch of one file may take"]
+    archive_push_timeout_s: Annotated[
+        int, "archive: the timeout of a push while the unarchived WAL exceeds its limit"
+    ]
+    archive_fetch_timeout_s: Annotated[int, "archive: the timeout for fetching one WAL segment"]
     # the cluster
     quorum_device: bool = True
     helpers: Helpers = ALL
