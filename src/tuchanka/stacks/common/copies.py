@@ -36,14 +36,18 @@ select json_build_object(
  'lsn', case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end,
  'waiting', (select count(*) from pg_ls_archive_statusdir() where name like '%.ready')
     * (select setting::bigint from pg_settings where name = 'wal_segment_size'),
- 'base_backups', (select json_agg(json_build_object('address', host(client_addr), 'done', backup_streamed,
-    'total', backup_total, 'elapsed', extract(epoch from now() - backend_start)::int))
-    from pg_stat_progress_basebackup join pg_stat_activity using (pid)),
  'standbys', (select coalesce(json_object_agg(application_name, json_build_object(
     'state', state, 'sync_state', sync_state, 'late', extract(epoch from replay_lag),
     'lag', case when pg_is_in_recovery() then null else pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn) end
   )), '{}') from pg_stat_replication where application_name <> 'pg_basebackup'))
 """.replace("HISTORY", HISTORY)
+# Only for our own servers: an adopted server may be older than PostgreSQL 13, which has the view.
+BASE_BACKUPS = """\
+ 'base_backups', (select json_agg(json_build_object('address', host(client_addr), 'done', backup_streamed,
+    'total', backup_total, 'elapsed', extract(epoch from now() - backend_start)::int))
+    from pg_stat_progress_basebackup join pg_stat_activity using (pid)),
+"""
+OWN_SQL = SQL.replace(" 'standbys',", f"{BASE_BACKUPS} 'standbys',")
 # A server that starts, stops or recovers says so, and isn't meant.
 REFUSAL = re.compile(r"(?:FATAL|ERROR): ++(?!the database system is )(.+)|(no password supplied)")
 
@@ -84,7 +88,7 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
                 command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets)
             )
             by_titles = f"{replays(instance)}; {streams(instance)} && echo {STREAMS}"
-            asked = f"{AS_POSTGRES} {psql} 2>&1 <<'END' || {{ {by_titles}; }}{SQL}END"
+            asked = f"{AS_POSTGRES} {psql} 2>&1 <<'END' || {{ {by_titles}; }}{SQL if instance.found else OWN_SQL}END"
             found[f"sql {instance.name}"] = limited(3, asked)
             found[f"other {instance.name}"] = other_server_command(instance.paths, instance.port)
             socket = f"{instance.paths.sockets}/.s.PGSQL.{instance.port}"
