@@ -95,7 +95,7 @@ async def update_cluster(
         for name, gap in (
             await _measure_work(deployment, cluster, partial(absence.leave, progress), progress)
         ).items():
-            gaps[name] = max(gap, gaps.get(name, gap), key=lambda one: (one.lost, one.write_s or math.inf))
+            gaps[name] = max(gap, gaps.get(name, gap), key=rank_gap)
 
     unmeasured = partial(update_nodes, lambda absence: absence.leave(progress))
     if not measure:
@@ -105,6 +105,11 @@ async def update_cluster(
     else:
         gaps = await _measure_work(deployment, cluster, unmeasured, progress)
     return gaps
+
+
+def rank_gap(gap: Gap) -> tuple[int, float]:
+    """Order outages by their harm: lost commits first, and an outage that did not end is the longest. Pure."""
+    return gap.lost, math.inf if gap.write_s is None else gap.write_s
 
 
 async def reboot_node(deployment: Deployment, cluster: Cluster, name: str, progress: Progress) -> dict[str, Gap]:
