@@ -54,7 +54,7 @@ from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import find
 from tuchanka.trials.faults.targets import ROLES, kind_of, resolve, unfit
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import called, lab_options, seconds_of, settings
+from tuchanka.ui.cli.options import called, deployment_options, seconds_of, settings
 from tuchanka.ui.cli.output import Agreed, confirm, new_folder, show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 from tuchanka.ui.cli.reports import LoadText, Out, show_report
@@ -133,7 +133,7 @@ def demo(context: typer.Context, out: Out = None) -> None:
     recovered = _carry_out(context, Todo(options, plan, "tuchanka demo"), folder)
     if not settings(context).json:
         show(f"\nThe lab is still running; its state is in {locate_lab(call_of(context))}. Next steps:")
-        here = lab_options(settings(context))
+        here = deployment_options(settings(context))
         once = _options_of(topology, [DEMO_CLUSTER], None, "primary", 1, None, 0, None)
         every = make_plan(topology, CATALOGUE, once)
         took = in_words(left_s(every, predicted_s(topology, CATALOGUE, every), {}, parallel=1))
@@ -311,27 +311,29 @@ def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool =
     """Run the trials and write and show the reports; return whether all of them recovered."""
     on_servers = load_topology(call_of(context))[0].on_servers
     with (
-        lock_deployment(call_of(context)) if on_servers else lock_lab(call_of(context), create=True) as lab,
+        lock_deployment(call_of(context)) if on_servers else lock_lab(call_of(context), create=True) as deployment,
         TerminalProgress() as progress,
     ):
         if on_servers:  # by what all administrators share
-            drills.refuse_forbidden(lab.topology, todo.options.faults, datetime.now(UTC))
+            drills.refuse_forbidden(deployment.topology, todo.options.faults, datetime.now(UTC))
         if plan and todo.trials and not settings(context).json:
-            show_plan(context, lab.topology, todo, load(folder / FILE) if (folder / FILE).exists() else [])
-        clusters = select_clusters(lab.topology, list(todo.options.clusters))
-        if todo.trials and isinstance(lab, Lab):
-            run(_make(lab, clusters, progress))
+            show_plan(context, deployment.topology, todo, load(folder / FILE) if (folder / FILE).exists() else [])
+        clusters = select_clusters(deployment.topology, list(todo.options.clusters))
+        if todo.trials and isinstance(deployment, Lab):
+            run(_make(deployment, clusters, progress))
         time_left = todo.options.duration_s and todo.options.duration_s - todo.used_s
         with History(folder / FILE) as history, on_the_page(context, folder, duration_s=time_left):
             # The report draws the clusters, and it is needed to repeat the run.
-            (folder / TOPOLOGY).write_text(lab.folder.topology_file.read_text(encoding="utf-8"), encoding="utf-8")
+            (folder / TOPOLOGY).write_text(
+                deployment.folder.topology_file.read_text(encoding="utf-8"), encoding="utf-8"
+            )
             again = bool(history.events)
             try:
                 if todo.trials:
                     history.add(Clock(time.monotonic(), time.time()))
                     if not again:
                         history.add(to_event(time.monotonic(), todo.options, todo.trials, todo.command))
-                    run(run_campaign(lab, todo, history, progress))
+                    run(run_campaign(deployment, todo, history, progress))
             except KeyboardInterrupt as interrupt:
                 raise KeyboardInterrupt(f"'tuchanka test --resume --out {folder}' continues the run") from interrupt
             finally:

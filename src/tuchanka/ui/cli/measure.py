@@ -240,7 +240,7 @@ def as_node(text: str) -> tuple[str, Target]:
 
 
 async def _measure(session: Session, rounds: Rounds, about: About, work: Work | None, folder: Path) -> None:
-    """Measure until it is over, or somebody ends it; undo what was done, and leave nothing in the database."""
+    """Run the measurement; the first signal ends it in an orderly way, and a second signal skips the last count."""
     loop = asyncio.get_running_loop()
 
     def end() -> None:

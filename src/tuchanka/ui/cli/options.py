@@ -36,8 +36,8 @@ def called() -> str:
     return shlex.quote(str(program.relative_to(Path.cwd()) if program.is_relative_to(Path.cwd()) else program))
 
 
-def lab_options(ours: Globals) -> str:
-    """Return the program's own options that a command needs to be about the same lab, with a space before each."""
+def deployment_options(ours: Globals) -> str:
+    """Return the global options that select the same deployment, each preceded by a space."""
     named = (("--lab", ours.lab), ("--topology", ours.topology))
     return "".join(f" {name} {shlex.quote(str(value))}" for name, value in named if value is not None)
 
@@ -50,7 +50,9 @@ def worded(ours: Globals, text: str) -> str:
 
     def complete(found: re.Match[str]) -> str:
         command, separator, rest = found[1].partition(" -- ")
-        return found[0] if "--help" in command else f"'{called()} {command}{lab_options(ours)}{separator}{rest}'"
+        return (
+            found[0] if "--help" in command else f"'{called()} {command}{deployment_options(ours)}{separator}{rest}'"
+        )
 
     text = by_hand(text) if ours.adopted else text
     text = re.sub(r"'tuchanka ([^']+)'", complete, text)
