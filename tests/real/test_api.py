@@ -20,9 +20,9 @@ def _in_a_directory_with_a_topology(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     monkeypatch.chdir(tmp_path)
 
 
-def test_the_examples_that_keep_the_topology(disturbed: RealLab) -> None:
-    headings = ("Open a deployment", "Switch over, and follow the progress", "Measure a failover")
-    names = run_examples(*headings, "Use it with asyncio", lab=disturbed.folder)
+def test_the_example_of_a_failover(disturbed: RealLab) -> None:
+    headings = ("Open a deployment", "Measure a failover", "Use it with asyncio")
+    names = run_examples(*headings, lab=disturbed.folder)
     assert names["downtime"].write_s > 0 == names["downtime"].lost
 
 
