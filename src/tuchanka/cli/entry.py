@@ -15,6 +15,7 @@ def main() -> int:
         return 0
     if not sys.flags.utf8_mode and locale.getencoding().lower() != "utf-8":
         _in_utf8()
+    os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "1")  # the search for them reads every installed package
     gc.disable()  # until the commands are there: of what is imported nothing is garbage
     try:
         from tuchanka.ui.cli.main import main as run  # noqa: PLC0415 - see above

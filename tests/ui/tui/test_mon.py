@@ -19,7 +19,7 @@ from tuchanka.cluster.deployment.service_health import MachineHealth
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.errors import MachineError
-from tuchanka.ui.cli.status import drive
+from tuchanka.ui.cli.mon import drive
 from tuchanka.ui.tui.mon import HANG_UP, Mon, Seen, key_names, keys_pressed
 from tuchanka.waiting import wait_until
 

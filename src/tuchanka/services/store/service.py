@@ -12,7 +12,6 @@ from importlib import resources
 from tuchanka.files import File
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
 from tuchanka.services.store import ACCESS_KEY, BUCKET, PORT, REGION, SECRET
-from tuchanka.services.store.own_store import SETTINGS
 from tuchanka.templating import fill
 from tuchanka.topology.types import STORE, Topology
 
@@ -94,6 +93,8 @@ class StoreService(Service):
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
         """Return path → file of the proxy and of the machine's own program, which know the key, and of the salt."""
+        from tuchanka.services.store.own_store import SETTINGS  # noqa: PLC0415 - its HTTP client is slow
+
         if not self._here(topology, machine):
             return {}
         account, _, user = ACCESS_KEY.partition(":")

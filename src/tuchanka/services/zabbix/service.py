@@ -12,7 +12,6 @@ from tuchanka.node_program import program
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, and_then_primary
 from tuchanka.services.zabbix.monitored import MONITORED, monitored, write_monitored
 from tuchanka.services.zabbix.names import AGENT_PORT, FOLDER, IDENTITY, LOOK, PORT, PSK, ZABBIX
-from tuchanka.services.zabbix.own_zabbix import SETTINGS
 from tuchanka.templating import fill
 from tuchanka.topology.types import Topology
 
@@ -238,6 +237,8 @@ class ZabbixService(Service):
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
         """Return the file by which the machine's own program makes hosts of the machines."""
+        from tuchanka.services.zabbix.own_zabbix import SETTINGS  # noqa: PLC0415 - its HTTP client is slow
+
         if not self._here(topology, machine):
             return {}
         own = {

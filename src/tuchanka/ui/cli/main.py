@@ -41,7 +41,8 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "machines": "up image create install setup snapshots snapshot rollback destroy power-on shut-down power-off"
     },
     "A live cluster": {
-        "status": "status mon",
+        "status": "status",
+        "mon": "mon",
         "plan": "plan",
         "apply": "apply",
         "forget": "forget",
