@@ -407,7 +407,8 @@ async def _tar(progress: Callable[[int], None], *arguments: str) -> str:
                     said = said or line
             return (said or f"tar ended with status {process.returncode}") if await process.wait() else ""
     except TimeoutError as error:
-        raise HostError(f"tar did not finish within {TAR_S:g} s", hint="check the disk's speed") from error
+        what = f"tar did not finish packing or unpacking the machine image within {TAR_S:g} s"
+        raise HostError(what, hint="check the disk's speed") from error
     finally:
         if process.returncode is None:
             process.kill()

@@ -52,7 +52,7 @@ def add_to(app: typer.Typer) -> None:
 def move_plan(
     context: typer.Context, what: What, to: Annotated[str, typer.Option(help="The target instance.")]
 ) -> None:
-    """Check a move, and show its obstacles and side effects.
+    """Check a move of databases to another instance, and show its obstacles and side effects.
 
     Example: [bold]tuchanka move plan krogan2.shop --to krogan4[/]
     """
