@@ -228,6 +228,7 @@ def measure_recovery(lab: Lab, prewarm_s: int) -> Sample:
 
 def compare_cache(lab: Lab, rounds: int) -> tuple[float, dict[str, str]]:
     """The target of each switchover was restarted by the one before, so its shared buffers are empty."""
+    lab.run_sql("vacuum freeze pages")  # or reading would write WAL, whose replay fills the standby's buffers
     lab.switch_over()
     kinds = {"prewarmed": lambda: measure_recovery(lab, 60), "cold": lambda: measure_recovery(lab, 0)}
     return summarize(take_turns(rounds, kinds))
