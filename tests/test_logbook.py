@@ -82,7 +82,7 @@ async def test_what_fails_says_why_in_the_words_of_the_program():
         await programs.run(["sh", "-c", "echo no room >&2; exit 1"], seconds=60)
     with pytest.raises(HostError, match="nothing-of-that-name was not found; see"):
         await programs.run(["nothing-of-that-name"], seconds=60)
-    with pytest.raises(DeadlineExceeded, match="sleep had not ended after 0"):
+    with pytest.raises(DeadlineExceeded, match="sleep did not finish within 0"):
         await programs.run(["sleep", "60"], seconds=0.1)
     assert (await programs.run(["cat"], stdin=b"given", seconds=60)).stdout == "given"
 
