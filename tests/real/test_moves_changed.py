@@ -390,7 +390,7 @@ set session_replication_role = replica; insert into c values (2, 99);
         async with world(lab, "create database shelved allow_connections false", inside=inside):
             refused = [one for one in await examine(await find_request(lab, "v15", "v17")) if one.weight == "no"]
             assert [(one.where, one.what.partition(":")[0]) for one in refused] == [
-                ("shelved", "allows no connections, so nobody can read it"),
+                ("shelved", "allows no connections, so it cannot be copied"),
                 ("shop", "has rows without parents, which its foreign keys forbid"),
             ]
 

@@ -47,7 +47,7 @@ def _serving_alone(state: ClusterState, cluster: Cluster) -> Iterator[str]:
             if copy.writes_outside:
                 yield (
                     f"the cluster is not running on any node, and {instance.name} on {copy.node} takes writes "
-                    f"without it: nobody would take over; stop that server before 'tuchanka up {cluster.name}'"
+                    f"without it: no standby would be promoted; stop that server before 'tuchanka up {cluster.name}'"
                 )
 
 
@@ -124,7 +124,7 @@ def _of_instances(state: ClusterState) -> Iterator[str]:
                 else f"{instance.name} has no primary"
             )
         for copy in instance.copies:
-            # Of a server that we can't log in to the stack alone tells, and nobody knows who streams from it.
+            # Of a server that we can't log in to the stack alone tells, and its standbys are unknown.
             unseen = any(state.node(name).why_silent for name in (copy.node, instance.primary) if name)
             reason = "" if unseen and copy.role != "stopped" else _of_copy(copy, instance)
             if reason:

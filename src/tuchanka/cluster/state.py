@@ -64,9 +64,9 @@ class Copy:
     ``role`` is ``primary``, ``standby`` or ``stopped``. ``lag_bytes`` (of a standby, as the primary sees it) and
     ``sync_state`` are ``None`` where no primary sees it; ``state`` is that of pg_stat_replication.
     ``waiting_bytes`` of log wait there for the archive. ``lag_s`` is how late the standby replays, ``refused`` why
-    the server answered and let nobody in, ``received`` how far a standby has the log, replayed or not. ``found`` is
+    the server answered and refused logins, ``received`` how far a standby has the log, replayed or not. ``found`` is
     what a thorough look has against the copy. ``pending`` are the settings that were changed and hold after its next
-    restart. ``closed``: it streams, and lets nobody in yet. ``other_server`` is the data directory of another server
+    restart. ``closed``: it streams, and refuses connections. ``other_server`` is the data directory of another server
     that has the instance's port. ``diverged`` says what a standby has that the primary has not. ``replaying``
     is the WAL segment of a server that recovers, and takes no connections yet.
     """

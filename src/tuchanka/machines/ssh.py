@@ -223,7 +223,7 @@ class Master:
             stdin=subprocess.PIPE,
             stdout=self._answers,
             stderr=self._errors,
-            # The user's own: an agent may have the key. Nobody is asked for a password, not by a bastion either.
+            # The user's own: an agent may have the key. SSH asks for no password, not for a bastion either.
             env={**os.environ, "SSH_ASKPASS_REQUIRE": "never"},
             # No terminal, and no Ctrl-C from there: who is interrupted still has commands to end.
             start_new_session=True,
@@ -330,7 +330,7 @@ class Connection:
         self.crowded = False
         """sshd permits too few sessions (``MaxSessions``), so each command has a connection to itself."""
         self._spares: list[Master] = []  # the idle ones
-        self._unended: set[str] = set()  # marks of commands that nobody waits for, and that may still run
+        self._unended: set[str] = set()  # marks of commands that no caller awaits, and that may still run
 
     def master(self) -> Master:
         """Return the connection that is there or being made, or begin one."""

@@ -74,7 +74,7 @@ def parameters(version: int) -> Mapping[str, Parameter]:
 def objection(version: int, name: str, value: str) -> tuple[str, str] | None:
     """Return why a server of this version doesn't start with the line ``name = value``, and what to write instead.
 
-    ``None`` where it does, or where nobody knows: of a version that no image has, and of what applications invent.
+    ``None`` where it does, or if that is unknown: of a version that no image has, and of what applications invent.
     """
     known = parameters(version)
     if not known:
@@ -149,7 +149,7 @@ def _read(digits: str, *, whole: bool) -> float:
 
 
 def _meant(unit: str, units: Mapping[str, int]) -> str:
-    """Return the unit that somebody meant; empty where nobody knows."""
+    """Return the unit that the user meant; empty if it is unknown."""
     word = unit.lower().replace("ib", "b")
     word = word if word in {"s", "ms", "us"} else word.removesuffix("s")
     return next((one for one in units if one.lower() == word), LIKE_THEM.get(word, ""))

@@ -25,7 +25,7 @@ status=$?; tail -c "+$((from + 1))" "$log" >&2; exit $status
 def runs(data: str) -> str:
     """Return the shell command whose status says whether a server has the data directory.
 
-    After a crash postmaster.pid may name a process of somebody else's, such as the server of another instance.
+    After a crash postmaster.pid may name an unrelated process, such as the server of another instance.
     The kernel names a working directory without the links that lead to it.
     """
     return f"pwdx $(pgrep -x postgres) 2>/dev/null | cut -d ' ' -f 2- | grep -qxF \"$(readlink -m {data})\""

@@ -49,7 +49,7 @@ class Session:
                     text = line.decode(errors="replace").removesuffix("\n")
                     if text == end:
                         return lines
-                    if text.startswith(self.mark):  # the end of what somebody has stopped waiting for
+                    if text.startswith(self.mark):  # the end of a statement whose caller has stopped waiting
                         lines.clear()
                     else:
                         lines.append(text)

@@ -138,4 +138,4 @@ def test_what_the_owner_should_mind_forbids_nothing(database: dict[str, Any]):
 def test_a_database_that_allows_no_connections_is_refused_in_words():
     source = replace(facts("old"), shelved=("retired",))
     (point,) = (one for one in plan(source, facts("new")) if one.weight == "no")
-    assert (point.where, point.what) == ("retired", "allows no connections, so nobody can read it")
+    assert (point.where, point.what) == ("retired", "allows no connections, so it cannot be copied")

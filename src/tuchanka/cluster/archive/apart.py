@@ -5,7 +5,7 @@ kept from there in three ways:
 
 - Settings: the server has no background workers. Subscriptions, jobs, and what an extension does by itself need one.
 - While it replays WAL, it sees the machine's files read-only, but for its own. ``CREATE TABLESPACE`` in the WAL names
-  a live folder: it gets one of its own in that place, which nobody else sees.
+  a live folder: it gets one of its own in that place, which no other process sees.
 - Once it serves, systemd lets it open no connection, and write nothing outside of its own folders.
 """
 
@@ -75,7 +75,7 @@ def conf(instance: InstancePaths, aside: InstancePaths, port: int) -> str:
     )
 
 
-# A subscription of the copy would name the live slot: when somebody drops it there, that would be dropped, too.
+# A subscription of the copy would name the live slot: dropping the copy would drop that slot too.
 CUT_OFF = """
 set allow_system_table_mods = on;
 update pg_subscription set subenabled = false, subslotname = null;

@@ -51,7 +51,7 @@ def due(
 ) -> Due | None:
     """Return the backup that is due at ``now`` (seconds since 1970).
 
-    ``gap`` names a file of the log that the archive lacks and that nobody has any more: then a restore can't get from
+    ``gap`` names a WAL file that the archive lacks and that no node has any more: then a restore can't get from
     the last backup to now, and a new one is due at once. So it is where the last one isn't on the ``way`` to the
     primary's timeline.
 
@@ -156,7 +156,7 @@ async def wake(machine: Runner, kept: KeptInstance) -> None:
 
 
 async def complete(machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage) -> str:
-    """Give the archive what it lacks since its last backup; return the name of the first file that nobody has."""
+    """Give the archive what it lacks since its last backup; return the name of the first file that no node has."""
     last = way.last(found)
     if last is None or not found.archive_id:
         return ""

@@ -1,6 +1,6 @@
 """The order of the stages, and going on from wherever a lab is.
 
-Which stages a machine has behind it is written down when it has (``lab.folder``): a stage that was interrupted isn't,
+A completed stage is recorded in the state folder (``deployment.folder``): a stage that was interrupted isn't,
 so it is done again from the snapshot that ended the one before it.
 """
 

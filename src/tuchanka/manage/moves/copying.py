@@ -330,7 +330,7 @@ async def do_steps(side: Side, database: str, steps: str, note: Note, *, due: st
     ).stdout:
         first, *more = left.splitlines()
         what = f"{first}" + (f" and {len(more)} more" if more else "")
-        note(f"{what}: waits until nobody uses it")
+        note(f"{what}: waiting until no session uses it")
         if time.monotonic() > end:
             raise DeadlineExceeded(f"{what} could not be set: its table is always in use", where=database)
         await asyncio.sleep(AGAIN_S)
@@ -483,7 +483,7 @@ async def wait_copied(
 
     Raises:
         DeploymentError: it is broken.
-        DeadlineExceeded: nothing has moved for ``STILL_S``, and nobody was waited for.
+        DeadlineExceeded: nothing has moved for ``STILL_S``, and no lock was awaited.
     """
     last, since = (0, 0), time.monotonic()
     least_behind, gauge = math.inf, Gauge(publisher, subscriber, databases)

@@ -59,7 +59,7 @@ select coalesce(max(pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn)),
 
 @dataclass(frozen=True, slots=True)
 class Handed:
-    """What a hand-over cost, and what the comparison of both sides found. ``gap_s``: nobody could connect."""
+    """What a hand-over cost, and what the comparison of both sides found. ``gap_s``: the write downtime."""
 
     gap_s: float
     rows: int
@@ -281,7 +281,7 @@ async def prepare(deployment: Deployment, move: Move, old: Side, new: Side, prog
         await make_slots_back(old, new, move.databases, note)
         _, done = await make_alike(old, new, move)
         for database in move.databases:
-            # What was filled or emptied since the copy began. Nobody has to wait for it here.
+            # What was filled or emptied since the copy began. No client waits for it here.
             await fill_views(old, new, database, note)
     return replace(
         move,

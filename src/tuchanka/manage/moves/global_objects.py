@@ -1,7 +1,7 @@
 """What a server has beside the contents of its databases: roles, privileges and settings. They go along with a move.
 
 They are read as data, and written as statements that quote each value themselves: no text out of a catalogue is ever
-taken for SQL. Both sides are made alike when a copy begins, and again at each hand-over while nobody can write.
+taken for SQL. Both sides are made alike when a copy begins, and again at each hand-over while writes are blocked.
 
 A role that the other side lacks comes along as it is, and from then on follows the side that serves. One that both
 had already keeps its password and attributes; it gets the memberships, privileges and settings that it lacks.
@@ -67,7 +67,7 @@ HOLD_ROLES = """
 set deadlock_timeout = '50ms'; begin;
 lock table pg_authid, pg_auth_members, pg_db_role_setting, pg_parameter_acl in share mode;
 """
-"""Lets nobody change roles, privileges and settings until the end of the transaction."""
+"""Blocks changes of roles, privileges and settings until the end of the transaction."""
 
 Settings: TypeAlias = Mapping[str, str]
 ALL = ""

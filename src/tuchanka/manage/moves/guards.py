@@ -69,7 +69,7 @@ async def must_have_no_more(admin: Session, move: Move) -> None:
     """Make sure that the serving version has only what was copied: after a hand-over it is removed as a whole.
 
     Raises:
-        DeploymentError: somebody has made more since the upgrade began.
+        DeploymentError: more have been created since the upgrade began.
     """
     others = sorted({*await admin.ask(DATABASES)} - {*move.databases, *OWN_DATABASES})
     more = [f"the database {name}" for name in others]

@@ -213,7 +213,7 @@ async def _rows(table: str, names: tuple[str, ...], sessions: tuple[Session, ...
 # catalogue. 2. A mark is written there. When the other side has it, it has every commit. 3. The sequences follow, and
 # a slot keeps what will be written here from now on, for the way back. Making one waits for every writer of the
 # server, so that is done before, and in the gap it is only set to now. 4. Roles, privileges and settings are read,
-# while nobody can change them, and what has changed since the copy began is done here, too. 5. Both sides pin a
+# while they cannot change, and what has changed since the copy began is done here, too. 5. Both sides pin a
 # snapshot: they are compared afterwards, at no cost to the gap. 6. The databases open here, and lose in the same
 # transaction the mark of those that follow: that decides who serves. Until then all can be taken back by opening them
 # there.
@@ -256,7 +256,7 @@ async def make_slots_back(old: Side, new: Side, databases: Sequence[str], note: 
 
 
 async def hand_over(old: Sessions, new: Sessions, move: Move, budget_s: float) -> tuple[float, Alike]:
-    """Have ``new`` serve the databases in place of ``old``; return for how long nobody did, in seconds.
+    """Have ``new`` serve the databases in place of ``old``; return the downtime, in seconds.
 
     Returns also what became of roles, privileges and settings.
 

@@ -235,7 +235,7 @@ def _servers(source: Facts, target: Facts) -> Iterator[Point]:
         )
     for name in source.shelved:
         todo = "alter database … allow_connections true, or drop it"
-        yield Point("no", name, "allows no connections, so nobody can read it", todo)
+        yield Point("no", name, "allows no connections, so it cannot be copied", todo)
     yield from _roles(source, target)
     if target.version < source.version:
         what = f"is of version {target.version}, older than {source.version}"

@@ -154,7 +154,7 @@ select distinct coalesce(format('%s in %s, whose transaction is open for %s s (p
 
 
 async def blockers(side: Side, *pids: int) -> str:
-    """Return in words whom these processes of the server wait for, and the copies of tables; empty if for nobody."""
+    """Describe the sessions that block these processes and the copies of tables; empty if there are none."""
     question = BLOCKERS.format(pids=", ".join(map(str, (0, *pids))))
     return "; ".join((await psql(side.machine, side.port, question)).stdout.splitlines())
 
@@ -163,7 +163,7 @@ async def patiently(side: Side, database: str, statements: str, note: Note) -> l
     """Run statements in a session of their own, and tell ``note`` whom they wait for; return the lines they give.
 
     Raises:
-        DeadlineExceeded: nobody has let them through for a day.
+        DeadlineExceeded: they have been blocked for a day.
         CommandFailed: one failed, or the server has gone.
     """
     async with session(side.machine, side.port, database) as waiting:

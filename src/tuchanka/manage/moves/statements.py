@@ -241,7 +241,7 @@ def limit(limits: Iterable[tuple[str, int]]) -> str:
 
 
 def close(databases: Iterable[str]) -> str:
-    """Return the statements that let nobody but superusers connect any more."""
+    """Return the statements that let only superusers connect."""
     return limit((name, 0) for name in databases)
 
 

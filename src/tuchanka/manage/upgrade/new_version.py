@@ -33,7 +33,7 @@ async def adopt(
 
     Each node of the instance has a data directory of the new version; the new servers run on the old one's port, or
     all are stopped. None that runs is stopped or restarted. The old version's folders are left where they are. The
-    topology that the lab keeps is the caller's business (``lab.folder``).
+    topology that the lab keeps is the caller's business (``deployment.folder``).
 
     Safe to repeat; killed, it may leave the cluster in maintenance.
 

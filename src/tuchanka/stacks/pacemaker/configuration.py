@@ -1,4 +1,4 @@
-"""Pacemaker's part in ``plan`` and ``apply``: see ``lab.configuration``."""
+"""Pacemaker's part in ``plan`` and ``apply``: see ``contract.configuration``."""
 
 import hashlib
 import re
@@ -272,7 +272,7 @@ async def _patch(deployment: Deployment, cluster: Cluster, node: Node, keys: Col
     """Return what makes these keys as they are wanted.
 
     Raises:
-        DeploymentError: a resource would be replaced that has something of somebody else's.
+        DeploymentError: a resource would be replaced that has settings which tuchanka did not make.
     """
     wanted = await _render(deployment, deployment.topology, cluster, node)
     live = (await node.run(["cibadmin", "--query"])).stdout

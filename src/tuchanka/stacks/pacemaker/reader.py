@@ -1,4 +1,4 @@
-"""What the nodes are asked, and the keys of a topology that follow from it: an ``adopt.reader.Reader``. Pure."""
+"""What the nodes are asked, and the keys of a topology that follow from it: a ``Reader``. Pure."""
 
 import math
 import re

@@ -1,4 +1,4 @@
-"""The stack before it runs: see ``lab.blueprint``."""
+"""The stack before it runs: see ``contract.blueprint``."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict

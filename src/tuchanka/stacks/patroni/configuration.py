@@ -1,4 +1,4 @@
-"""Patroni's part in ``plan`` and ``apply``: see ``lab.configuration``.
+"""Patroni's part in ``plan`` and ``apply``: see ``contract.configuration``.
 
 A key of the shared configuration is the instance, a space, and the path that ``patronictl edit-config --set`` takes.
 """

@@ -43,14 +43,14 @@ async def make_room(deployment: Deployment, cluster: Cluster, by: Node, note: No
     """Drop old revisions, give free pages back, let the store grow where that isn't enough, and end the alarm.
 
     Raises:
-        DeploymentError: it is full of what somebody keeps there.
+        DeploymentError: it is full of another program's keys.
     """
     every = endpoints(deployment.topology, cluster)
     note("compacting and defragmenting etcd")
     await by.run(["sh", "-ec", AS_ETCD_CLIENT + COMPACT, "compact"], timeout=DEFRAG_S)
     seen = await _status(by, every)
     for endpoint, successor in in_turn(seen):
-        # While a store is rewritten its member answers nobody, so one that leads hands over before.
+        # While a store is rewritten its member does not answer, so the leader hands over before.
         if successor:
             await by.run([*ETCDCTL, f"--endpoints={every}", "move-leader", successor])
         defrag = [*ETCDCTL, f"--endpoints={endpoint}", f"--command-timeout={DEFRAG_S:.0f}s", "defrag"]

@@ -1,4 +1,4 @@
-"""Who is in a running cluster: a ``lab.configuration.Members``.
+"""Who is in a running cluster: the contract's ``Members``.
 
 Source: etcd, "Runtime reconfiguration". Its members change one at a time, so that any two majorities overlap.
 """

@@ -55,7 +55,7 @@ REFUSED = re.compile(r"^(?:Failed: |\w+ failed, details: (?:\d+, )?)(.*)", re.MU
 # The passwords are the service's; what changes something needs the one for the REST API.
 PATRONICTL = f'set -a; . {SECRETS}; config=$1; shift; exec patronictl -c "$config" "$@"'
 # One that never started has no name yet: the last run was killed. The last line is whom the new member has to know;
-# nobody can be asked for that at the end, as etcd may have no quorum until it starts.
+# no member can be asked for that at the end, as etcd may have no quorum until it starts.
 NEW_MEMBER = """
 known=$(etcdctl member list)
 old=$(echo "$known" | awk -F ', ' -v name="$1" -v peer="$2" \\

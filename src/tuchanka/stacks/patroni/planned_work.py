@@ -147,7 +147,7 @@ def switches_away(state: PatroniState, cluster: Cluster, node: str) -> tuple[Swi
     """Return how the node's primaries go to others. Pure.
 
     Raises:
-        SwitchoverRefused: nobody could take over what it has.
+        SwitchoverRefused: no standby could take over its primaries.
     """
     here = (instance for instance in cluster.instances if state.instance(instance.name).primary == node)
     return tuple(choose(state, instance, None) for instance in here)

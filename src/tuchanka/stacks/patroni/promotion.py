@@ -41,7 +41,7 @@ class Race:
 
     @property
     def paused(self) -> bool:
-        """Whether Patroni promotes nobody, because somebody told it so."""
+        """Whether Patroni is configured to promote no standby."""
         return bool(self.config.get("pause"))
 
     @property

@@ -1,4 +1,4 @@
-"""A cluster that somebody else has made, as its Patronis tell it: an ``adopt.reader.Reader``. Pure."""
+"""A cluster that tuchanka did not deploy, as its Patronis tell it: a ``Reader``. Pure."""
 
 import json
 import re

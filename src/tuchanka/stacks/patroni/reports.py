@@ -48,7 +48,7 @@ QUOTA = 2 << 30
 """What etcd lets its store grow to, unless its configuration says so (``quota-backend-bytes``)."""
 QUOTA_OF = f"sed -n 's/^ETCD_QUOTA_BACKEND_BYTES=[^0-9]*//p' {ETCD_CONFIG} | tr -dc '0-9\\n' | tail -n 1"
 FILLING = 0.8
-"""The part of that which is a reason to look: beyond the whole, etcd takes no writes, and nobody can be promoted."""
+"""The share of the quota that raises an alarm: beyond the quota, etcd takes no writes, and failovers stop."""
 
 
 @dataclass(frozen=True, slots=True)

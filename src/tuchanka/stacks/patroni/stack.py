@@ -143,7 +143,7 @@ class Patroni:
     async def plan_restore(
         self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> Restore:
-        """Start what doesn't run there; Patroni rewinds or copies the data by itself, and asks nobody."""
+        """Start what doesn't run there; Patroni rewinds or copies the data by itself, without asking."""
         del instance, force
         return Restore((), partial(operate.restore, deployment, cluster, node))
 

@@ -189,7 +189,7 @@ async def contact_for_standby(deployment: Deployment, cluster: Cluster, node: st
     """Find such a node, if ``node`` may go into standby, or is there already.
 
     Raises:
-        SwitchoverRefused: nobody could take over what it has.
+        SwitchoverRefused: no standby could take over its primaries.
         DeploymentError: the cluster runs nowhere.
     """
     found = await find_contact(deployment, cluster)

@@ -1,4 +1,4 @@
-"""Who is in a running cluster, and what a server needs for that: a ``lab.configuration.Members``.
+"""Who is in a running cluster, and what a server needs for that: the contract's ``Members``.
 
 Sources: corosync.conf(5) on what a reload takes; Pacemaker Administration, "Cluster Nodes".
 """

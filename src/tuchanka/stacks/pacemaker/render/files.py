@@ -155,7 +155,7 @@ JOBS_S = 3
 
 
 def look_files(topology: Topology, machine: str) -> dict[str, File]:
-    """Return path → file of the program, where somebody asks for it."""
+    """Return path → file of the program, if the topology asks for it."""
     if not ZabbixAgents().used(topology):
         return {}
     checks = "\n".join(f"sh <<'CHECK'\n{script}\nCHECK" for script in registry.checks(topology, machine))

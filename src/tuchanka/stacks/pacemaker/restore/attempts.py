@@ -87,7 +87,7 @@ def cannot_start(node: str, instance: str, said: str) -> DeploymentError:
 
 
 async def must_be_readable(source: Runner, paths: InstancePaths) -> None:
-    """Look for files of somebody else's in the primary's data.
+    """Look for files of another owner in the primary's data.
 
     Raises:
         DeploymentError: there is one, which would end a base backup.

@@ -183,7 +183,7 @@ def _expected(state: PacemakerState) -> bool:
     """Whether a copy that can be expected to stream doesn't yet.
 
     That is one on a node that runs the stack; after a failure there only one that runs as a standby again.
-    A server that lets nobody in can't be asked.
+    A server that refuses connections can't be asked.
     """
     running = {node.name for node in state.nodes if node.stack_running}
     unfailed = {node.name for node in state.nodes if not node.failures}

@@ -12,7 +12,7 @@ Need = Literal["nothing", "time", "cold start"]
 def need_of(state: ClusterState, purpose: Purpose) -> Need:
     """Return whether the cluster can be left to itself, gets time to elect primaries, or has its copies compared.
 
-    ``up`` asks nobody, so it gives time to whatever runs and may still promote. ``restore`` asks before a cold start,
+    ``up`` never prompts, so it waits for copies that may still be promoted. ``restore`` asks before a cold start,
     and waits only where there is quorum. ``start`` stops nothing that runs.
     """
     match purpose:
@@ -58,7 +58,7 @@ def serves(state: ClusterState) -> bool:
 
 
 def _waits_in_vain(state: ClusterState) -> bool:
-    """Whether nobody will be promoted: copies run, none of them has a score, and one that is down may be newer."""
+    """Whether no copy will be promoted: copies run, none of them has a score, and one that is down may be newer."""
     running = [copy for instance in state.instances for copy in instance.copies if copy.role == "standby"]
     fenced = not any(node.unclean for node in state.nodes)
     return (

@@ -28,7 +28,7 @@ async def plan_cold_start(
     """Return which copies to bring up first, if the cluster needs that; its machines are switched on then.
 
     Raises:
-        DeploymentError: somebody has forbidden a promotion; nothing serves until that is taken back.
+        DeploymentError: an administrator has forbidden a promotion; nothing serves until that is taken back.
     """
     if purpose == "start":
         away = await control.switch_on(deployment, cluster)

@@ -1,7 +1,7 @@
 """Starts a cluster without a person when its nodes have booted (``start_on_boot``): ``restore --on-boot`` on each.
 
 Where the cluster serves, the node joins it, if its data needs no more than a restart. Where none does, the newest
-data may be on a node that isn't there yet. So each shows the others what its copies have, and nobody begins before
+data may be on a node that isn't there yet. So each shows the others what its copies have, and no node begins before
 all of them are seen: then all choose the same copy, and begin together.
 
 A copy is shown by its own server, which runs as a standby outside of the cluster: a setting says how far the data
@@ -166,7 +166,7 @@ async def _must_be_one(
 
 
 async def started(machine: Runner) -> bool:
-    """Say whether somebody has started the cluster here."""
+    """Say whether the cluster has been started here."""
     return (await machine.run(["systemctl", "is-active", "--quiet", "corosync"], check=False)).status == 0
 
 

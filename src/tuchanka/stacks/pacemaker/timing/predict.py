@@ -180,7 +180,7 @@ def after_a_reset(delay_s: float, rule: str, timing: Timing) -> tuple[Phase, ...
 
 
 def unfed(timing: Timing) -> tuple[Phase, ...]:
-    """Nobody feeds the watchdog any more."""
+    """No process feeds the watchdog any more."""
     delay = timing.reset_ms / 1000 - SBD_LOOP_S / 2
     return after_a_reset(delay, f"{timing.watchdog_term}, half a loop of which was over", timing)
 

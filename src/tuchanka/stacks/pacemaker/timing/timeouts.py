@@ -228,7 +228,7 @@ FAST = Timing(
     wal_retrieve_retry_interval_ms=100,
     wal_sender_timeout_ms=3000,
     wal_receiver_timeout_ms=5000,
-    # A standby's attempt to connect to a VIP that nobody holds: the walreceiver knows no connect_timeout.
+    # A standby's attempt to connect to a VIP that no node holds: the walreceiver knows no connect_timeout.
     tcp_user_timeout_ms=1000,
     archive_push_timeout_s=60,
     archive_fetch_timeout_s=2,

@@ -48,7 +48,7 @@ MISTAKES = (
         alone="clients are not affected; an alarm names /dev/shm",
         then_primary="the standby is promoted, because pacemaker-watch has enlarged /dev/shm",
         stack="pacemaker",
-        proves="that another program's memory keeps nobody from taking over",
+        proves="that another program's memory does not prevent a failover",
     ),
     Mistake(
         name="shm-removed",
@@ -58,7 +58,7 @@ MISTAKES = (
         alone="new connections fail until the next monitor restarts PostgreSQL",
         told=False,
         stack="pacemaker",
-        proves="that a server which lets nobody in isn't taken for one that works",
+        proves="that a server which refuses all logins isn't taken for one that works",
     ),
 )
 

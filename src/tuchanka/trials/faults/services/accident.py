@@ -92,7 +92,7 @@ def _aside(machine: Machine, instance: Instance) -> Aside:
 
 
 async def forget(target: Target) -> None:
-    """Take away what accidents have left: the servers aside, and the table. Nobody else's server is touched."""
+    """Take away what accidents have left: the servers aside, and the table. No other server is touched."""
     deployment = target.deployment
     for machine in await machines_on(
         machine for machine in target.machines if has_mark(deployment, NAME, machine.name)

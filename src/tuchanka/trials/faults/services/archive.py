@@ -169,7 +169,7 @@ async def _tell(machine: Machine, verb: str) -> str:
 
 CONF = "/etc/swift/proxy-server.conf"
 KEPT = f"{CONF}.tuchanka-kept"
-# The new key is nobody's. What is kept is the file before the first of several such faults.
+# The new key belongs to no account. What is kept is the file before the first of several such faults.
 REVOKE = f"""\
 umask 077
 [ -e {KEPT} ] || {{ cp -p {CONF} {KEPT}.new && mv {KEPT}.new {KEPT}; }}

@@ -168,7 +168,7 @@ FAULTS = (
             "directory-off",
             "stops the LDAP directory",
             _stop(SLAPD),
-            "that services don't depend on the directory, and that nobody loses a role with it",
+            "that services don't depend on the directory, and that no role is dropped while it is down",
         ),
         Failure(
             "directory-hung",
@@ -197,7 +197,7 @@ FAULTS = (
             "kdc-skewed",
             f"sets the KDC's clock {SKEW_MINUTES} minutes ahead, so that its tickets cannot be obtained or used",
             SKEW,
-            "that tickets which nobody takes keep no standby from the primary",
+            "that rejected tickets do not stop replication",
         ),
     ),
     *failures(
