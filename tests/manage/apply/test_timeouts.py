@@ -128,7 +128,7 @@ def test_every_file_that_changes_is_written(example: str, profiles: list[str], o
     try:
         steps = decide_steps(plan, was, now).steps
     except DeploymentError as error:
-        assume("in every order" not in str(error))
+        assume("every order of the changes" not in str(error))
         raise
     for machine, paths in plan.asked.items():
         places = {machine, *([now.cluster_of(machine).name] if now.is_node(machine) else [])}
