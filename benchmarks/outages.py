@@ -13,8 +13,8 @@ from typing import Protocol
 from bed import Cell, wait
 
 from tuchanka.measure.analysis.outages import outages
-from tuchanka.measure.events import RecorderLate, Write
 from tuchanka.measure.events.history import load
+from tuchanka.measure.events.kinds import RecorderLate, Write
 
 # What both may differ by: two series of writes are never due at the same moment.
 OFF_S, OFF_LOST = 0.3, 1

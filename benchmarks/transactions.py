@@ -12,8 +12,8 @@ from pathlib import Path
 from results import record
 
 from stacks import KINDS, Run, measure, reports_of
-from tuchanka.measure.events import TransactionsJudged, TrialEnded, TrialStarted
 from tuchanka.measure.events.history import FILE, load
+from tuchanka.measure.events.kinds import TransactionsJudged, TrialEnded, TrialStarted
 from tuchanka.measure.transactions.work import ISOLATIONS
 
 FAULTS = ("power-off", "unlink", "switchover", "freeze-machine")

@@ -19,7 +19,7 @@ from tuchanka.cluster.alarms import ALARMS, HELP
 from tuchanka.manage.install.machines import tree
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.measure.analysis.transactions.judge import ANOMALIES, MODELS, STRONG
-from tuchanka.measure.events import KINDS
+from tuchanka.measure.events.kinds import KINDS
 from tuchanka.postgres.effective import GUARDED
 from tuchanka.prediction import Prediction
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, timing_of

@@ -31,7 +31,7 @@ from tuchanka.manage.install.renewal import Renewable
 from tuchanka.manage.operations.outage import Gap, watch_outage
 from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.client.target import Target
-from tuchanka.measure.events import Event as Recorded
+from tuchanka.measure.events.kinds import Event as Recorded
 from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.session import MeasureOptions, Session
 from tuchanka.postgres.prewarm import PREWARM_S

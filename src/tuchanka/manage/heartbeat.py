@@ -12,8 +12,8 @@ from typing import TypeVar
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import HostError
-from tuchanka.measure.events import Event
 from tuchanka.measure.events.history import from_json
+from tuchanka.measure.events.kinds import Event
 from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, to_json
 from tuchanka.services.heartbeat import DATABASE, PASSWORD, USER
 from tuchanka.topology.types import Cluster, Instance

@@ -1,7 +1,7 @@
 """The gap of a planned operation, from forged heartbeats."""
 
 from tuchanka.manage.operations.outage import Gap, measure_gap
-from tuchanka.measure.events import CommitsCounted, Event, Outcome, Read, Write
+from tuchanka.measure.events.kinds import CommitsCounted, Event, Outcome, Read, Write
 
 SINCE = 100.0
 

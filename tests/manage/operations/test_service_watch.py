@@ -8,7 +8,7 @@ from tuchanka.manage.operations.outage import STEADY_BEATS, ServiceWatch, are_st
 from tuchanka.manage.operations.outage import are_steady as is_steady
 from tuchanka.measure.analysis.beats import STABLE_S
 from tuchanka.measure.analysis.outages import FRESH_S
-from tuchanka.measure.events import Read, Write
+from tuchanka.measure.events.kinds import Read, Write
 
 
 def write(seq: int, t: float = 0.0, outcome: str = "acknowledged", instance: str = INSTANCE) -> Write:

@@ -5,7 +5,8 @@ from dataclasses import replace
 from functools import cache, wraps
 from typing import Any, ParamSpec, TypeVar
 
-from tuchanka.measure.events import (
+from tuchanka.measure.events.facts import NodeFacts
+from tuchanka.measure.events.kinds import (
     AlarmsSeen,
     Audited,
     Clock,
@@ -27,7 +28,6 @@ from tuchanka.measure.events import (
     VipHolders,
     Write,
 )
-from tuchanka.measure.events.facts import NodeFacts
 
 E = TypeVar("E", bound=Event)
 P = ParamSpec("P")

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 
 from tests.measure.analysis.forged import END, INJECTED, INSTANCE, NEW, power_loss
-from tuchanka.measure.events import Event, LoadCounted, LoadServed
+from tuchanka.measure.events.kinds import Event, LoadCounted, LoadServed
 
 RATE = 200
 

@@ -31,7 +31,8 @@ from tests.measure.analysis.mutations import (
     with_another,
     with_third,
 )
-from tuchanka.measure.events import (
+from tuchanka.measure.events.facts import NodeFacts
+from tuchanka.measure.events.kinds import (
     AlarmsSeen,
     Audited,
     CommitsCounted,
@@ -46,7 +47,6 @@ from tuchanka.measure.events import (
     VipHolders,
     Write,
 )
-from tuchanka.measure.events.facts import NodeFacts
 
 Base = Callable[[], list[Event]]
 FAILOVER: tuple[Base, ...] = (power_loss,)

@@ -1,7 +1,7 @@
 """The verdict on a forged history, and what every report of one holds."""
 
 from tuchanka.measure.analysis.verdict import Verdict, judge
-from tuchanka.measure.events import Event
+from tuchanka.measure.events.kinds import Event
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 
 CONTRACT = (  # noqa: SIM905 - the contract's own words, in its order

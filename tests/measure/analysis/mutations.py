@@ -6,7 +6,8 @@ from typing import Any
 
 from tests.measure.analysis.forged import INJECTED, INSTANCE, NEW, OLD, change, made_once, power_loss, standby_fault
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
-from tuchanka.measure.events import (
+from tuchanka.measure.events.facts import NodeFacts
+from tuchanka.measure.events.kinds import (
     Audited,
     CommitsCounted,
     Event,
@@ -17,7 +18,6 @@ from tuchanka.measure.events import (
     VipHolders,
     Write,
 )
-from tuchanka.measure.events.facts import NodeFacts
 
 THIRD, OTHER = "tuchanka2c", "krogan9"
 OF_INSTANCE = (Write, Read, RoleProbe, Streaming, VipHolders, CommitsCounted)

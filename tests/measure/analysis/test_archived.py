@@ -8,7 +8,7 @@ from tests.measure.analysis.forged import INJECTED, INSTANCE, NEW, change, power
 from tuchanka.measure.analysis.checks import CheckResult
 from tuchanka.measure.analysis.trial_record import trial_records
 from tuchanka.measure.analysis.verdict import judge_trial
-from tuchanka.measure.events import CommitsCounted, CopiesLost, Event, LogWaits, PointRestored, TrialStarted
+from tuchanka.measure.events.kinds import CommitsCounted, CopiesLost, Event, LogWaits, PointRestored, TrialStarted
 
 POINT = PointRestored(120.0, INSTANCE, NEW, 1_700_000_010.0, rows=60, missing=0, surplus=0, seconds=7.94)
 

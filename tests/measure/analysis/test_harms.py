@@ -25,7 +25,7 @@ from tuchanka.measure.analysis.checks import CheckResult, PromiseOutcome
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS, Examiner
 from tuchanka.measure.analysis.trial_record import trial_records
 from tuchanka.measure.analysis.verdict import judge_trial
-from tuchanka.measure.events import CommitsCounted, Event, RoleProbe, TrialStarted, VipHolders
+from tuchanka.measure.events.kinds import CommitsCounted, Event, RoleProbe, TrialStarted, VipHolders
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 
 

@@ -8,7 +8,7 @@ from tests.measure.analysis.forged import INJECTED, INSTANCE, STABLE, change, po
 from tests.measure.analysis.forged_load import RATE, acknowledged, load, under_load
 from tests.measure.analysis.judged import one
 from tuchanka.measure.analysis.commits import Served
-from tuchanka.measure.events import TrialStarted
+from tuchanka.measure.events.kinds import TrialStarted
 
 PROMISED = {"commits": "no acknowledged commit is lost"}
 

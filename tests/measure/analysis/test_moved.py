@@ -6,7 +6,7 @@ import pytest
 
 from tests.measure.analysis.forged import INSTANCE
 from tests.measure.analysis.test_archived import found
-from tuchanka.measure.events import DatabaseMoved, Event
+from tuchanka.measure.events.kinds import DatabaseMoved, Event
 
 MOVED = DatabaseMoved(120.0, INSTANCE, "krogan9", serving="krogan9", rows=20008, differences=[], gap_s=0.214)
 BACK = replace(MOVED, serving=INSTANCE, gap_s=1.02)

@@ -5,7 +5,7 @@ import pytest
 from tests.measure.analysis.forged import INJECTED, JOURNAL, NEW, OLD, change, power_loss
 from tuchanka.measure.analysis.phases import PHASES, Anatomy, anatomy
 from tuchanka.measure.analysis.trial_record import trial_records
-from tuchanka.measure.events import Event, Journal, VipHolders
+from tuchanka.measure.events.kinds import Event, Journal, VipHolders
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 
 

@@ -2,7 +2,7 @@ import pytest
 
 from tuchanka.measure.analysis.outages import outages, waits
 from tuchanka.measure.analysis.roles import handovers
-from tuchanka.measure.events import MachineStopped, RoleProbe, Write
+from tuchanka.measure.events.kinds import MachineStopped, RoleProbe, Write
 
 A, B = "a", "b"
 

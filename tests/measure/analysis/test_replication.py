@@ -2,7 +2,7 @@ import pytest
 
 from tuchanka.measure.analysis.roles import Redundancy, handovers, promoted, redundancy
 from tuchanka.measure.analysis.trial_record import Watched
-from tuchanka.measure.events import RoleProbe, Streaming
+from tuchanka.measure.events.kinds import RoleProbe, Streaming
 
 NODES = ("a", "b", "c")
 

@@ -7,7 +7,7 @@ from tests.measure.analysis.mutations import OTHER, Mutate, standby_with_another
 from tuchanka.measure.analysis.checks import CheckResult
 from tuchanka.measure.analysis.trial_record import trial_records
 from tuchanka.measure.analysis.verdict import judge_trial
-from tuchanka.measure.events import Event, FaultHealed, FaultInjected, TrialStarted, Write
+from tuchanka.measure.events.kinds import Event, FaultHealed, FaultInjected, TrialStarted, Write
 
 PROMISE = "no write is refused or delayed while the fault lasts"
 HEALED = 120.0

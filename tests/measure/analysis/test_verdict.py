@@ -8,7 +8,7 @@ from tests.measure.analysis.forged import BACK, INJECTED, INSTANCE, change, powe
 from tests.measure.analysis.judged import CONTRACT, one
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.measure.analysis.verdict import judge
-from tuchanka.measure.events import (
+from tuchanka.measure.events.kinds import (
     Event,
     FaultInjected,
     Healthy,

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from tests.measure.analysis.forged import change, power_loss
 from tests.measure.analysis.judged import one
-from tuchanka.measure.events import CommitsCounted, Write
+from tuchanka.measure.events.kinds import CommitsCounted, Write
 from tuchanka.ui.report.summary import summarise
 
 

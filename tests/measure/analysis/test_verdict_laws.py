@@ -6,7 +6,8 @@ from hypothesis import strategies as st
 from tests.measure.analysis.forged import power_loss
 from tests.measure.analysis.judged import CONTRACT, one
 from tuchanka.measure.analysis.verdict import judge
-from tuchanka.measure.events import (
+from tuchanka.measure.events.history import from_json, to_json
+from tuchanka.measure.events.kinds import (
     CommitsCounted,
     Event,
     FaultInjected,
@@ -17,7 +18,6 @@ from tuchanka.measure.events import (
     TrialStarted,
     Write,
 )
-from tuchanka.measure.events.history import from_json, to_json
 from tuchanka.ui.report.summary import summarise
 
 

@@ -9,7 +9,7 @@ from tests.measure.analysis.forged import BACK, INJECTED, VIP, change, power_los
 from tests.measure.analysis.judged import one
 from tuchanka.measure.analysis.outages import caused
 from tuchanka.measure.analysis.trial_record import TrialRecord
-from tuchanka.measure.events import Read, TrialStarted, Write
+from tuchanka.measure.events.kinds import Read, TrialStarted, Write
 from tuchanka.ui.report.details import details
 
 

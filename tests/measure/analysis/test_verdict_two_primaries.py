@@ -6,7 +6,7 @@ import pytest
 
 from tests.measure.analysis.forged import INSTANCE, NEW, OLD, change, power_loss
 from tests.measure.analysis.judged import one
-from tuchanka.measure.events import FaultHealed, Journal, MachineStopped, RoleProbe, TrialStarted
+from tuchanka.measure.events.kinds import FaultHealed, Journal, MachineStopped, RoleProbe, TrialStarted
 
 
 def test_two_primaries() -> None:

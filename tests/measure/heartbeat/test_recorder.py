@@ -17,8 +17,8 @@ import pytest
 
 from tests.measure.heartbeat.server import PASSWORD, USER, Server, binaries, created
 from tests.patience import HANGS_S, until
-from tuchanka.measure.events import Clock, Event, Read, RecorderLate, RoleProbe, Streaming, Write
 from tuchanka.measure.events.history import read_history
+from tuchanka.measure.events.kinds import Clock, Event, Read, RecorderLate, RoleProbe, Streaming, Write
 from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, to_json
 
 PROGRAMS = binaries()

@@ -10,8 +10,8 @@ from typing import IO
 import pytest
 
 from tests.patience import HANGS_S
-from tuchanka.measure.events import Event, VipAnnounced, VipHolders
 from tuchanka.measure.events.history import read_history
+from tuchanka.measure.events.kinds import Event, VipAnnounced, VipHolders
 from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, to_json
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces are root's")]

@@ -11,8 +11,8 @@ import pytest
 
 from tests.measure.heartbeat.server import PASSWORD, USER, Server, binaries, created
 from tests.patience import HANGS_S, until
-from tuchanka.measure.events import LoadServed
 from tuchanka.measure.events.history import read_history
+from tuchanka.measure.events.kinds import LoadServed
 from tuchanka.measure.load.config import Config, Load, to_json
 from tuchanka.measure.load.schema import DATABASE, DROP, FOUND, create, tables
 from tuchanka.ranges import numbers_in

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from tuchanka.measure.analysis.outages import outages
 from tuchanka.measure.client.target import Target
-from tuchanka.measure.events import Event, Read, TrialEnded, TrialStarted, Write, WritesServed
+from tuchanka.measure.events.kinds import Event, Read, TrialEnded, TrialStarted, Write, WritesServed
 from tuchanka.measure.session.course import Commits, Outages, Reads, Thinner
 from tuchanka.measure.session.guest import ranges
 from tuchanka.measure.session.session import MeasureOptions, Session

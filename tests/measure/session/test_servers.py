@@ -1,6 +1,6 @@
 """Who is blamed for an outage, and when two primaries are told."""
 
-from tuchanka.measure.events import RoleProbe
+from tuchanka.measure.events.kinds import RoleProbe
 from tuchanka.measure.session.servers import Servers
 
 

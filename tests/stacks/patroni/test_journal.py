@@ -5,7 +5,7 @@ import pytest
 from tests.measure.analysis.forged import INJECTED, INSTANCE, NEW, power_loss
 from tuchanka.measure.analysis.phases import anatomy
 from tuchanka.measure.analysis.trial_record import trial_records
-from tuchanka.measure.events import Journal
+from tuchanka.measure.events.kinds import Journal
 from tuchanka.stacks.patroni.journal import RULES
 
 PATRONI = f"patroni@17-{INSTANCE}"

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from tuchanka.errors import InputError
-from tuchanka.measure.events import KINDS, Event
 from tuchanka.measure.events.facts import CopyFacts, NodeFacts
 from tuchanka.measure.events.history import from_json, to_json
+from tuchanka.measure.events.kinds import KINDS, Event
 from tuchanka.measure.events.shape import misfit
 
 JOURNAL = {"kind": "journal", "t": 335.9, "node": "tuchanka2b", "unit": "corosync", "message": "Token …"}

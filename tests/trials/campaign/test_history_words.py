@@ -5,8 +5,8 @@ import json
 import pytest
 
 from tuchanka.errors import InputError
-from tuchanka.measure.events import Event, RoleProbe, Write
 from tuchanka.measure.events.history import from_json, to_json
+from tuchanka.measure.events.kinds import Event, RoleProbe, Write
 
 WRITE = Write(1.0, "krogan2", 1, 1.0, 1.0, "acknowledged")
 PROBE = RoleProbe(1.0, "krogan2", "tuchanka2a", 1.0, "primary")

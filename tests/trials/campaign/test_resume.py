@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from tests.measure.analysis.forged import started
 from tuchanka.errors import InputError
 from tuchanka.measure.analysis.verdict import judge
-from tuchanka.measure.events import Clock, Event, FaultInjected, TrialEnded, TrialStarted, Write
 from tuchanka.measure.events.history import load
+from tuchanka.measure.events.kinds import Clock, Event, FaultInjected, TrialEnded, TrialStarted, Write
 from tuchanka.trials.campaign.evidence import joined_versions
 from tuchanka.trials.campaign.history import History
 from tuchanka.trials.campaign.plan import (

@@ -20,7 +20,7 @@ from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.files import File
 from tuchanka.machines.base import Completed
-from tuchanka.measure.events import Event, EvidenceKept, RolledBack, RunStarted, TrialEnded, TrialStarted
+from tuchanka.measure.events.kinds import Event, EvidenceKept, RolledBack, RunStarted, TrialEnded, TrialStarted
 from tuchanka.stacks.pacemaker.stack import STACK
 from tuchanka.topology.failover import Helpers
 from tuchanka.topology.load import load

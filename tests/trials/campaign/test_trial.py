@@ -19,7 +19,9 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import DeadlineExceeded, MachineError, RestoreRefused
-from tuchanka.measure.events import (
+from tuchanka.measure.events.facts import NodeFacts
+from tuchanka.measure.events.history import load as load_history
+from tuchanka.measure.events.kinds import (
     Audited,
     CommitsCounted,
     Event,
@@ -31,8 +33,6 @@ from tuchanka.measure.events import (
     TrialStarted,
     Write,
 )
-from tuchanka.measure.events.facts import NodeFacts
-from tuchanka.measure.events.history import load as load_history
 from tuchanka.stacks.pacemaker.timing.derive import derive
 from tuchanka.stacks.pacemaker.timing.predict import predict_power_off
 from tuchanka.topology.load import load

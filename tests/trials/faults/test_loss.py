@@ -17,7 +17,7 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeadlineExceeded
 from tuchanka.machines.base import Completed
-from tuchanka.measure.events import CopiesLost, Event, PointRestored, RestoreStarted
+from tuchanka.measure.events.kinds import CopiesLost, Event, PointRestored, RestoreStarted
 from tuchanka.stacks.pacemaker.stack import Pacemaker
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.catalogue import CATALOGUE

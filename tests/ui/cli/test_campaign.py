@@ -18,8 +18,8 @@ from tuchanka.api import running
 from tuchanka.errors import InputError
 from tuchanka.machines.base import Latency
 from tuchanka.machines.providers.nspawn import provider
-from tuchanka.measure.events import CampaignPlanned, TrialEnded
 from tuchanka.measure.events.history import load, to_json
+from tuchanka.measure.events.kinds import CampaignPlanned, TrialEnded
 from tuchanka.topology.load import load as load_topology
 from tuchanka.trials.campaign.history import History
 from tuchanka.trials.campaign.plan import INTERRUPTED

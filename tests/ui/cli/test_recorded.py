@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from tests.ui.cli.conftest import Tuchanka
-from tuchanka.measure.events import Audited
 from tuchanka.measure.events.facts import NodeFacts
 from tuchanka.measure.events.history import to_json
+from tuchanka.measure.events.kinds import Audited
 from tuchanka.trials.campaign.history import load
 
 RECORDED = Path(__file__).parent / "recorded"

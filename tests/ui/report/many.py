@@ -5,8 +5,8 @@ from dataclasses import replace
 from itertools import cycle, islice, product
 
 from tests.measure.analysis.forged import BACK, INJECTED, power_loss, renumber, standby_fault
-from tuchanka.measure.events import CommitsCounted, Event, RunStarted, TrialEnded, TrialStarted
 from tuchanka.measure.events.history import from_json, to_json
+from tuchanka.measure.events.kinds import CommitsCounted, Event, RunStarted, TrialEnded, TrialStarted
 
 CLUSTERS = ("tuchanka1", "tuchanka2", "tuchanka4")
 # fault → the usual reaction to it, in seconds

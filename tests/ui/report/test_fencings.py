@@ -10,8 +10,8 @@ from rich.console import Console
 from tests.golden import check_golden
 from tests.measure.analysis.forged import INJECTED, NEW, OLD, power_loss, renumber
 from tuchanka.measure.analysis.verdict import judge
-from tuchanka.measure.events import Event, Journal
 from tuchanka.measure.events.journal import SELF, Fencing
+from tuchanka.measure.events.kinds import Event, Journal
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.ui.report.console import phases_table
 from tuchanka.ui.report.export import render_junit

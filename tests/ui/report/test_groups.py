@@ -5,8 +5,8 @@ import pytest
 
 from tests.measure.analysis.forged import change, power_loss, renumber, standby_fault
 from tuchanka.errors import InputError
-from tuchanka.measure.events import Event, Write
 from tuchanka.measure.events.history import to_json
+from tuchanka.measure.events.kinds import Event, Write
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.ui.report.charts.phases import offs
 from tuchanka.ui.report.compare import differences

@@ -7,8 +7,8 @@ import pytest
 
 from tests.measure.analysis.forged import change, power_loss
 from tests.ui.report.test_text import printed
-from tuchanka.measure.events import Event, RunStarted
 from tuchanka.measure.events.history import from_json, to_json
+from tuchanka.measure.events.kinds import Event, RunStarted
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.ui.report.compare import helper_gains
 from tuchanka.ui.report.console import results

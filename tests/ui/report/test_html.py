@@ -11,7 +11,7 @@ from tests.measure.analysis.forged import change, power_loss, renumber, standby_
 from tests.measure.analysis.forged_load import acknowledged, under_load
 from tests.ui.report.many import campaign
 from tuchanka.measure.analysis.phases import PHASES
-from tuchanka.measure.events import (
+from tuchanka.measure.events.kinds import (
     CommitsCounted,
     Event,
     Healthy,

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.measure.events import Clock, Event, Outcome, RunStarted, Write
+from tuchanka.measure.events.kinds import Clock, Event, Outcome, RunStarted, Write
 from tuchanka.measure.session.trials import Trials
 from tuchanka.ui.report.console import results
 from tuchanka.ui.report.html import render_html

@@ -13,7 +13,7 @@ from tests.measure.analysis.forged_load import acknowledged, under_load
 from tests.measure.analysis.judged import one
 from tuchanka.errors import HostError
 from tuchanka.measure.analysis.verdict import judge
-from tuchanka.measure.events import CommitsCounted, TrialEnded
+from tuchanka.measure.events.kinds import CommitsCounted, TrialEnded
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.ui.report.console import has_phases, phases_table, results, trials_table
 from tuchanka.ui.report.export import render_junit

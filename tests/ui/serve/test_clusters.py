@@ -16,7 +16,7 @@ from tests.patience import HANGS_S
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
 from tuchanka.cluster.contract.stack import journal_rules
 from tuchanka.errors import MachineError
-from tuchanka.measure.events import Journal
+from tuchanka.measure.events.kinds import Journal
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.topology.load import load
 from tuchanka.ui.serve.board import Board

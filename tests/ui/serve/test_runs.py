@@ -9,8 +9,8 @@ from lxml import html
 
 from tests.measure.analysis.forged import BACK, INJECTED, STABLE, power_loss, renumber, standby_fault
 from tuchanka.measure.analysis.verdict import judge
-from tuchanka.measure.events import CampaignPlanned, Event, Journal, TrialEnded, TrialStarted, Write
 from tuchanka.measure.events.history import to_json
+from tuchanka.measure.events.kinds import CampaignPlanned, Event, Journal, TrialEnded, TrialStarted, Write
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.ui.serve import register
 from tuchanka.ui.serve.course import Course, Moment

@@ -3,7 +3,7 @@ import math
 import pytest
 from rich.console import Console
 
-from tuchanka.measure.events import Event, Read, RoleProbe, Write
+from tuchanka.measure.events.kinds import Event, Read, RoleProbe, Write
 from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader
 from tuchanka.ui.tui.heartbeat import (
     BLOCKS,

@@ -3,7 +3,6 @@
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
-from tuchanka.measure.events import Event
 from tuchanka.measure.events.facts import NodeFacts
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.prediction import Prediction, Reaction
@@ -11,13 +10,14 @@ from tuchanka.topology.types import Cluster, Topology
 
 if TYPE_CHECKING:
     from tuchanka.cluster.deployment.model import Deployment
+    from tuchanka.measure.events.kinds import Event
 
 
 Unsettled = Callable[[Mapping[str, NodeFacts]], bool]
 """Says whether the nodes' facts may still settle by themselves."""
 
 
-FinishAudit = Callable[[int, Unsettled], Awaitable[tuple[Event, ...]]]
+FinishAudit = Callable[[int, Unsettled], Awaitable[tuple["Event", ...]]]
 """Audits the nodes after the trial with this number, and returns the events for the history."""
 
 

@@ -14,7 +14,7 @@ from tuchanka.machines.base import Node
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.measure.analysis.beats import STABLE_S, OpenBeats, find_lost
 from tuchanka.measure.analysis.outages import is_fresh, longest_without, outages
-from tuchanka.measure.events import CommitsCounted, Event, Read, Write
+from tuchanka.measure.events.kinds import CommitsCounted, Event, Read, Write
 from tuchanka.measure.heartbeat.config import ranges_query
 from tuchanka.postgres.psql import psql
 from tuchanka.ranges import length, to_ranges

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from tuchanka.measure.analysis.beats import find_lost
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched
-from tuchanka.measure.events import CommitsCounted, LoadServed, Outcome
+from tuchanka.measure.events.kinds import CommitsCounted, LoadServed, Outcome
 from tuchanka.ranges import joined, length, numbers_in, to_ranges, without
 
 

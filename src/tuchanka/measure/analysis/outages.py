@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 
 from tuchanka.measure.analysis.trial_record import TrialRecord
-from tuchanka.measure.events import Read, Write
+from tuchanka.measure.events.kinds import Read, Write
 
 # A read that is older than this shows a standby that doesn't follow: beats come ten times a second.
 FRESH_S = 1.0

@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from tuchanka.measure.analysis.trial_record import TrialRecord
-from tuchanka.measure.events import Journal
 from tuchanka.measure.events.journal import (
     FENCING_ASKED,
     FENCING_DONE,
@@ -25,6 +24,7 @@ from tuchanka.measure.events.journal import (
     VOTED,
     JournalRule,
 )
+from tuchanka.measure.events.kinds import Journal
 
 ANNOUNCED = "VIP announced"
 FIRST_WRITE, FIRST_READ, REDUNDANT = "first write", "first fresh read", "redundancy back"

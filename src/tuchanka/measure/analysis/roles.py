@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 
 from tuchanka.measure.analysis.trial_record import Watched
-from tuchanka.measure.events import MachineStopped, RoleProbe, Streaming, VipHolders
+from tuchanka.measure.events.kinds import MachineStopped, RoleProbe, Streaming, VipHolders
 
 Span = tuple[float, float]
 # A machine's last answer may come in a little after the machine has stopped.

@@ -11,7 +11,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from tuchanka.measure.events import (
+from tuchanka.measure.events.journal import Fencing
+from tuchanka.measure.events.kinds import (
     AlarmsSeen,
     Audited,
     CommitsCounted,
@@ -41,7 +42,6 @@ from tuchanka.measure.events import (
     Write,
     WritesServed,
 )
-from tuchanka.measure.events.journal import Fencing
 
 E = TypeVar("E", bound=Event)
 

@@ -17,8 +17,8 @@ from tuchanka.measure.analysis.outages import Outage, Reads, away, caused, later
 from tuchanka.measure.analysis.phases import PHASES, POINTS, Anatomy, anatomy
 from tuchanka.measure.analysis.roles import Redundancy, dual_primary_s, handovers, redundancy, shared_s
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched, trial_records
-from tuchanka.measure.events import Event
 from tuchanka.measure.events.journal import Fencing, JournalRule, fencings
+from tuchanka.measure.events.kinds import Event
 from tuchanka.ranges import Range, length, to_ranges
 
 

@@ -5,7 +5,7 @@ import math
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
-from tuchanka.measure.events import Outcome
+from tuchanka.measure.events.kinds import Outcome
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,7 @@ from psycopg.conninfo import make_conninfo
 
 from tuchanka.measure.client.beat import of_commit, outcome_of, rolled_back
 from tuchanka.measure.client.target import Attempt, Target, host_and_port
-from tuchanka.measure.events import Outcome
+from tuchanka.measure.events.kinds import Outcome
 
 APPLICATION_NAME = "tuchanka-measure"
 WORDS = 200

@@ -8,7 +8,7 @@ from typing import Literal, Protocol
 
 from tuchanka.measure.client.connection import Answer, Connection, Deadline, Unreachable
 from tuchanka.measure.client.pool import Pool, asked
-from tuchanka.measure.events import Event, Read, RoleProbe, Streaming, Write
+from tuchanka.measure.events.kinds import Event, Read, RoleProbe, Streaming, Write
 
 # SQLSTATEs of a schema and a table that don't exist.
 NO_TABLE = {"3F000", "42P01"}

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from tuchanka.measure.client.beat import ticks
 from tuchanka.measure.client.connection import Deadline
 from tuchanka.measure.client.streams import Stream
-from tuchanka.measure.events import Clock, Event, RecorderLate
+from tuchanka.measure.events.kinds import Clock, Event, RecorderLate
 from tuchanka.measure.heartbeat.config import Config
 from tuchanka.measure.heartbeat.streams import streams
 from tuchanka.measure.heartbeat.vips import watch_vips

@@ -17,8 +17,8 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from tuchanka.errors import DeadlineExceeded, InputError, TuchankaError
-from tuchanka.measure.events import Event
 from tuchanka.measure.events.history import to_json
+from tuchanka.measure.events.kinds import Event
 
 MAX_CONFIG_BYTES = 1_000_000
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from tuchanka.measure.events import Event, VipAnnounced, VipHolders
+from tuchanka.measure.events.kinds import Event, VipAnnounced, VipHolders
 from tuchanka.measure.heartbeat.config import InstanceConfig
 
 ETHERTYPE = 0x0806

@@ -10,7 +10,7 @@ from tuchanka.measure.client.beat import stopped_before
 from tuchanka.measure.client.connection import Deadline
 from tuchanka.measure.client.pool import Pool, asked
 from tuchanka.measure.client.target import Target
-from tuchanka.measure.events import Event, LoadServed, Outcome
+from tuchanka.measure.events.kinds import Event, LoadServed, Outcome
 from tuchanka.measure.load.config import Config
 from tuchanka.measure.load.schema import ACCOUNTS, BRANCHES, DATABASE, TELLERS, TRANSACTION
 from tuchanka.ranges import to_ranges

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from tuchanka.measure.analysis.beats import OpenBeats, find_lost
 from tuchanka.measure.analysis.outages import HANGING_S, Outage, Waits, is_fresh, outages, waits
-from tuchanka.measure.events import Event, Read, RoleProbe, Write, WritesServed
+from tuchanka.measure.events.kinds import Event, Read, RoleProbe, Write, WritesServed
 from tuchanka.ranges import Range, joined, length, without
 
 # So much before and after any trouble is kept beat by beat.

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 
 from tuchanka.measure.client.beat import Tick
-from tuchanka.measure.events import Event, RecorderLate
+from tuchanka.measure.events.kinds import Event, RecorderLate
 from tuchanka.measure.session import words
 
 # Pauses of our own are told from here on, all of so many seconds together.

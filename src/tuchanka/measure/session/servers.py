@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 
 from tuchanka.measure.client.connection import Connection
 from tuchanka.measure.client.identity import About
-from tuchanka.measure.events import RoleProbe
+from tuchanka.measure.events.kinds import RoleProbe
 from tuchanka.measure.session import words
 
 

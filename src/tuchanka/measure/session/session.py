@@ -19,7 +19,7 @@ from tuchanka.measure.client.identity import ABOUT, About
 from tuchanka.measure.client.pool import Connections, asked
 from tuchanka.measure.client.streams import Node, Reader, Stream, Writer
 from tuchanka.measure.client.target import Target
-from tuchanka.measure.events import (
+from tuchanka.measure.events.kinds import (
     Clock,
     Event,
     Outcome,

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from tuchanka.measure.events import (
+from tuchanka.measure.events.kinds import (
     CommitsCounted,
     Event,
     FaultHealed,

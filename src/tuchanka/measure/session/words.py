@@ -8,7 +8,7 @@ from typing import Protocol
 
 from tuchanka.measure.analysis.transactions.story import Example, folded, often, verdict_lines
 from tuchanka.measure.client.identity import About
-from tuchanka.measure.events import WORDS, TransactionsJudged, Write
+from tuchanka.measure.events.kinds import WORDS, TransactionsJudged, Write
 from tuchanka.measure.session.course import Commits, Over, Reads
 from tuchanka.measure.session.guest import Table
 from tuchanka.ranges import length

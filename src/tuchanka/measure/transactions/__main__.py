@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tuchanka.measure.client.target import Target
-from tuchanka.measure.events import Event
+from tuchanka.measure.events.kinds import Event
 from tuchanka.measure.heartbeat.serve import serve
 from tuchanka.measure.session import owner
 from tuchanka.measure.session.guest import LOCAL

@@ -15,7 +15,7 @@ from tuchanka.measure.analysis.transactions.reading import read_history
 from tuchanka.measure.analysis.transactions.story import example
 from tuchanka.measure.client.connection import Deadline, Rows, Unreachable, connect
 from tuchanka.measure.client.target import Target
-from tuchanka.measure.events import TransactionsJudged
+from tuchanka.measure.events.kinds import TransactionsJudged
 from tuchanka.measure.session.guest import LOCAL
 from tuchanka.measure.transactions.clients import ANSWER_S, Clients, Record, Work
 from tuchanka.measure.transactions.work import ISOLATIONS, Isolation, Table, Wanted

@@ -12,8 +12,8 @@ from tuchanka.cluster.contract.audit import Unsettled
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import DeadlineExceeded, MachineError, TuchankaError
 from tuchanka.machines.base import Node, PowerLog, Watchdog
-from tuchanka.measure.events import Audited, Event, MachineStopped
 from tuchanka.measure.events.facts import FEW_FILES, CopyFacts, NodeFacts
+from tuchanka.measure.events.kinds import Audited, Event, MachineStopped
 from tuchanka.stacks.common.node_facts import Moment, differing
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import paced, together

@@ -20,7 +20,6 @@ from tuchanka.files import File
 from tuchanka.importing import lazily
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import SYSTEM
-from tuchanka.measure.events import Event
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.prediction import Prediction, Reaction
 from tuchanka.services.archive.service import archived_here
@@ -33,6 +32,7 @@ from tuchanka.stacks.pacemaker.timing.predict import predict
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 if TYPE_CHECKING:
+    from tuchanka.measure.events.kinds import Event
     from tuchanka.stacks.common import audit
     from tuchanka.stacks.pacemaker.observe import audit_facts
     from tuchanka.stacks.pacemaker.operate import control, fence, planned_work, reconfigure, setup, switchover
@@ -214,7 +214,7 @@ class Pacemaker:
         """Look at Pacemaker's configuration and counters, the daemons, and every copy."""
         before = await audit.baseline(deployment, cluster, audit_facts)
 
-        async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:
+        async def finish(trial: int, unsettled: Unsettled) -> tuple["Event", ...]:
             return await audit.audit(deployment, cluster, trial, before, unsettled, audit_facts)
 
         return finish

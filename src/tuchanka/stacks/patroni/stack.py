@@ -14,8 +14,8 @@ from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.files import File
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import SYSTEM
-from tuchanka.measure.events import Event
 from tuchanka.measure.events.journal import JournalRule
+from tuchanka.measure.events.kinds import Event
 from tuchanka.prediction import Prediction, Reaction
 from tuchanka.stacks.common import audit, on_duty
 from tuchanka.stacks.patroni import audit_facts, from_archive, journal, operate, planned_work, render, settings

@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 
 from tuchanka.errors import MachineError
 from tuchanka.machines.base import ENVIRONMENT, Node
-from tuchanka.measure.events import ClocksCompared
+from tuchanka.measure.events.kinds import ClocksCompared
 from tuchanka.waiting import paced
 
 SAMPLE_S = 10.0

@@ -19,7 +19,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import CommandFailed, DeadlineExceeded, MachineError, TuchankaError
 from tuchanka.machines.base import Console, Node, Power
 from tuchanka.machines.systems import SYSTEM
-from tuchanka.measure.events import AlarmsSeen, ClocksCompared, Journal, LogWaits, RunStarted
+from tuchanka.measure.events.kinds import AlarmsSeen, ClocksCompared, Journal, LogWaits, RunStarted
 from tuchanka.postgres.waiting import COUNT, read_count
 from tuchanka.topology.traits import NAMES, traits_of
 from tuchanka.topology.types import Cluster, Instance

@@ -8,8 +8,8 @@ from typing import Self
 
 from tuchanka.errors import InputError
 from tuchanka.files import encoding_of
-from tuchanka.measure.events import Event
 from tuchanka.measure.events.history import from_json, load, to_json
+from tuchanka.measure.events.kinds import Event
 
 
 class History:

@@ -9,7 +9,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.manage.heartbeat import running
 from tuchanka.manage.operations.outage import query_ranges
-from tuchanka.measure.events import Event, LoadCounted
+from tuchanka.measure.events.kinds import Event, LoadCounted
 from tuchanka.measure.load import schema
 from tuchanka.measure.load.config import Config, Load, to_json
 from tuchanka.postgres.psql import psql

@@ -17,7 +17,7 @@ from tuchanka.machines.base import DiskHang, Machine, PowerLog
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.patience import EDGES, KINDS, Interruption, Kind, without_writes
-from tuchanka.measure.events import Event, Write
+from tuchanka.measure.events.kinds import Event, Write
 from tuchanka.measure.load.config import Load
 from tuchanka.prediction import Reaction
 from tuchanka.topology.types import Cluster, Instance

@@ -10,7 +10,7 @@ from statistics import median
 
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.errors import InputError
-from tuchanka.measure.events import CampaignPlanned, Clock, Event, TrialEnded, TrialStarted
+from tuchanka.measure.events.kinds import CampaignPlanned, Clock, Event, TrialEnded, TrialStarted
 from tuchanka.measure.load.config import Load
 from tuchanka.measure.transactions.work import Wanted
 from tuchanka.topology.types import Cluster, Topology

@@ -18,7 +18,7 @@ from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.verdict import Verdict, judge
-from tuchanka.measure.events import EvidenceKept, RolledBack
+from tuchanka.measure.events.kinds import EvidenceKept, RolledBack
 from tuchanka.prediction import Prediction
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.campaign.evidence import keep_evidence, run_started

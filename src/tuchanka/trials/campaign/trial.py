@@ -15,7 +15,7 @@ from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.outage import ServiceWatch, are_stable, are_steady, count_commits, describe_missing
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.checks.audit import unsettled
-from tuchanka.measure.events import (
+from tuchanka.measure.events.kinds import (
     ClocksCompared,
     CommitsCounted,
     EvidenceKept,

@@ -8,7 +8,7 @@ from typing import Literal
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.errors import UnknownName
 from tuchanka.machines.base import Machine, Node
-from tuchanka.measure.events import Event
+from tuchanka.measure.events.kinds import Event
 from tuchanka.prediction import Reaction
 from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Cluster, Instance

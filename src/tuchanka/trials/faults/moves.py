@@ -19,7 +19,7 @@ from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import side_of
 from tuchanka.manage.operations import move as moving
 from tuchanka.manage.operations.switchover import switch_over
-from tuchanka.measure.events import DatabaseMoved
+from tuchanka.measure.events.kinds import DatabaseMoved
 from tuchanka.postgres.psql import psql
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.faults.conditions import survives

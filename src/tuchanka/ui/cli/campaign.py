@@ -26,8 +26,8 @@ from tuchanka.machines.doctor import require_host
 from tuchanka.machines.providers import registry
 from tuchanka.manage.install import pipeline
 from tuchanka.measure.analysis.patience import KINDS, Kind, shares
-from tuchanka.measure.events import CampaignPlanned, Clock, Event
 from tuchanka.measure.events.history import FILE, load
+from tuchanka.measure.events.kinds import CampaignPlanned, Clock, Event
 from tuchanka.measure.load.config import Load
 from tuchanka.measure.transactions.work import wanted_by
 from tuchanka.topology.remarks import counted

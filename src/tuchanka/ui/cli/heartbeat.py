@@ -16,8 +16,8 @@ from tuchanka.api.opening import open_as_deployed
 from tuchanka.api.running import run
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.heartbeat import configure, recording
-from tuchanka.measure.events import WORDS, Event, Read, Write
 from tuchanka.measure.events.history import to_json
+from tuchanka.measure.events.kinds import WORDS, Event, Read, Write
 from tuchanka.measure.heartbeat.config import Config
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import seconds_of, settings

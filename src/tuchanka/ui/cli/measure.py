@@ -17,8 +17,8 @@ from tuchanka.api.measuring import record_session
 from tuchanka.errors import InputError
 from tuchanka.measure.client.identity import About
 from tuchanka.measure.client.target import Target
-from tuchanka.measure.events import Event
 from tuchanka.measure.events.history import FILE
+from tuchanka.measure.events.kinds import Event
 from tuchanka.measure.heartbeat.serve import Lines
 from tuchanka.measure.session import words
 from tuchanka.measure.session.rounds import Rounds

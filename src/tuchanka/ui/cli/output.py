@@ -17,7 +17,6 @@ from rich.table import Column, Table
 from rich.text import Text
 
 from tuchanka.errors import InputError
-from tuchanka.measure.events.history import FILE
 
 READABLE = 20
 """Characters of a line that still reads well; text that has fewer beside other columns is shown below them."""
@@ -155,6 +154,8 @@ def new_folder(out: Path | None, what: str) -> Path:
     """Return the report's folder; a measurement is never overwritten."""
     folder = (out or Path("tuchanka-reports") / f"{datetime.now():%Y%m%d-%H%M%S}-{what}").absolute()  # noqa: DTZ005 - local
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
+        from tuchanka.measure.events.history import FILE  # noqa: PLC0415 - status would load every kind of event
+
         resumes = what in {"test", "patience"} and (folder / FILE).exists()
         hint = "pass a new directory as --out" + (", or continue the run with --resume" if resumes else "")
         raise InputError("is not an empty directory", where=str(folder), hint=hint)

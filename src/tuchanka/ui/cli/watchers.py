@@ -7,7 +7,7 @@ from pathlib import Path
 
 import typer
 
-from tuchanka.measure.events import Write
+from tuchanka.measure.events.kinds import Write
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.serve.register import announce_run, page_address
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import product
 
-from tuchanka.measure.events import RunStarted
+from tuchanka.measure.events.kinds import RunStarted
 from tuchanka.ui.report.groups import (
     ENOUGH,
     Group,

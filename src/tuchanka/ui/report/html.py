@@ -12,7 +12,7 @@ import jinja2
 from markupsafe import Markup
 
 from tuchanka.measure.analysis.verdict import Verdict
-from tuchanka.measure.events import WORDS
+from tuchanka.measure.events.kinds import WORDS
 from tuchanka.svg import element
 from tuchanka.ui.diagram.draw import svg
 from tuchanka.ui.diagram.plan import planned

@@ -9,9 +9,9 @@ from pathlib import Path
 from tuchanka.errors import InputError, TopologyError
 from tuchanka.measure.analysis.trial_record import TrialRecord, trial_records
 from tuchanka.measure.analysis.verdict import Verdict, judge_trial
-from tuchanka.measure.events import Clock, Event, RunStarted, TrialStarted
 from tuchanka.measure.events.history import FILE, stream
 from tuchanka.measure.events.journal import JournalRule
+from tuchanka.measure.events.kinds import Clock, Event, RunStarted, TrialStarted
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
 from tuchanka.ui.report.other_systems import OtherSystem

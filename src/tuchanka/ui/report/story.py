@@ -6,7 +6,6 @@ from dataclasses import dataclass
 
 from tuchanka.measure.analysis.outages import caused
 from tuchanka.measure.analysis.phases import FIRST_READ, FIRST_WRITE, REDUNDANT
-from tuchanka.measure.events import Journal
 from tuchanka.measure.events.journal import (
     FENCING_ASKED,
     FENCING_DONE,
@@ -21,6 +20,7 @@ from tuchanka.measure.events.journal import (
     VIP_UP,
     VOTED,
 )
+from tuchanka.measure.events.kinds import Journal
 from tuchanka.ui.report.runs import ReportedTrial
 from tuchanka.ui.report.wording import clean, seconds
 

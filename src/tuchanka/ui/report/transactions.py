@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from markupsafe import Markup
 
 from tuchanka.measure.analysis.transactions.story import folded, often, verdict_lines
-from tuchanka.measure.events import TransactionsJudged
+from tuchanka.measure.events.kinds import TransactionsJudged
 from tuchanka.ui.report.charts.circle import circle
 from tuchanka.ui.report.wording import clean
 

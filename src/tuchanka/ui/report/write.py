@@ -5,8 +5,8 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from tuchanka.files import write_atomically
-from tuchanka.measure.events import Event
 from tuchanka.measure.events.journal import JournalRule
+from tuchanka.measure.events.kinds import Event
 from tuchanka.ui.report.export import openmetrics, otlp, render_junit, trace_events
 from tuchanka.ui.report.html import render_html
 from tuchanka.ui.report.markdown import render_markdown

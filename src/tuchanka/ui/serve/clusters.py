@@ -17,7 +17,7 @@ from tuchanka.cluster.monitoring.prometheus import UNREADABLE
 from tuchanka.cluster.state import ClusterState
 from tuchanka.errors import DeadlineExceeded, TuchankaError
 from tuchanka.machines.base import Completed, Login, Node
-from tuchanka.measure.events import Journal
+from tuchanka.measure.events.kinds import Journal
 from tuchanka.topology.types import Cluster
 from tuchanka.ui.serve.findings import Findings, Level, findings, with_signs
 from tuchanka.ui.serve.pulse import Pulse, Sign, wanted_lines

@@ -13,7 +13,8 @@ from tuchanka.measure.analysis.outages import away, caused, outages
 from tuchanka.measure.analysis.phases import anatomy
 from tuchanka.measure.analysis.trial_record import TrialRecord, trial_records
 from tuchanka.measure.analysis.verdict import Verdict, judge_trial
-from tuchanka.measure.events import (
+from tuchanka.measure.events.journal import JournalRule
+from tuchanka.measure.events.kinds import (
     CampaignPlanned,
     Event,
     FaultInjected,
@@ -26,7 +27,6 @@ from tuchanka.measure.events import (
     TrialStarted,
     Write,
 )
-from tuchanka.measure.events.journal import JournalRule
 from tuchanka.trials.campaign.plan import Planned, durations, left_s, undone
 from tuchanka.trials.campaign.runner import side_by_side
 

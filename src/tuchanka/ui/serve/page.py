@@ -8,7 +8,7 @@ from pathlib import Path
 import jinja2
 from markupsafe import Markup
 
-from tuchanka.measure.events import WORDS
+from tuchanka.measure.events.kinds import WORDS
 from tuchanka.sizes import size
 from tuchanka.trials.campaign.plan import in_words
 from tuchanka.ui.report import wording

@@ -12,8 +12,8 @@ from typing import Literal
 
 from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.machines.base import ENVIRONMENT, Power, Runner
-from tuchanka.measure.events import Journal
 from tuchanka.measure.events.journal import JournalRule
+from tuchanka.measure.events.kinds import Journal
 from tuchanka.waiting import paced
 
 Sign = Literal["alive", "silent", "off", "unknown"]

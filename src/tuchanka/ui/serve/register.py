@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any
 
-from tuchanka.measure.events import Write
 from tuchanka.measure.events.history import to_json
+from tuchanka.measure.events.kinds import Write
 
 BEATS_BYTES = 1 << 20
 

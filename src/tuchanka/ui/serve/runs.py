@@ -14,8 +14,8 @@ from pathlib import Path
 from tuchanka.cluster.contract.stack import journal_rules
 from tuchanka.errors import InputError
 from tuchanka.files import encoding_of
-from tuchanka.measure.events import Clock, RunStarted, TrialEnded, TrialStarted, Write
 from tuchanka.measure.events.history import FILE, read_history
+from tuchanka.measure.events.kinds import Clock, RunStarted, TrialEnded, TrialStarted, Write
 from tuchanka.ui.serve.course import Course
 from tuchanka.ui.serve.register import Entry, read_entry, registers
 from tuchanka.ui.serve.tail import Tail, stamp

@@ -3,8 +3,8 @@
 from collections.abc import Hashable
 from pathlib import Path
 
-from tuchanka.measure.events import Event
 from tuchanka.measure.events.history import from_json
+from tuchanka.measure.events.kinds import Event
 
 AT_ONCE = 1 << 17
 """Bytes that are read before others have their turn."""

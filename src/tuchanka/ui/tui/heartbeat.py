@@ -9,7 +9,7 @@ from rich.table import Table
 from rich.text import Text
 
 from tuchanka.measure.analysis.outages import FRESH_S
-from tuchanka.measure.events import WORDS, Event, Read, RoleProbe, Write
+from tuchanka.measure.events.kinds import WORDS, Event, Read, RoleProbe, Write
 from tuchanka.measure.heartbeat.config import Config
 
 MINUTE_S = 60

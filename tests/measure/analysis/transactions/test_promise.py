@@ -9,7 +9,7 @@ from tuchanka.measure.analysis.checks.safety import isolated
 from tuchanka.measure.analysis.transactions.promise import judge, taken_back
 from tuchanka.measure.analysis.transactions.story import example
 from tuchanka.measure.analysis.trial_record import TrialRecord
-from tuchanka.measure.events import TransactionsJudged, TrialStarted
+from tuchanka.measure.events.kinds import TransactionsJudged, TrialStarted
 from tuchanka.ui.report.transactions import summary
 
 # Transactions 1 and 2 are lost, 3 had read the first; 0 and the rest stay.

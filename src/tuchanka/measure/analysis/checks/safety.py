@@ -12,8 +12,8 @@ from tuchanka.measure.analysis.commits import Commits, commits, has, load_commit
 from tuchanka.measure.analysis.roles import MOVE_S, dual_primary_s, handovers, promoted, shared_s
 from tuchanka.measure.analysis.transactions.story import verdict_lines
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched
-from tuchanka.measure.events import DatabaseMoved, MachineStopped, Read
 from tuchanka.measure.events.journal import Fencing
+from tuchanka.measure.events.kinds import DatabaseMoved, MachineStopped, Read
 
 # The server's own words, not what it says to clients who come too late.
 SERVER_ENDS = re.compile(r"LOG: +(shutting down|database system is shut down)$")

@@ -12,7 +12,7 @@ from tuchanka.measure.analysis.transactions.dependencies import Anomaly, Kind
 from tuchanka.measure.analysis.transactions.history import TIMELINE, Append, History, Read, Transaction
 from tuchanka.measure.analysis.transactions.judge import Found
 from tuchanka.measure.analysis.transactions.reasons import CYCLES, reasons
-from tuchanka.measure.events import TransactionsJudged
+from tuchanka.measure.events.kinds import TransactionsJudged
 
 COLUMNS = 78
 OUTCOMES = {"ok": "committed", "fail": "rolled back", "info": "outcome unknown"}

@@ -8,7 +8,7 @@ from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Power, Runner, make_ready
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
-from tuchanka.measure.events import RestoreStarted
+from tuchanka.measure.events.kinds import RestoreStarted
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.faults.conditions import needs_standby, survives
 from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing

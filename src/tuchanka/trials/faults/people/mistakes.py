@@ -15,7 +15,7 @@ from tuchanka.instance_paths import PG_SOCKETS
 from tuchanka.machines.base import Power, Runner
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.manage.operations.up import bring_up
-from tuchanka.measure.events import RestoreStarted
+from tuchanka.measure.events.kinds import RestoreStarted
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.quoting import with_variables
 from tuchanka.services.heartbeat import DATABASE

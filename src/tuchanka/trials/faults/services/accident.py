@@ -12,7 +12,7 @@ from tuchanka.cluster.archive.restore import Target as PointInTime
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Machine, Power, Runner
 from tuchanka.manage.operations import archive
-from tuchanka.measure.events import PointRestored
+from tuchanka.measure.events.kinds import PointRestored
 from tuchanka.topology.types import Instance
 from tuchanka.trials.faults.conditions import needs_standby
 from tuchanka.trials.faults.fault import Fault, HealRank, Target

@@ -13,7 +13,7 @@ from tuchanka.errors import DeploymentError, MachineError, RestoreRefused
 from tuchanka.instance_paths import PG_SOCKETS
 from tuchanka.machines.base import Machine, Pause, Power, Runner, make_ready
 from tuchanka.manage.operations.archive import plan_total_loss, recover_from_archive
-from tuchanka.measure.events import CopiesLost, RestoreStarted
+from tuchanka.measure.events.kinds import CopiesLost, RestoreStarted
 from tuchanka.topology.types import STORE, Instance
 from tuchanka.trials.faults.conditions import needs_standby, survives
 from tuchanka.trials.faults.fault import Apply, Fault, Heal, HealRank, Target, waits_for_healing

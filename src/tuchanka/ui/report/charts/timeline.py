@@ -14,7 +14,7 @@ from tuchanka.measure.analysis.commits import acknowledged, served
 from tuchanka.measure.analysis.outages import Outage, caused, is_good
 from tuchanka.measure.analysis.trial_record import TrialRecord
 from tuchanka.measure.analysis.verdict import Verdict
-from tuchanka.measure.events import WORDS, LoadServed, Read, Write
+from tuchanka.measure.events.kinds import WORDS, LoadServed, Read, Write
 from tuchanka.ui.report.charts import lanes
 from tuchanka.ui.report.charts.lanes import (
     CHARACTER,
