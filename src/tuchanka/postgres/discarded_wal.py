@@ -25,13 +25,14 @@ for file in ????????????????????????; do
     [ "$(od -An -j8 -N8 -tu8 "$file" | tr -d ' ')" != "$position" ] || echo "$file"
 done
 """
+VANISHED = 3
 # Arguments: the file, the directory. A file that is there is of an interrupted restore, and may be the better one.
-COPY = """\
+COPY = f"""\
 umask 077
 mkdir -p "$2"; cd "$2"
-[ ! -e "${1##*/}" ] || exit 0
-cp --sparse=always "$1" half || { rm -f half; exit 1; }
-sync half; mv half "${1##*/}"; sync .
+[ ! -e "${{1##*/}}" ] || exit 0
+cp --sparse=always "$1" half || {{ rm -f half; [ -e "$1" ] || exit {VANISHED}; exit 1; }}
+sync half; mv half "${{1##*/}}"; sync .
 """
 # Arguments: pg_controldata, the data directory.
 DROP_LATER = """\
@@ -42,6 +43,10 @@ for file in "$2"/pg_wal/????????????????????????; do
 done
 """
 PRUNE = f'cd "$1" && ls -t | tail -n +{KEPT + 1} | xargs -r rm -rf'
+
+
+class WalVanished(DeploymentError):
+    """The data directory changed while its WAL was being saved."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +92,7 @@ async def save_wal(machine: Runner, paths: InstancePaths, wal: DiscardedWal) -> 
     """Copy the segments, one by one, so that no deadline depends on their number; the server is stopped.
 
     Raises:
+        WalVanished: another program has removed a segment meanwhile.
         DeploymentError: a segment can't be copied.
     """
     source = f"{paths.data}/pg_wal"
@@ -95,6 +101,9 @@ async def save_wal(machine: Runner, paths: InstancePaths, wal: DiscardedWal) -> 
     for file in filter(wal.includes, listed.stdout.split()):
         argv = ["sh", "-ec", COPY, "save-wal", f"{source}/{file}", wal.directory]
         done = await machine.run(argv, user="postgres", timeout=FILE_S, check=False)
+        if done.status == VANISHED:
+            what = f"{wal.instance}: the WAL segment {file} was removed before it could be saved"
+            raise WalVanished(what, where=machine.name, hint="stop the program that changes the data directory")
         if done.status:
             what = f"{wal.instance}: the WAL that the restore would discard can't be saved: {done.stderr.strip()}"
             raise DeploymentError(what, where=machine.name, hint=f"make room in {SAVED}, or link it to another disk")

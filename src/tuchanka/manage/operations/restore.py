@@ -11,7 +11,7 @@ from tuchanka.machines.base import make_ready
 from tuchanka.manage.install import renewal
 from tuchanka.manage.operations.up import prepare_boot
 from tuchanka.postgres import storage
-from tuchanka.postgres.discarded_wal import find_discarded, save_wal
+from tuchanka.postgres.discarded_wal import WalVanished, find_discarded, save_wal
 from tuchanka.postgres.identity import refuse_other_server
 from tuchanka.topology.types import Cluster, Instance
 
@@ -118,10 +118,15 @@ async def _save_discarded_wal(
             if primary is None or primary.in_recovery is not False:
                 continue
             if wal := await find_discarded(machine, instance.paths, deployment.machine(primary.node), instance.port):
-                steps.append(PlannedStep("save-wal", instance.name, f"{instance.name}: {wal.description}"))
                 with progress.step("restore", node) as note:
-                    note(steps[-1].text)
-                    await save_wal(machine, instance.paths, wal)
+                    text = f"{instance.name}: {wal.description}"
+                    note(text)
+                    try:
+                        await save_wal(machine, instance.paths, wal)
+                    except WalVanished:  # a Patroni that starts on boot rewinds the data by itself
+                        text += "; the saved WAL is incomplete, because the rewind had already begun"
+                        note(text)
+                steps.append(PlannedStep("save-wal", instance.name, text))
     return tuple(steps)
 
 
