@@ -20,14 +20,14 @@ create sequence numbers; select setval('numbers', 41);
 COUNT = "select count(*) from kept"
 PG_DUMP_18 = "/usr/lib/postgresql/18/bin/pg_dump"
 # Debian may have an 18 from before November 2026 beside a newer 17. It reads a catalogue as releases of its own age
-# write it: without the versions of columns.
+# write it: without the versions of columns. A move silences event triggers, except those that are named like its own.
 AS_OLDER_RELEASES = """
 create function forget_versions() returns event_trigger language plpgsql set allow_system_table_mods = on as $$
 begin
     update pg_attribute set attoptions = null where array_to_string(attoptions, ' ') ~ '^pg_attver=[0-9]+$';
 end $$;
-create event trigger forget_versions on ddl_command_end execute function forget_versions();
-alter event trigger forget_versions enable always;
+create event trigger tuchanka_move_versions on ddl_command_end execute function forget_versions();
+alter event trigger tuchanka_move_versions enable always;
 comment on function forget_versions() is 'Fires it for what is there.';
 """
 # The machines have every version that the topology asks for; this cluster is not brought up.
