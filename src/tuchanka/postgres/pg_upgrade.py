@@ -180,7 +180,7 @@ async def _explain_failure(machine: Runner, old: InstancePaths, new: InstancePat
         why = reason(error.output)
         if log := LOG.search(error.output):
             # What a server or pg_restore said, it doesn't say itself.
-            said = await machine.run(["tail", "--lines=20", log[1]], user="postgres", check=False)
+            said = await machine.run(["tail", "--lines=200", log[1]], user="postgres", check=False)
             why = failure(said.stdout) or why
         raise DeploymentError(
             f"pg_upgrade refuses {old.instance}: {why.replace(new.data, folder)}",
