@@ -18,8 +18,7 @@ from tuchanka.instance_paths import PGPASS
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply.model import Obstacle
-from tuchanka.manage.apply.wanted import instances_on
-from tuchanka.manage.install.needs import needs_of
+from tuchanka.manage.install.needs import instances_on, needs_of
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.topology.types import Topology, Vip

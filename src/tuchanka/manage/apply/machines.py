@@ -19,9 +19,8 @@ from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply import changes, copies
 from tuchanka.manage.apply.archive_place import open_shared_directory
 from tuchanka.manage.apply.node import write_files
-from tuchanka.manage.apply.wanted import instances_on
 from tuchanka.manage.install import machines, pipeline
-from tuchanka.manage.install.needs import needs_of
+from tuchanka.manage.install.needs import instances_on, needs_of
 from tuchanka.manage.operations import up
 from tuchanka.postgres.long_work import run_long
 from tuchanka.services import registry

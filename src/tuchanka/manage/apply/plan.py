@@ -23,8 +23,9 @@ from tuchanka.manage.apply.observe import Observed, observe_machine
 from tuchanka.manage.apply.outdated import find_reverts
 from tuchanka.manage.apply.pending import read_pending
 from tuchanka.manage.apply.reshape import list_cluster_versions, narrow_to_lasting
-from tuchanka.manage.apply.wanted import Wanted, instances_on, parse_settings, render_wanted, settings_file
+from tuchanka.manage.apply.wanted import Wanted, parse_settings, render_wanted, settings_file
 from tuchanka.manage.install.machines import all_secrets, given_secrets
+from tuchanka.manage.install.needs import instances_on
 from tuchanka.services import registry
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Cluster, Instance, Topology

@@ -13,9 +13,9 @@ from tuchanka.manage.apply.model import Plan
 from tuchanka.manage.apply.steps import Step, Work
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.apply.trial import try_configuration
-from tuchanka.manage.apply.wanted import instances_on, render_wanted
+from tuchanka.manage.apply.wanted import render_wanted
 from tuchanka.manage.install.machines import archive_secrets
-from tuchanka.manage.install.needs import needs_of
+from tuchanka.manage.install.needs import instances_on, needs_of
 from tuchanka.manage.install.own_files import must_have_own_files
 from tuchanka.services.archive.paths import SECRETS
 from tuchanka.services.archive.service import PASSPHRASE_IS

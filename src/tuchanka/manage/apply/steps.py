@@ -27,7 +27,8 @@ from tuchanka.manage.apply.reshape import (
     refuse_unsafe_members,
 )
 from tuchanka.manage.apply.scope import ANEW, collect_standby_vips, find_refused_keys
-from tuchanka.manage.apply.wanted import HOSTS, find_impact, instances_on
+from tuchanka.manage.apply.wanted import HOSTS, find_impact
+from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.services import registry
 from tuchanka.services.base import Sql

@@ -8,6 +8,7 @@ from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.system import CHRONY
 from tuchanka.files import File
+from tuchanka.manage.install.needs import instances_on
 from tuchanka.services.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.services.zabbix.monitored import MONITORED
 from tuchanka.stacks.common import slot_guard
@@ -58,12 +59,6 @@ def render_wanted(
 
 def _files(topology: Topology, machine: str) -> dict[str, File]:
     return {path: file for path, file in machine_files(topology, machine).items() if path != NOT_KEPT}
-
-
-def instances_on(topology: Topology, machine: str) -> tuple[Instance, ...]:
-    """Return the instances that have a copy on the machine."""
-    every = (instance for cluster in topology.clusters for instance in cluster.instances)
-    return tuple(instance for instance in every if machine in instance.nodes)
 
 
 def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:

@@ -1,11 +1,17 @@
-"""The packages and ports that a machine needs for its role in a topology. Pure."""
+"""The instances that a machine holds, and the packages and ports that it needs. Pure."""
 
 from tuchanka.cluster.contract.configuration import Needs, Port, configuration_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.services import registry
 from tuchanka.services.archive.service import SERVER, SERVER_PORT, with_version
-from tuchanka.topology.types import Topology
+from tuchanka.topology.types import Instance, Topology
+
+
+def instances_on(topology: Topology, machine: str) -> tuple[Instance, ...]:
+    """Return the instances that have a copy on the machine."""
+    every = (instance for cluster in topology.clusters for instance in cluster.instances)
+    return tuple(instance for instance in every if machine in instance.nodes)
 
 
 def needs_of(topology: Topology, machine: str) -> Needs:
@@ -19,7 +25,7 @@ def needs_of(topology: Topology, machine: str) -> Needs:
     clusters = [cluster for cluster in topology.clusters if machine in needed_by(topology, [cluster])]
     every = [configuration_of(cluster).needs(topology, cluster, machine) for cluster in clusters]
     packages, ports = [name for needs in every for name in needs.packages], [p for n in every for p in n.ports]
-    for instance in (held for cluster in clusters for held in cluster.instances if machine in held.nodes):
+    for instance in instances_on(topology, machine):
         names = (SYSTEM.packages.server, *filter(None, map(SYSTEM.packages.extensions.get, instance.extensions)))
         packages += (*SYSTEM.packages.node_tools, *(name.format(instance.postgresql) for name in names))
         ports.append(Port("tcp", instance.port, instance.nodes))
