@@ -13,6 +13,7 @@ from pydantic import ValidationError
 
 from tuchanka.errors import InputError, TopologyError
 from tuchanka.files import printable, read_text
+from tuchanka.system_paths import PATHS
 from tuchanka.topology.explain import Problem, dotted, problems, shown
 from tuchanka.topology.failover import BMC_USER, STOCK, Fencing, FencingDevice, Helpers, Patroni
 from tuchanka.topology.found import SERVERS
@@ -77,7 +78,7 @@ NOT_ADOPTED: Words = dict.fromkeys(
 )
 LARGEST_LAB_DISK = 2**40
 HTTPS, PGBACKREST_PORT = 443, 8432
-ON_REPOSITORY_HOST = "/var/lib/postgresql/archive"
+ON_REPOSITORY_HOST = f"{PATHS.home}/archive"
 """The default of ``archive.directory`` on a repository host; a lab's machine has its data disk there."""
 ARCHIVE_PLACES = (
     "set one of store (a lab's S3 store), endpoint (an S3 service), host (a repository host) and directory"

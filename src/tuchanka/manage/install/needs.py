@@ -4,6 +4,7 @@ from tuchanka.cluster.contract.configuration import Needs, Port, configuration_o
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.services import registry
+from tuchanka.services.archive.repository import is_repository_host
 from tuchanka.services.archive.service import SERVER, SERVER_PORT, with_version
 from tuchanka.topology.types import Instance, Topology
 
@@ -16,7 +17,7 @@ def instances_on(topology: Topology, machine: str) -> tuple[Instance, ...]:
 
 def needs_of(topology: Topology, machine: str) -> Needs:
     """Return what the stacks, the instances and the services need on a machine."""
-    if topology.on_servers and topology.archive and topology.archive.host == machine:
+    if topology.on_servers and topology.archive and is_repository_host(topology, machine):
         nodes = tuple(node.name for cluster in topology.clusters for node in cluster.nodes)
         needed = tuple(with_version(topology, name) for name in registry.machine_packages(topology))
         return Needs(needed, (Port("tcp", topology.archive.port, nodes),), "", watchdog=False)
