@@ -6,6 +6,7 @@ from dataclasses import dataclass, fields, is_dataclass, replace
 from itertools import zip_longest
 from typing import Any
 
+from tuchanka.topology.inheritance import with_inheritance
 from tuchanka.topology.key import ChangeKind, Key, key_of
 from tuchanka.topology.types import Topology
 
@@ -28,7 +29,7 @@ class KeyChange:
 
 def find_key_changes(was: Topology, now: Topology) -> tuple[KeyChange, ...]:
     """Return every key that differs, in the order of ``Topology``."""
-    return tuple(_fields(was, now, "", "never"))
+    return tuple(_fields(with_inheritance(was, {}), with_inheritance(now, {}), "", "never"))
 
 
 def differences(was: Topology, now: Topology) -> tuple[str, ...]:

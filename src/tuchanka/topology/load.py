@@ -57,7 +57,7 @@ Words = Mapping[str, tuple[str, str]]
 """Key → what is wrong, and what to do."""
 OF_ADOPTED = ("found", "known_as", "resource")
 NOT_IN_LABS: Words = dict.fromkeys(
-    (*OF_ADOPTED, "config", "hosts"),
+    (*OF_ADOPTED, "config", "hosts", "data_from"),
     (f'is valid only with provider = "{SERVERS}"', "remove it: a lab configures this itself"),
 )
 NOT_DEPLOYED: Words = {
@@ -75,7 +75,7 @@ IN_EVERY_LAB: Words = {
 NOT_ADOPTED: Words = dict.fromkeys(
     ("data_directory", "wal_directory"),
     ("is not valid for an adopted cluster", "remove it, and set the data directory in found.data"),
-)
+) | {"data_from": ("needs the table [network]", "add it, with the subnet of the nodes and the VIP")}
 LARGEST_LAB_DISK = 2**40
 HTTPS, PGBACKREST_PORT = 443, 8432
 ON_REPOSITORY_HOST = f"{PATHS.home}/archive"

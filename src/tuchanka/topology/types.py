@@ -12,6 +12,7 @@ from tuchanka.errors import UnknownName
 from tuchanka.instance_paths import InstancePaths, for_version
 from tuchanka.topology.failover import Fencing, Helpers, Patroni
 from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
+from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.key import Key
 from tuchanka.topology.machines import Libvirt, Limits, Ssh
 from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job
@@ -289,6 +290,11 @@ class Instance:
     found: Annotated[FoundInstance | None, Key("adopted clusters only: the instance's existing names and paths")] = (
         None
     )
+    data_from: Annotated[
+        str | None,
+        Key("servers only: the node whose single server, on this port, has the data", "HostName", change="in place"),
+    ] = None
+    inherited: Inheritance | None = None
 
     @property
     def resource(self) -> str:

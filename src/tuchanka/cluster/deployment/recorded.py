@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from tuchanka.cluster.deployment.disk_sizes import with_recorded_sizes
 from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.deployment.inherited import with_recorded_inheritance
 from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.cluster.deployment.watchdogs import factors_of, read_record, with_factors
 from tuchanka.topology.types import Topology
@@ -12,7 +13,7 @@ from tuchanka.topology.types import Topology
 def as_applied(folder: StateFolder, topology: Topology) -> Topology:
     """Return the topology that was applied last, with its profile's timeouts and its reset factors of then."""
     profile_was = folder.profiles(topology.profile).get(topology.profile, {})
-    topology = with_recorded_sizes(folder.path, topology)
+    topology = with_recorded_inheritance(folder.path, with_recorded_sizes(folder.path, topology))
     return with_factors(replace(topology, profile_was=profile_was), read_record(folder.path).applied)
 
 

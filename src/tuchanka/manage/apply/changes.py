@@ -16,6 +16,7 @@ from typing import Literal
 from tuchanka.cluster.contract.blueprint import profile_timeouts
 from tuchanka.cluster.deployment import watchdogs
 from tuchanka.cluster.deployment.disk_sizes import with_recorded_sizes
+from tuchanka.cluster.deployment.inherited import with_recorded_inheritance
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.errors import DeploymentError
@@ -27,7 +28,8 @@ from tuchanka.topology.types import Cluster, Topology
 DONE, UNFINISHED = "done", "not finished"
 AWAY, NOTES, RETIRED = "changes/away", "changes/notes", "changes/retired"
 BEGUN, MADE = "begun", "made"
-Noted = Literal["machine", "instance", "cluster"]
+Noted = Literal["machine", "instance", "cluster", "directory"]
+"""The note of the kind ``directory`` has the data directory that was begun for an instance."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +118,8 @@ def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
     The way to servers is each administrator's own, and no matter for a change.
     """
     kept = deployment.folder.profiles(deployment.topology.profile).get(topology.profile, {})
-    topology, ssh = with_recorded_sizes(deployment.path, topology), deployment.topology.ssh
+    topology = with_recorded_inheritance(deployment.path, with_recorded_sizes(deployment.path, topology))
+    ssh = deployment.topology.ssh
     ssh = replace(ssh, hosts={**topology.ssh.hosts, **ssh.hosts}) if topology.on_servers else topology.ssh
     return watchdogs.with_factors(
         replace(topology, profile_was=kept, ssh=ssh), watchdogs.factors_of(deployment.topology)

@@ -50,7 +50,12 @@ async def refuse_occupied_directories(deployment: Deployment, instance: Instance
     Raises:
         DeploymentError: one has something else.
     """
-    if not changes.read_note(deployment.path, "instance", instance.name):
+    if instance.data_from:
+        what = "data_from is valid only while its cluster is created"
+        raise DeploymentError(what, where=instance.name, hint="put the instance into a new cluster")
+    is_begun = changes.read_note(deployment.path, "instance", instance.name)
+    filled = changes.read_note(deployment.path, "directory", instance.name)
+    if not is_begun or filled not in {"", instance.paths.data}:
         await together(*(refuse_data(deployment.machine(node), instance.paths) for node in nodes))
 
 
@@ -60,6 +65,7 @@ async def clear_directories(deployment: Deployment, instance: Instance, change: 
     for machine in map(deployment.machine, instance.nodes):
         await pg_ctl.stop(machine, instance.paths, check=False)
         await set_data_aside(machine, instance.paths, change)
+    changes.record_note(deployment.path, "directory", instance.name, instance.paths.data)
     changes.record_note(deployment.path, "instance", instance.name, changes.BEGUN)
 
 

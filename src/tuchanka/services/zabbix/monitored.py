@@ -4,6 +4,7 @@ from dataclasses import dataclass, replace
 
 from pydantic import TypeAdapter
 
+from tuchanka.topology.inheritance import with_inheritance
 from tuchanka.topology.types import Cluster, Topology
 
 MONITORED = "/etc/tuchanka/monitored.json"
@@ -26,7 +27,7 @@ def monitored(topology: Topology) -> Monitored:
     return Monitored(
         topology.timezone,
         {one.name: str(one.address) for one in topology.machines if one is not topology.witness},
-        tuple(_without_keys(cluster) for cluster in topology.clusters),
+        tuple(_without_keys(cluster) for cluster in with_inheritance(topology, {}).clusters),
     )
 
 

@@ -1,0 +1,68 @@
+"""What an instance with ``data_from`` keeps of the single server whose data it has taken over. Pure.
+
+``apply`` reads this from the server and records it in the deployment's state. A topology file can't hold it, because
+it may contain secrets and any character. The instance's own keys take precedence.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from tuchanka.topology.types import Instance, Topology
+
+PRELOADED = "shared_preload_libraries"
+OF_ARCHIVE = frozenset({"archive_mode", "archive_command", "archive_library", "archive_timeout"})
+FOR_REWIND = "wal_log_hints"
+
+
+@dataclass(frozen=True, slots=True)
+class Inheritance:
+    """The configuration of a single server, which Debian knew as the cluster ``name`` of this major ``version``.
+
+    ``hba`` and ``ident`` are the lines of its files, ``slots`` its physical replication slots, and ``packages`` those
+    of its extensions and libraries, in which ``{}`` stands for the major version.
+    """
+
+    name: str
+    version: int
+    settings: Mapping[str, str] = field(default_factory=dict)
+    hba: tuple[str, ...] = ()
+    ident: tuple[str, ...] = ()
+    slots: tuple[str, ...] = ()
+    packages: tuple[str, ...] = ()
+
+
+def with_inheritance(topology: "Topology", records: Mapping[str, Inheritance]) -> "Topology":
+    """Return the topology in which each instance has the settings of its record beside its own, and no others."""
+    clusters = (
+        replace(cluster, instances=tuple(_inherit(topology, one, records.get(one.name)) for one in cluster.instances))
+        for cluster in topology.clusters
+    )
+    return replace(topology, clusters=tuple(clusters))
+
+
+def list_own_settings(instance: "Instance") -> dict[str, str]:
+    """Return the settings that the topology file gives an instance."""
+    inherited = instance.inherited.settings if instance.inherited else {}
+    return {name: value for name, value in instance.settings.items() if name not in inherited}
+
+
+def split_list(value: str) -> list[str]:
+    """Return the items of a parameter that is a list of libraries or directories."""
+    return [word for item in value.split(",") if (word := item.strip().strip('"'))]
+
+
+def _inherit(topology: "Topology", instance: "Instance", record: Inheritance | None) -> "Instance":
+    own = list_own_settings(instance)
+    if record is None:
+        return replace(instance, settings=own, inherited=None)
+    settings = {name: value for name, value in record.settings.items() if name not in own}
+    if not instance.data_from:  # the data still needs its packages, and pg_rewind the hints
+        settings = {name: value for name, value in settings.items() if name == FOR_REWIND}
+        record = replace(record, hba=(), ident=())
+    if topology.archive and instance.archive:
+        settings = {name: value for name, value in settings.items() if name not in OF_ARCHIVE}
+    if instance.extensions and PRELOADED in settings:
+        settings[PRELOADED] = ",".join(dict.fromkeys((*split_list(settings[PRELOADED]), *instance.extensions)))
+    return replace(instance, settings=settings | own, inherited=replace(record, settings=settings))
