@@ -59,6 +59,14 @@ class Fencing:
         tuple[FencingDevice, ...],
         Key("for the level `device`: a table for each node that has no `bmc`", names="HostName", default={}),
     ] = ()
+    commit_fence: Annotated[
+        bool,
+        Key(
+            "for a cluster of synchronous pairs: promote the standby as soon as the old primary can no longer "
+            "acknowledge a commit, without waiting for its reset",
+            change="in place",
+        ),
+    ] = False
 
     @property
     def watchdog(self) -> bool:

@@ -483,11 +483,12 @@ def _fencing(cluster: Table, folder: Path) -> Fencing:
     """Return how the cluster's nodes are fenced; password files are looked for from ``folder``."""
     asked = cluster.fencing
     if not traits_of(cluster.stack).fences:
-        return Fencing(())
+        return Fencing((), commit_fence=asked.commit_fence)
     if "device" not in asked.levels:
-        return Fencing(tuple(asked.levels))
+        return Fencing(tuple(asked.levels), commit_fence=asked.commit_fence)
     switched = [name for name, node in cluster.nodes.items() if node.bmc or name in asked.devices]
-    return Fencing(tuple(asked.levels), tuple(_device(name, cluster, folder) for name in switched))
+    devices = tuple(_device(name, cluster, folder) for name in switched)
+    return Fencing(tuple(asked.levels), devices, asked.commit_fence)
 
 
 def _device(node: str, cluster: Table, folder: Path) -> FencingDevice:

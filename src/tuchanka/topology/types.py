@@ -130,6 +130,13 @@ class Synchronous:
     other_site_first: Annotated[
         bool, Key("list the standbys of other sites first in each node's `synchronous_standby_names`")
     ] = False
+    fallback: Annotated[
+        bool,
+        Key(
+            "for two copies: the primary commits alone while its standby is lost, and that standby is not promoted "
+            "until it has caught up"
+        ),
+    ] = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -300,6 +307,11 @@ class Instance:
     def resource(self) -> str:
         """What its stack calls it."""
         return (self.found and self.found.resource) or self.name
+
+    @property
+    def is_pair(self) -> bool:
+        """Whether it is a synchronous pair that falls back to its primary alone."""
+        return self.synchronous is not None and self.synchronous.fallback
 
     @property
     def vips(self) -> tuple[Vip, ...]:

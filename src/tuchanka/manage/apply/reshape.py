@@ -87,7 +87,9 @@ def find_member_changes(now: Cluster, earlier: Sequence[Topology]) -> Reshape:
         ),
         tuple({key: copy for had in had_copies for key, copy in had.items() if key not in _copies(now)}.values()),
         next((now.witness - was.witness for was in before if was.witness != now.witness), 0),
-        1 if comes else -any(was.fencing != now.fencing for was in before),
+        1
+        if comes
+        else -any(replace(was.fencing, commit_fence=now.fencing.commit_fence) != now.fencing for was in before),
     )
 
 

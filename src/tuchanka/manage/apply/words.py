@@ -176,7 +176,7 @@ def _predict_outage(
         seconds, twice = configuration_of(cluster).switchover_s(topology, cluster), ", twice" * (len(kinds) > 1)
         parts.append(f"write downtime for a switchover ({seconds:g} s in an idle lab){twice}")
     if restarts and any(
-        instance.synchronous and instance.synchronous.count >= len(instance.nodes) - 1
+        instance.synchronous and instance.synchronous.count >= len(instance.nodes) - 1 and not instance.is_pair
         for instance in cluster.instances
     ):
         parts.append("commits wait while a synchronous standby restarts")
