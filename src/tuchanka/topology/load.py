@@ -182,6 +182,8 @@ def _contradictions(model: Table) -> Iterator[Problem]:
     for key, size in (("root_disk", model.limits.root_disk_bytes), ("data_disk", model.limits.data_disk_bytes)):
         if model.provider != SERVERS and size > LARGEST_LAB_DISK:
             yield Problem(f"machine.{key}", "is too big for a machine of a lab", 'set it to "1TiB" or less')
+    if model.provider != SERVERS and model.managed is not None:
+        yield Problem("managed", f'is valid only with provider = "{SERVERS}"', "remove it")
     if model.witness:
         yield from _site(model, model.witness.site, "witness.site")
     if model.helpers.stock:
@@ -430,6 +432,7 @@ def _topology(model: Table, source: str, folder: Path) -> Topology:
         profile_was={},
         derived_settings={},
         measures_disks=bool(is_measured),
+        managed=(model.provider != SERVERS or bool(model.network)) if model.managed is None else model.managed,
         network=_build(model.network, host=model.network.host or ANYWHERE.host) if model.network else ANYWHERE,
         ssh=_build(model.ssh, config=_file(folder, model.ssh.config)),
         clusters=tuple(_cluster(name, cluster, model, folder) for name, cluster in model.clusters.items()),

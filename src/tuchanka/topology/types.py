@@ -471,10 +471,7 @@ class Topology:
     ]
     network: Annotated[
         Network,
-        Key(
-            "the network of nodes and VIPs; servers without this table are adopted, and can't be changed",
-            default=None,
-        ),
+        Key("the network of nodes and VIPs; servers without this table have an adopted cluster", default=None),
     ]
     sites: Annotated[
         tuple[Site, ...],
@@ -529,6 +526,10 @@ class Topology:
     drills: Annotated[
         Drills, Key("which faults `tuchanka test` may inject into servers, and when", default={}, all_keys="in place")
     ] = field(default_factory=Drills)
+    managed: Annotated[
+        bool,
+        Key("servers only: whether tuchanka may change the clusters; by default only with `[network]`", default=None),
+    ] = True
     derived_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     measures_disks: bool = False
 
@@ -539,7 +540,7 @@ class Topology:
 
     @property
     def adopted(self) -> bool:
-        """Whether its clusters were created without tuchanka, which then only monitors them."""
+        """Whether its clusters were created without tuchanka, and have their own names and files."""
         return self.on_servers and self.network == ANYWHERE
 
     def cluster(self, name: str) -> Cluster:
