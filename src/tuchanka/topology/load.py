@@ -178,12 +178,7 @@ def _first(source: str, found: tuple[Problem, ...]) -> TopologyError:
 
 def _contradictions(model: Table) -> Iterator[Problem]:
     """Yield what would leave the topology without a meaning; what merely works badly is for the lint."""
-    yield from _of_servers(model) if model.provider == SERVERS else _of_keys(model, NOT_IN_LABS, IN_EVERY_LAB)
-    for key, size in (("root_disk", model.limits.root_disk_bytes), ("data_disk", model.limits.data_disk_bytes)):
-        if model.provider != SERVERS and size > LARGEST_LAB_DISK:
-            yield Problem(f"machine.{key}", "is too big for a machine of a lab", 'set it to "1TiB" or less')
-    if model.provider != SERVERS and model.managed is not None:
-        yield Problem("managed", f'is valid only with provider = "{SERVERS}"', "remove it")
+    yield from _of_servers(model) if model.provider == SERVERS else _of_lab(model)
     if model.witness:
         yield from _site(model, model.witness.site, "witness.site")
     if model.helpers.stock:
@@ -204,6 +199,16 @@ def _contradictions(model: Table) -> Iterator[Problem]:
                 yield Problem(key, f"{first} also has the number {numbers[node]}", "use an unused number")
         for instance, kept in cluster.instances.items():
             yield from _instance_contradictions(dotted(("clusters", name, "instances", instance)), cluster, kept)
+
+
+def _of_lab(model: Table) -> Iterator[Problem]:
+    """Yield what only servers can have."""
+    yield from _of_keys(model, NOT_IN_LABS, IN_EVERY_LAB)
+    for key, size in (("root_disk", model.limits.root_disk_bytes), ("data_disk", model.limits.data_disk_bytes)):
+        if size > LARGEST_LAB_DISK:
+            yield Problem(f"machine.{key}", "is too big for a machine of a lab", 'set it to "1TiB" or less')
+    if model.managed is not None:
+        yield Problem("managed", f'is valid only with provider = "{SERVERS}"', "remove it")
 
 
 def _of_servers(model: Table) -> Iterator[Problem]:
