@@ -33,84 +33,91 @@ class RestoreRequest:
 class RestorePlan:
     """What is known before a restore. The user has to confirm ``cold``; the nodes are planned after it."""
 
-    wish: RestoreRequest
+    request: RestoreRequest
     cold: ColdStart | None = None
     of_node: Restore | None = None
 
 
-async def plan_restore(deployment: Deployment, wish: RestoreRequest, progress: Progress) -> RestorePlan:
+async def plan_restore(deployment: Deployment, request: RestoreRequest, progress: Progress) -> RestorePlan:
     """Plan a restore. No data is changed, but machines are powered on and get pending passwords.
 
     Raises:
         InputError: the node hasn't the instance, or the stack leaves no such choice.
         RestoreRefused, DeploymentError: the restore could lose data, or would not help.
     """
-    woken = [node.name for node in wish.cluster.nodes if wish.node in {None, node.name}]
-    await renewal.catch_up(deployment, wish.cluster, progress, woken)
-    return await _plan(deployment, wish, progress)
+    woken = [node.name for node in request.cluster.nodes if request.node in {None, node.name}]
+    await renewal.catch_up(deployment, request.cluster, progress, woken)
+    return await _plan(deployment, request, progress)
 
 
-async def _plan(deployment: Deployment, wish: RestoreRequest, progress: Progress) -> RestorePlan:
-    cluster, stack = wish.cluster, deployment.stack_of(wish.cluster)
-    if wish.force or wish.instance:
-        _must_plan_restores(deployment, wish)
-    kept = [instance.name for instance in cluster.instances if wish.node in instance.nodes]
-    if wish.instance is not None and wish.instance not in kept:
-        raise UnknownName("instance", wish.instance, kept)
+async def _plan(deployment: Deployment, request: RestoreRequest, progress: Progress) -> RestorePlan:
+    cluster, stack = request.cluster, deployment.stack_of(request.cluster)
+    if request.force or request.instance:
+        _must_plan_restores(deployment, request)
+    kept = [instance.name for instance in cluster.instances if request.node in instance.nodes]
+    if request.instance is not None and request.instance not in kept:
+        raise UnknownName("instance", request.instance, kept)
     await prepare_boot(deployment, cluster, progress)
     cold = await stack.plan_cold_start(deployment, cluster, "restore", progress)
-    if cold is not None or wish.node is None:
-        return RestorePlan(wish, cold)
+    if cold is not None or request.node is None:
+        return RestorePlan(request, cold)
     return RestorePlan(
-        wish, None, await stack.plan_restore(deployment, cluster, wish.node, wish.instance, force=wish.force)
+        request,
+        None,
+        await stack.plan_restore(deployment, cluster, request.node, request.instance, force=request.force),
     )
 
 
 async def preview_restore(
-    deployment: Deployment, wish: RestoreRequest, progress: Progress
+    deployment: Deployment, request: RestoreRequest, progress: Progress
 ) -> tuple[PlannedStep, ...]:
     """Return the steps of a restore, as far as they are known; refuse in the same cases as ``plan_restore``."""
-    _must_plan_restores(deployment, wish)
-    plan = await _plan(deployment, wish, progress)
+    _must_plan_restores(deployment, request)
+    plan = await _plan(deployment, request, progress)
     if first := plan.cold or plan.of_node:
         return first.steps
-    return await deployment.stack_of(wish.cluster).plan_restore_all(deployment, wish.cluster, force=wish.force)
+    return await deployment.stack_of(request.cluster).plan_restore_all(
+        deployment, request.cluster, force=request.force
+    )
 
 
 async def restore_copies(deployment: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
     """Carry out a planned restore, and return the steps that the nodes needed."""
-    wish, stack = plan.wish, deployment.stack_of(plan.wish.cluster)
+    request, stack = plan.request, deployment.stack_of(plan.request.cluster)
     if plan.cold is not None:
         await plan.cold.carry_out(progress)
-        await renewal.catch_up(deployment, wish.cluster, progress)
-    saved = () if stack.plans_restores else await _save_discarded_wal(deployment, wish, progress)
-    if wish.node is None:
+        await renewal.catch_up(deployment, request.cluster, progress)
+    saved = () if stack.plans_restores else await _save_discarded_wal(deployment, request, progress)
+    if request.node is None:
         away = plan.cold.away if plan.cold else ()
-        return (*saved, *await stack.restore_all(deployment, wish.cluster, progress, force=wish.force, away=away))
-    if plan.cold is not None and await _has_only_primaries(deployment, wish):
+        return (
+            *saved,
+            *await stack.restore_all(deployment, request.cluster, progress, force=request.force, away=away),
+        )
+    if plan.cold is not None and await _has_only_primaries(deployment, request):
         return saved
     of_node = plan.of_node or await stack.plan_restore(
-        deployment, wish.cluster, wish.node, wish.instance, force=wish.force
+        deployment, request.cluster, request.node, request.instance, force=request.force
     )
     await of_node.carry_out(progress)
     return (*saved, *of_node.steps)
 
 
-async def _has_only_primaries(deployment: Deployment, wish: RestoreRequest) -> bool:
+async def _has_only_primaries(deployment: Deployment, request: RestoreRequest) -> bool:
     """Say whether every requested copy on the node is a primary, so that a cold start has left nothing to restore."""
-    state = await deployment.stack_of(wish.cluster).observe(deployment, wish.cluster)
-    held = [instance.name for instance in wish.cluster.instances if wish.node in instance.nodes]
-    return all(state.instance(name).primary == wish.node for name in held if wish.instance in {None, name})
+    state = await deployment.stack_of(request.cluster).observe(deployment, request.cluster)
+    held = [instance.name for instance in request.cluster.instances if request.node in instance.nodes]
+    return all(state.instance(name).primary == request.node for name in held if request.instance in {None, name})
 
 
 async def _save_discarded_wal(
-    deployment: Deployment, wish: RestoreRequest, progress: Progress
+    deployment: Deployment, request: RestoreRequest, progress: Progress
 ) -> tuple[PlannedStep, ...]:
     """Save the WAL of former primaries before they are started under a stack that rewinds them by itself."""
-    state, steps = await deployment.stack_of(wish.cluster).observe(deployment, wish.cluster), []
-    for instance in wish.cluster.instances:
+    state, steps = await deployment.stack_of(request.cluster).observe(deployment, request.cluster), []
+    for instance in request.cluster.instances:
         primary = state.instance(instance.name).copy(state.instance(instance.name).primary or "")
-        for node in (node for node in instance.nodes if wish.node in {None, node} and not state.node(node).silent):
+        for node in (node for node in instance.nodes if request.node in {None, node} and not state.node(node).silent):
             machine = deployment.machine(node)
             await make_ready(machine)
             await storage.run_as_root(machine, "mount", instance.paths.storage)
@@ -138,8 +145,8 @@ async def reinitialise_standby(
         await require_part(deployment.stack_of(cluster).reinitialise, cluster)(deployment, cluster, instance, node)
 
 
-def _must_plan_restores(deployment: Deployment, wish: RestoreRequest) -> None:
-    if not deployment.stack_of(wish.cluster).plans_restores:
-        name = wish.node or wish.cluster.name
-        what = f"{wish.cluster.stack.capitalize()} itself chooses how it restores a copy"
+def _must_plan_restores(deployment: Deployment, request: RestoreRequest) -> None:
+    if not deployment.stack_of(request.cluster).plans_restores:
+        name = request.node or request.cluster.name
+        what = f"{request.cluster.stack.capitalize()} itself chooses how it restores a copy"
         raise InputError(what, where=name, hint=f"tuchanka restore {name}")

@@ -30,6 +30,7 @@ from tuchanka.stacks.patroni.names import (
     peers,
 )
 from tuchanka.stacks.patroni.settings import settings_of
+from tuchanka.system_paths import PATHS
 from tuchanka.templating import fill
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
 
@@ -136,6 +137,7 @@ def patroni_config(
     return fill(
         PACKAGE,
         "patroni.yml.j2",
+        home=PATHS.home,
         **_facts(topology, cluster, instance, here),
         settings=settings_of(cluster),
         namespace=NAMESPACE,
@@ -176,7 +178,7 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
         f"{DROP_INS}/{LATE_ADDRESS}": wait_for_address(here.address),
         f"{UNITS}/vip-manager@.service.d/{LATE_ADDRESS}": wait_for_address(here.address),
         f"{DROP_INS}/around-postgres.conf": File(fill(PACKAGE, "around_postgres.j2")),
-        f"{DROP_INS}/data-disk.conf": File(fill(PACKAGE, "data_disk.j2")),
+        f"{DROP_INS}/data-disk.conf": File(fill(PACKAGE, "data_disk.j2", home=PATHS.home)),
     }
     if cluster.patroni.plain_api:
         files[names.http_config] = File(f"ADDRESS={here.address}\nPORT={names.api_port}\n")

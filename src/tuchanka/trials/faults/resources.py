@@ -8,13 +8,14 @@ from dataclasses import dataclass
 
 from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Machine, Power, Runner, make_ready
+from tuchanka.system_paths import PATHS
 from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target
 from tuchanka.waiting import together
 
 # Units of the machine's own systemd: they outlive the command that started them, and can be found again.
 UNITS = ("tuchanka-fork-bomb", "tuchanka-memory", "tuchanka-cpu")
 FILLER = ".tuchanka-filler"
-DISKS = {"data": "/var/lib/postgresql", "root": "/"}
+DISKS = {"data": PATHS.home, "root": "/"}
 """A machine for services keeps its data there as well."""
 STOP_S = 10.0
 FILL_S = 120.0

@@ -35,8 +35,8 @@ async def upgrade(target: Target) -> float:
     (cluster,) = target.clusters
     old = choose_instance(cluster, target.instance)
     mark(target.deployment, MARK, cluster.name)
-    wish = UpgradeRequest(cluster, old, OWN_VERSION, budget_s=BUDGET_S)
-    done = await upgrade_online(target.deployment, wish, Silent(), measure=False)
+    request = UpgradeRequest(cluster, old, OWN_VERSION, budget_s=BUDGET_S)
+    done = await upgrade_online(target.deployment, request, Silent(), measure=False)
     record_move(target, *done.result)
     return done.began
 

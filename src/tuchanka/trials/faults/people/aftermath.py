@@ -9,6 +9,7 @@ from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Power, Runner, make_ready
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
 from tuchanka.measure.events.kinds import RestoreStarted
+from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.faults.conditions import needs_standby, survives
 from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
@@ -24,11 +25,11 @@ TAKEN_OVER_S = 90.0
 SERVED_S, ALONE_S = 5.0, 20.0
 START_S = 60.0
 
-EMPTY = "find /var/lib/postgresql -mindepth 1 -delete; chown root: /var/lib/postgresql; chmod 755 /var/lib/postgresql"
+EMPTY = f"find {PATHS.home} -mindepth 1 -delete; chown root: {PATHS.home}; chmod 755 {PATHS.home}"
 # Debian's configuration is beside the data, so the server starts as a primary: nothing there says that it is none.
-START = """\
-log=/var/log/postgresql/$instance-by-hand.log
-$as_postgres "$programs/pg_ctl" -s -w -l "$log" -D "$config" start || { tail "$log" >&2; exit 1; }
+START = f"""\
+log={PATHS.logs}/$instance-by-hand.log
+$as_postgres "$programs/pg_ctl" -s -w -l "$log" -D "$config" start || {{ tail "$log" >&2; exit 1; }}
 sql -c 'create table if not exists tuchanka_people (n int)' \\
     -c 'insert into tuchanka_people select generate_series(1, 1000)'
 """
