@@ -59,6 +59,7 @@ def instance_files(
     here = cluster.node(node)
     of_services = registry.settings(topology, cluster, instance, node)
     networks = client_networks(topology, instance)
+    hba, ident = (instance.inherited.hba, instance.inherited.ident) if instance.inherited else ((), ())
     contents = {
         "postgresql.conf": fill(
             "tuchanka.postgres",
@@ -93,10 +94,11 @@ def instance_files(
             rules=instance.hba,
             subnet=topology.network.subnet,
             networks=networks,
-            restricted=bool(instance.hba) or str(topology.network.subnet) not in networks,
+            inherited=hba,
+            restricted=bool(instance.hba or hba) or str(topology.network.subnet) not in networks,
             requires_tls=instance.ssl == "required",
         ),
-        "pg_ident.conf": "# no user name maps\n",
+        "pg_ident.conf": "".join(f"{line}\n" for line in ident) or "# no user name maps\n",
         "environment": "# no environment variables\n",
         "pg_ctl.conf": "# no options for pg_ctl\n",
         # pg_ctlcluster(1): "manual" keeps Debian's scripts from starting what Pacemaker keeps.
