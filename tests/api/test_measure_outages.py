@@ -8,7 +8,6 @@ from tests.api.examples import ANY_POSTGRESQL, run_examples
 from tests.measure.heartbeat.server import PASSWORD, USER, Server, binaries, created
 from tests.measure.session.replicated import conninfo
 from tuchanka import api
-from tuchanka.measure.session import rounds
 
 PROGRAMS = binaries()
 pytestmark = [
@@ -27,8 +26,7 @@ def server() -> Iterator[Server]:
 
 
 @pytest.fixture
-def target(server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    monkeypatch.setattr(rounds, "STABLE_S", 1.0)
+def target(server: Server) -> Iterator[str]:
     yield conninfo(server, more=f"password={PASSWORD}")
     assert server.sql(TABLES, database="postgres") == []
 

@@ -21,6 +21,8 @@ async def record_session(
 ) -> None:
     """Measure until the session ends, and leave nothing in the database; ``folder`` gets the history of ``work``."""
     options = session.options
+    if options.note:
+        session.screen.say(options.note)
     if not options.read_only:
         await session.visit.make(about.user)
         table = session.visit.table
@@ -47,7 +49,7 @@ async def record_session(
         wrote=not options.read_only,
     ):
         session.screen.say(line)
-    if not (options.reconnect or options.read_only or session.over or session.outages.since):
+    if not (options.reconnect or options.read_only or options.application or session.over or session.outages.since):
         session.screen.say(words.STANDING)
 
 

@@ -22,7 +22,17 @@ from tuchanka.measure.events.kinds import (
 THIRD, OTHER = "tuchanka2c", "krogan9"
 OF_INSTANCE = (Write, Read, RoleProbe, Streaming, VipHolders, CommitsCounted)
 # What only some faults promise, these histories don't keep: writes are away in one, nothing is restored or moved.
-OF_SOME = {"transactions", "unhindered", "point in time", "lost log", "move", "move taken back"}
+OF_SOME = {
+    "application",
+    "RTO",
+    "RPO",
+    "transactions",
+    "unhindered",
+    "point in time",
+    "lost log",
+    "move",
+    "move taken back",
+}
 ALL = {one.name: one.promise for one in EXAMINERS if one.name not in OF_SOME}
 Mutate = Callable[[list[Event]], list[Event]]
 

@@ -150,6 +150,8 @@ def test_summary_keeps_the_contract() -> None:
         "read_reaction_max_s": pytest.approx(8.5, abs=0.1),
         "acknowledged": 517,
         "lost": 0,
+        "outage_max_s": pytest.approx(8.4, abs=0.1),
+        "lost_max_s": 0,
         "warned": 0,
         "indeterminate": 2,
         "refused": 81,

@@ -19,7 +19,9 @@ class Session:
     """What rounds need of a session whose writes are as ``since`` says."""
 
     def __init__(self, folder: Path, run: str, heal: str, since: float | None = None) -> None:
-        self.options = SimpleNamespace(command=run, heal=heal, rounds=1, fault="")
+        self.options = SimpleNamespace(
+            command=run, heal=heal, rounds=1, fault="", application=None, stable_s=0.0, effect_s=0.0
+        )
         self.said: list[str] = []
         self.screen = SimpleNamespace(say=self.said.append)
         self.stop, self.trials, self.next_trial, self.count = asyncio.Event(), Mock(), Mock(), AsyncMock()
@@ -40,7 +42,6 @@ async def until(path: Path) -> None:
 
 @pytest.fixture(autouse=True)
 def _soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rounds, "STABLE_S", 0.0)
     monkeypatch.setattr(rounds, "SERVICE_S", 0.3)
 
 

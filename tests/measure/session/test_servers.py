@@ -14,7 +14,8 @@ def test_two_primaries_are_told_once_each_time():
 def test_the_way_is_blamed_only_where_the_server_is_not():
     servers = Servers(by_host=True, waits_for="SyncRep")
     servers.note_role(RoleProbe(1.0, "shop", "pg1", 1.0, "primary"))
-    assert "synchronous standby" in servers.explain(2.0)[0]
+    assert "synchronous standby" in servers.explain(2.0, "pg1")[0]
     servers.note_refusal(4.0, "too many clients")
-    assert "too many clients" in servers.explain(3.0)[0]
-    assert "the network path failed" in servers.explain(5.0)[0]
+    assert "too many clients" in servers.explain(3.0, "pg1")[0]
+    assert "the network path failed" in servers.explain(5.0, "pg1")[0]
+    assert servers.explain(5.0, "pg2") == [], "the writes went to another primary, which may be dead"

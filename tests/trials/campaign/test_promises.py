@@ -58,7 +58,8 @@ def test_every_check_is_promised_somewhere_and_in_order() -> None:
     names = [
         one.name
         for one in EXAMINERS
-        if one.name not in {*of_services, "move", "move taken back", "told", "transactions"}
+        if one.name
+        not in {*of_services, "move", "move taken back", "told", "transactions", "application", "RTO", "RPO"}
     ]
     four = promises(FOUR, FOUR.instances[0], POWER_OFF, broken=[A], primary=A)
     assert list(four) == names

@@ -23,13 +23,14 @@ def report(*away: int, lost: int = 0) -> Report:
     for seq in range(1, 200):
         outcome = AWAY.get(seq, "acknowledged") if seq in away else "acknowledged"
         kept.append(Write(seq / 10 + 0.01, "shop", seq, seq / 10, seq / 10, outcome))
+    gone = {*away, *range(50 - lost, 50)}
     if away:
         trials.hit(away[0] / 10, "pg1")
+        trials.counted(6.0, 55, [[seq, seq] for seq in range(1, 56) if seq not in gone])
         trials.stable(12.0)
         trials.end(12.0)
         trials.begin(12.0, "pg2")
     trials.end(20.0)
-    gone = {*away, *range(50 - lost, 50)}
     trials.last_count(20.0, 199, [[seq, seq] for seq in range(1, 200) if seq not in gone])
     return Report(Path("out"), (run_of(kept, Path("out"), ()),))
 

@@ -5,6 +5,7 @@ Trials, planned operations and ``tuchanka measure`` all count with these.
 
 import math
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 
 from tuchanka.ranges import Range, joined, without
 
@@ -37,6 +38,23 @@ class OpenBeats:
     def find_oldest_due(self, default: float) -> float:
         """Return when the oldest open beat was due, or ``default`` if no beat is open."""
         return min(self._due.values(), default=default)
+
+
+@dataclass
+class Ledger:
+    """The commits of one heartbeat that were ``acknowledged``, and those that the latest count has found ``lost``."""
+
+    acknowledged: tuple[Range, ...] = ()
+    lost: tuple[Range, ...] = ()
+
+    def acknowledge(self, first: int, last: int) -> None:
+        """Record that a closed range of commits was acknowledged."""
+        self.acknowledged = joined((*self.acknowledged, (first, last)))
+
+    def compare(self, found: Iterable[Sequence[int]], up_to: int) -> tuple[Range, ...]:
+        """Compare with what a primary has; return the commits that are lost now and weren't at the previous count."""
+        before, self.lost = self.lost, find_lost(self.acknowledged, found, up_to)
+        return without(self.lost, before)
 
 
 def find_lost(

@@ -13,6 +13,10 @@ from tuchanka.measure.events.kinds import Read, Write
 FRESH_S = 1.0
 # Who has waited for this long has not been refused; who is refused hears of it in milliseconds.
 HANGING_S = 0.5
+# Clients that were served for this long after a fault have noticed it late.
+LATE_S = 1.0
+PRIMARY = "primary"
+"""Where a measurement that may not write sends its beats; they are recorded as reads."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +82,26 @@ def outages(writes: tuple[Write, ...]) -> tuple[Outage, ...]:
             )
         )
     return tuple(found)
+
+
+def service_beats(trial: TrialRecord) -> tuple[Write, ...]:
+    """Return the beats that show the outages: the writes, or the queries for a primary if nothing may be written."""
+    if trial.writes:
+        return trial.writes
+    queries = (read for read in trial.reads if read.vip == PRIMARY)
+    return tuple(as_write(read, seq) for seq, read in enumerate(queries, 1))
+
+
+def as_write(read: Read, seq: int) -> Write:
+    """Return a query for a primary as the write that it stands for."""
+    return Write(read.t, read.instance, seq, read.due, read.due, "acknowledged" if read.ok else "refused", read.error)
+
+
+def count_from(trial: TrialRecord, began: float) -> float:
+    """Return when an outage starts to count: at the fault if the outage began with it, else at its first failure."""
+    if trial.started.planned or trial.injected is None or abs(began - trial.injected) >= LATE_S:
+        return began
+    return trial.injected
 
 
 def caused(trial: TrialRecord) -> tuple[Outage, ...]:

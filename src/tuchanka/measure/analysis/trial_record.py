@@ -11,6 +11,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import TypeVar
 
+from tuchanka.measure.analysis.losses import Loss, find_losses
+from tuchanka.measure.events.drill import ApplicationTimedOut, Attempt, DrillStarted
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.measure.events.kinds import (
     AlarmsSeen,
@@ -32,6 +34,7 @@ from tuchanka.measure.events.kinds import (
     RecorderLate,
     RestoreStarted,
     RoleProbe,
+    RunStarted,
     ServiceStable,
     Streaming,
     TransactionsJudged,
@@ -78,7 +81,8 @@ class TrialRecord:
     first, because harm counts wherever it is done.
 
     Times are seconds of CLOCK_MONOTONIC; None where it didn't come to that. ``end`` is infinite where the trial
-    didn't end. ``fencings`` are what the journals tell, None until the journals have been read.
+    didn't end. ``fencings`` are what the journals tell, None until the journals have been read. ``attempts`` are
+    those of the user's application; ``losses`` has an entry for each count of the instance's commits.
     """
 
     started: TrialStarted
@@ -101,6 +105,10 @@ class TrialRecord:
     fencings: tuple[Fencing, ...] | None = None
     alarms: tuple[AlarmsSeen, ...] = ()
     transactions: tuple[TransactionsJudged, ...] = ()
+    drill: DrillStarted | None = None
+    attempts: tuple[Attempt, ...] = ()
+    application_timed_out: bool = False
+    losses: tuple[Loss, ...] = ()
 
     @property
     def own(self) -> Watched:
@@ -158,8 +166,23 @@ def trial_records(events: Iterable[Event]) -> tuple[TrialRecord, ...]:
         if event.t >= numbered[number].events[0].t:
             numbered[number].events.append(event)
     beats = _Beats(every)
-    trials = (_record(beats, own) for own in numbered.values())
+    losses = _find_measured_losses(every)
+    trials = (_record(beats, own, losses) for own in numbered.values())
     return tuple(sorted(trials, key=lambda trial: (trial.started.t, trial.started.trial)))
+
+
+def _find_measured_losses(every: tuple[Event, ...]) -> tuple[Loss, ...] | None:
+    """Return the losses of a measurement; None for a campaign, in which each trial has a heartbeat of its own.
+
+    The trials of a measurement share one heartbeat, so a failover can lose commits of an earlier trial.
+    """
+    if not any(isinstance(event, RunStarted) and not event.provider for event in every):
+        return None
+    return find_losses(
+        [event for event in every if isinstance(event, Write)],
+        [event for event in every if isinstance(event, WritesServed)],
+        [event for event in every if isinstance(event, CommitsCounted)],
+    )
 
 
 class _Beats:
@@ -186,7 +209,7 @@ def _between(events: list[Event], begin: float, end: float) -> list[Event]:
     return events[bisect_left(events, begin, key=_due) : bisect_right(events, end, key=_due)]
 
 
-def _record(every: _Beats, own: _Numbered) -> TrialRecord:
+def _record(every: _Beats, own: _Numbered, losses: tuple[Loss, ...] | None) -> TrialRecord:
     started = own.of(TrialStarted)[0]
     ended = own.of(TrialEnded)
     restores = own.of(RestoreStarted)
@@ -218,6 +241,9 @@ def _record(every: _Beats, own: _Numbered) -> TrialRecord:
         )
 
     ours, *others = [watched(name) for name in dict.fromkeys((started.instance, *started.instances))]
+    drills = every.during(DrillStarted, started.instance, -math.inf, begin)
+    if losses is None:
+        losses = find_losses(ours.writes, ours.served, ours.counted)
     return TrialRecord(
         started=started,
         writes=ours.writes,
@@ -238,4 +264,8 @@ def _record(every: _Beats, own: _Numbered) -> TrialRecord:
         audits=own.of(Audited),
         alarms=own.of(AlarmsSeen),
         transactions=own.of(TransactionsJudged),
+        drill=drills[-1] if drills else None,
+        attempts=tuple(sorted(beats(Attempt), key=lambda attempt: attempt.t)),
+        application_timed_out=bool(own.of(ApplicationTimedOut)),
+        losses=tuple(loss for loss in losses if loss.trial == started.trial),
     )

@@ -8,12 +8,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
 
+from tuchanka.measure.analysis.application import ApplicationFigures, application_figures
 from tuchanka.measure.analysis.checks import CheckResult
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS, Examiner, examine
 from tuchanka.measure.analysis.checks.safety import times_back
 from tuchanka.measure.analysis.checks.service import blind_s
 from tuchanka.measure.analysis.commits import LoadFigures, commits, load_figures, seqs
-from tuchanka.measure.analysis.outages import Outage, Reads, away, caused, later_reads, outages, reads, waits
+from tuchanka.measure.analysis.objectives import Recovery, measure_recovery
+from tuchanka.measure.analysis.outages import LATE_S, Outage, Reads, away, caused, later_reads, outages, reads, waits
 from tuchanka.measure.analysis.phases import PHASES, POINTS, Anatomy, anatomy
 from tuchanka.measure.analysis.roles import Redundancy, dual_primary_s, handovers, redundancy, shared_s
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched, trial_records
@@ -32,9 +34,6 @@ class Subject:
     fault: str
     target: str
     target_role: str
-
-
-LATE_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +123,8 @@ class Verdict:
     """What one trial showed. Seconds are floats; None where there was nothing to measure, or it couldn't be.
 
     ``fencing`` has who was fenced after the fault, its times in seconds since then. ``predicted`` maps a phase to its
-    seconds. ``load`` is None where there was none. ``problems`` say in words why the trial isn't recovered.
+    seconds. ``load`` and ``application`` are None where there was none. ``problems`` say in words why the trial isn't
+    recovered.
     """
 
     subject: Subject
@@ -135,7 +135,9 @@ class Verdict:
     recording: Recording
     anatomy: Anatomy
     predicted: dict[str, float]
+    recovery: Recovery
     load: LoadFigures | None = None
+    application: ApplicationFigures | None = None
     fencing: tuple[Fencing, ...] = ()
     checks: tuple[CheckResult, ...] = ()
     problems: tuple[str, ...] = ()
@@ -186,7 +188,9 @@ def judge_trial(
         recording=Recording(len(trial.late), blind_s(trial)),
         anatomy=anatomy(trial, rules, *away(trial, ours), _read_back(through), again.back if again else None),
         predicted=dict(started.predicted),
+        recovery=measure_recovery(trial),
         load=load_figures(trial),
+        application=application_figures(trial),
         fencing=_since_fault(trial),
         checks=checks,
         problems=tuple(_problems(trial, checks)),

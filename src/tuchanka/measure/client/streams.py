@@ -111,9 +111,12 @@ CASE WHEN NOT pg_is_in_recovery() AND pg_has_role('pg_read_all_stats', 'USAGE') 
     FROM pg_stat_replication WHERE application_name <> 'pg_basebackup') END"""
 
 
-def role_query(*, position: str = WAL_POSITION, server: str = "NULL", standbys: str = "NULL") -> str:
+def role_query(
+    *, position: str = WAL_POSITION, server: str = "NULL", standbys: str = "NULL", timeline: str = "NULL"
+) -> str:
     """Return what a ``Node`` asks. A server may be out of recovery, and refuse writes all the same."""
-    return f"SELECT pg_is_in_recovery(), current_setting('transaction_read_only'), {position}, {server}, {standbys}"
+    role = "pg_is_in_recovery(), current_setting('transaction_read_only')"
+    return f"SELECT {role}, {position}, {server}, {standbys}, {timeline}"
 
 
 @dataclass(eq=False)
@@ -144,11 +147,12 @@ class Node:
         t = asyncio.get_running_loop().time()
         if not answer.rows:
             return [RoleProbe(t, self.instance, self.name, due, "unreachable", closed=answer.closed)]
-        standby, read_only, lsn, server, standbys = answer.rows[0]
+        standby, read_only, lsn, server, standbys, timeline = answer.rows[0]
         if server:
             self.name = self.called.setdefault(server, self.name)
         role: Role = "primary" if standby == "f" and read_only == "off" else "standby"
-        probe = RoleProbe(t, self.instance, self.name, due, role, lsn=int(lsn) if lsn else None)
+        position, number = (int(value) if value else None for value in (lsn, timeline))
+        probe = RoleProbe(t, self.instance, self.name, due, role, lsn=position, timeline=number)
         if role != "primary" or standbys is None:
             return [probe]
         streaming = Streaming(t, self.instance, self.name, due, json.loads(standbys))

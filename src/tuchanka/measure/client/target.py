@@ -8,9 +8,10 @@ from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 
 from psycopg import OperationalError, ProgrammingError, pq
-from psycopg.conninfo import make_conninfo
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from tuchanka.errors import InputError
+from tuchanka.measure.client.urls import to_libpq
 
 SHOWN = (
     "host",
@@ -56,7 +57,7 @@ class Target:
 
     @classmethod
     def of(cls, conninfo: str) -> "Target":
-        """Read a connection string.
+        """Read a connection string of libpq, or a URL of JDBC or SQLAlchemy.
 
         Raises:
             InputError: libpq can't read it. The message shows nothing of it: a part might be one of a password.
@@ -64,7 +65,11 @@ class Target:
         # psql asks for an encrypted connection by ticket where there is one; the libpq in psycopg's wheel doesn't.
         os.environ.setdefault("PGGSSENCMODE", "prefer")
         try:
+            conninfo = to_libpq(conninfo)
             given = {one.keyword.decode(): one for one in pq.Conninfo.parse(conninfo.encode())}
+            conninfo_to_dict(conninfo)  # a URL can encode any bytes
+        except UnicodeError:
+            raise InputError("isn't UTF-8", where="the connection string", hint=HINT) from None
         except (OperationalError, ProgrammingError) as error:
             raise InputError(_unreadable(str(error)), where="the connection string", hint=HINT) from None
         service = given["service"].val
@@ -76,7 +81,7 @@ class Target:
                 "a host has an @ in its name", where="the connection string", hint="encode an @ in a password as %40"
             )
         seconds = values.get("connect_timeout", "0")
-        if seconds.isdigit() and int(seconds):
+        if re.fullmatch(r"[0-9]{1,9}", seconds) and int(seconds):
             return cls(conninfo, values, float(seconds), is_strict=True)
         return cls(conninfo, values)
 
@@ -110,7 +115,9 @@ class Target:
     @property
     def shown(self) -> str:
         """The connection string without anything secret."""
-        return make_conninfo(**{name: value for name, value in self.options.items() if name in SHOWN})
+        parsed = pq.Conninfo.parse(self.conninfo.encode())
+        given = {option.keyword.decode() for option in parsed if option.val and not option.dispchar}
+        return make_conninfo(**{name: value for name, value in self.options.items() if name in {*SHOWN, *given}})
 
     def attempts(self) -> Iterator[Attempt]:
         """Yield the hosts in the order in which libpq tries them."""

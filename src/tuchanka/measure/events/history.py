@@ -8,6 +8,7 @@ from typing import Any
 
 from tuchanka.errors import InputError
 from tuchanka.files import encoding_of
+from tuchanka.measure.events import drill  # noqa: F401 - its events register themselves
 from tuchanka.measure.events.kinds import KINDS, Event
 from tuchanka.measure.events.shape import misfit
 

@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Literal, Self
 from tuchanka.measure.events.facts import NodeFacts
 
 Outcome = Literal["acknowledged", "warned", "refused", "indeterminate"]
-WORDS = {"indeterminate": "unclear"}
+WORDS = {"indeterminate": "unclear", "lost": "acknowledged, then lost"}
 """What people read, where that isn't what programs read."""
 KINDS: dict[str, type["Event"]] = {}
 """What a line of a history calls its event → the event; each class puts itself here."""
@@ -191,7 +191,8 @@ class RoleProbe(Event):
     """Whether a node accepted writes, by a direct query between ``due`` and ``t``.
 
     ``lsn`` is the log position in bytes that it had (a primary: written, a standby: received); None where it didn't
-    say. ``closed``: it is unreachable because its kernel or server refuses connections.
+    say. ``closed``: it is unreachable because its kernel or server refuses connections. ``timeline`` is the timeline
+    that it writes or receives, if it was asked and may tell.
     """
 
     kind: ClassVar[str] = "role-probe"
@@ -201,6 +202,7 @@ class RoleProbe(Event):
     role: Literal["primary", "standby", "unreachable"]
     lsn: int | None = None
     closed: bool = False
+    timeline: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,10 +5,11 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from tuchanka.measure.analysis.beats import OpenBeats, find_lost
+from tuchanka.measure.analysis.beats import Ledger, OpenBeats
 from tuchanka.measure.analysis.outages import HANGING_S, Outage, Waits, is_fresh, outages, waits
+from tuchanka.measure.events.drill import Attempt
 from tuchanka.measure.events.kinds import Event, Read, RoleProbe, Write, WritesServed
-from tuchanka.ranges import Range, joined, length, without
+from tuchanka.ranges import Range, length
 
 # So much before and after any trouble is kept beat by beat.
 WHOLE_S = 10.0
@@ -100,8 +101,12 @@ class Commits:
         self.longest_s = 0.0
         self.error = ""
         self.up_to = 0
-        self.acknowledged: tuple[Range, ...] = ()
-        self.lost: tuple[Range, ...] = ()
+        self._ledger = Ledger()
+
+    @property
+    def lost(self) -> tuple[Range, ...]:
+        """The acknowledged commits that the latest count missed."""
+        return self._ledger.lost
 
     def feed(self, write: Write) -> None:
         """Count a write."""
@@ -111,14 +116,11 @@ class Commits:
         if write.outcome == "acknowledged":
             self.milliseconds[round((write.t - write.sent) * 1000)] += 1
             self.longest_s = max(self.longest_s, write.t - write.due)  # with what it took to connect
-            self.acknowledged = joined((*self.acknowledged, (write.seq, write.seq)))
+            self._ledger.acknowledge(write.seq, write.seq)
 
     def compare(self, found: Iterable[Sequence[int]], up_to: int) -> int:
         """Compare with what a primary has; return how many acknowledged commits are gone that weren't before."""
-        lost = find_lost(self.acknowledged, found, up_to)
-        new = length(without(lost, self.lost))
-        self.lost = lost
-        return new
+        return length(self._ledger.compare(found, up_to))
 
     @property
     def median_s(self) -> float | None:
@@ -169,12 +171,12 @@ class Thinner:
         self._whole_until = -math.inf
         self._held: deque[Event] = deque()
         self._calm: list[Write] = []
-        self._last: dict[tuple[str, str], Read | RoleProbe] = {}
+        self._last: dict[tuple[str, str], Read | RoleProbe | Attempt] = {}
         self._kept: dict[tuple[str, str], float] = {}
 
     def feed(self, event: Event) -> None:
         """Take an event."""
-        if not isinstance(event, Write | Read | RoleProbe):
+        if not isinstance(event, Write | Read | RoleProbe | Attempt):
             self._keep(event)
             return
         if self._is_trouble(event):
@@ -193,7 +195,7 @@ class Thinner:
         while self._held:
             self._keep(self._held.popleft())
 
-    def _is_trouble(self, event: Write | Read | RoleProbe) -> bool:
+    def _is_trouble(self, event: Write | Read | RoleProbe | Attempt) -> bool:
         if isinstance(event, Write):
             return event.outcome != "acknowledged" or event.t - event.due >= HANGING_S
         name = _stream(event)
@@ -201,6 +203,8 @@ class Thinner:
         self._last[name] = event
         if isinstance(event, RoleProbe):
             return not isinstance(before, RoleProbe) or before.role != event.role
+        if isinstance(event, Attempt):
+            return not isinstance(before, Attempt) or before.outcome != event.outcome
         back = isinstance(before, Read) and went_back(before, event)
         return not is_fresh(event) or back
 
@@ -209,7 +213,7 @@ class Thinner:
             self._calm.append(event)
             if event.t - self._calm[0].t >= STRETCH_S:
                 self._fold()
-        elif isinstance(event, Read | RoleProbe):
+        elif isinstance(event, Read | RoleProbe | Attempt):
             name = _stream(event)
             if event.t - self._kept.get(name, -math.inf) >= CALM_EVERY_S:
                 self._kept[name] = event.t
@@ -227,7 +231,9 @@ class Thinner:
         self._calm.clear()
 
 
-def _stream(event: Read | RoleProbe) -> tuple[str, str]:
+def _stream(event: Read | RoleProbe | Attempt) -> tuple[str, str]:
+    if isinstance(event, Attempt):
+        return event.kind, event.instance
     return event.kind, event.vip if isinstance(event, Read) else event.node
 
 

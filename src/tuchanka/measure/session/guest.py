@@ -8,7 +8,7 @@ import re
 from dataclasses import dataclass, replace
 
 from tuchanka.errors import InputError
-from tuchanka.measure.client.identity import SERVER
+from tuchanka.measure.client.identity import SERVER, TIMELINE
 from tuchanka.measure.client.streams import role_query
 from tuchanka.quoting import identifier, literal
 
@@ -21,8 +21,16 @@ _NAME = re.compile(r'(?:"[^"]+"|[^\s".;]+)(?:\.(?:"[^"]+"|[^\s".;]+))?')
 # What is taken away needs no standby's word, which may not come.
 LOCAL = "SET LOCAL synchronous_commit TO local; "
 
-# What a node is asked; the second is for servers that hide their WAL position.
-ROLE = role_query(server=SERVER), role_query(server=SERVER, position="NULL")
+# A standby shows its timeline only to members of pg_monitor.
+ANY_TIMELINE = (
+    f"CASE WHEN pg_is_in_recovery() THEN (SELECT received_tli FROM pg_stat_wal_receiver) ELSE {TIMELINE} END"
+)
+# What a node is asked; the later questions are for servers that hide their timeline or their WAL position.
+ROLE = (
+    role_query(server=SERVER, timeline=ANY_TIMELINE),
+    role_query(server=SERVER),
+    role_query(server=SERVER, position="NULL"),
+)
 # Asked where nothing may be written: an answer to this is as good as there can be.
 ANSWERS = "SELECT 0, NULL WHERE NOT pg_is_in_recovery()"
 ANSWERS_ANYWHERE = "SELECT 0, NULL"

@@ -5,11 +5,12 @@ import contextlib
 import os
 import signal
 import tempfile
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any
 
-from tuchanka.errors import HostError, TuchankaError
-from tuchanka.measure.analysis.beats import STABLE_S
+from tuchanka.errors import DeadlineExceeded, HostError, TuchankaError
+from tuchanka.measure.application.attempts import START_S
+from tuchanka.measure.application.waiting import wait_for_recovery, wait_for_start
 from tuchanka.measure.session import words
 from tuchanka.measure.session.session import Session
 from tuchanka.waiting import truth, wait_until, within
@@ -17,7 +18,8 @@ from tuchanka.waiting import truth, wait_until, within
 COMMAND_S = 600.0
 SERVICE_S = 600.0
 # Who reads along is told what is waited for.
-SILENT_S = 15.0
+SILENT_S = 8.0
+NO_EFFECT = "no write has failed, and no node has changed its role"
 
 
 class Rounds:
@@ -28,9 +30,17 @@ class Rounds:
     the session ends that, but never ``--heal``.
     """
 
-    def __init__(self, session: Session, execute: Callable[[str], Awaitable[None]] | None = None) -> None:
-        """``execute`` runs the options' command; by default a shell does."""
-        self._execute = execute or _do
+    def __init__(
+        self,
+        session: Session,
+        execute: Callable[[str], Awaitable[None]] | None = None,
+        check: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """``execute`` runs the options' command; by default a shell does.
+
+        ``check`` runs at the end of each round after which the application works. An error of either fails the round.
+        """
+        self._execute, self._check = execute or _do, check
         self.session, self.options = session, session.options
         self.enough = asyncio.Event()
         self.owed = False
@@ -90,17 +100,8 @@ class Rounds:
         name = self.options.fault or words.command_name(self.options.command)
         try:
             for number in range(1, self.options.rounds + 1):
-                await self._steady("before the command")
-                self.session.screen.say(words.round_begins(number, self.options.rounds, name))
-                self.session.trials.hit(_now(), self.session.primary, name)
-                self.owed = bool(self.options.heal)
-                await self._execute(self.options.command)
-                await self._steady("after the command")
-                self.session.trials.stable(_now())
-                if self.owed:
-                    await self._heal()
-                    self.session.trials.healed(_now())
-                await self._steady("at the end of the round", nodes=True)
+                if not await self._run_round(number, name):
+                    break
                 if number < self.options.rounds:
                     await self.session.count()
                     self.session.next_trial()
@@ -108,42 +109,108 @@ class Rounds:
             self.session.problem = str(error)
             self.session.screen.say(self.session.problem)
 
-    async def _steady(self, when: str, *, nodes: bool = False) -> None:
-        """Wait until no write has failed for a while; with ``nodes`` also until each has its role again."""
-        begin = _now()
-        hint = ""
+    async def _run_round(self, number: int, name: str) -> bool:
+        """Run one round; return whether the application, if there is one, works at its end."""
+        session, options = self.session, self.options
+        await self._steady("before the command")
+        if options.application:
+            with self._announce("the application's first successes", START_S, self._describe_application):
+                await wait_for_start(session.application, options.stable_s)
+        roles = sorted(session.servers.roles.values())
+        session.screen.say(words.round_begins(number, options.rounds, name))
+        began = _now()
+        session.trials.hit(began, session.primary, name)
+        self.owed = bool(options.heal)
+        await self._execute(options.command)
+        await self._wait_for_effect(began)
+        calm_since = _now()
+        await self._steady("after the command")
+        session.trials.stable(_now())
+        recovered = await self._wait_for_application()
         if self.owed:
-            hint = "then --heal runs; Ctrl-C runs it now, and ends the measurement"
-        elif nodes and not self.options.heal:
-            hint = "pass '--heal COMMAND' to undo the command's effect"
-        said = False
+            await self._heal()
+            calm_since = _now()
+            session.trials.healed(calm_since)
+        await self._steady("at the end of the round", since=calm_since, roles_before=roles)
+        recovered = recovered and await self._wait_for_application()
+        if recovered and self._check:
+            await self._check()
+        return recovered
 
-        def missing() -> str:
-            nonlocal said
-            why = lacks()
-            if why and hint and not said and _now() - begin > SILENT_S:
-                said = True
-                self.session.screen.say(words.still_waits(when, why, SERVICE_S, hint))
-            return why
+    async def _wait_for_effect(self, began: float) -> None:
+        """Wait until anything fails or changes: the commands of clouds and of Kubernetes return before they act.
+
+        Raises:
+            DeadlineExceeded: nothing happened.
+        """
+        session, limit_s = self.session, self.options.effect_s
+        if not limit_s or session.disturbed_at >= began:
+            return
+        session.problem = "nothing happened between the command and the end of the measurement"  # if it ends now
+        what = "the command's effect"
+        try:
+            with self._announce(what, limit_s, lambda: NO_EFFECT):
+                await wait_until(
+                    truth(lambda: session.disturbed_at >= began), deadline_s=limit_s, interval_s=0.1, what=what
+                )
+        except DeadlineExceeded:
+            raise DeadlineExceeded(
+                f"nothing happened within {limit_s:g} s after the command",
+                hint="check the command, or raise --effect-timeout; 0 accepts a round without an effect",
+            ) from None
+        session.problem = ""
+
+    async def _wait_for_application(self) -> bool:
+        """Wait until the application is steady, if there is one; return whether it became so in time."""
+        session, options = self.session, self.options
+        if options.application is None:
+            return True
+        limit_s = options.objectives.max_outage_s or options.application_s
+        with self._announce("the application", limit_s, self._describe_application):
+            if await wait_for_recovery(session.application, limit_s, options.stable_s):
+                return True
+        session.trials.application_timed_out(_now())
+        return False
+
+    def _describe_application(self) -> str:
+        return self.session.application.error or "no attempt has succeeded yet"
+
+    async def _steady(self, when: str, *, since: float | None = None, roles_before: list[str] | None = None) -> None:
+        """Wait until no write has failed for a while, counted from ``since`` or from now.
+
+        With ``roles_before``, also wait until the nodes have these roles again, or are one primary and its standbys.
+        """
+        session, begin = self.session, _now() if since is None else since
+        hint = "pass '--heal COMMAND' to undo the command's effect" if roles_before and not self.options.heal else ""
 
         def lacks() -> str:
-            if self.session.outages.since is not None or _now() - max(begin, self.session.failed_at) < STABLE_S:
+            if session.outages.since is not None or _now() - max(begin, session.failed_at) < self.options.stable_s:
                 return "writes fail"
-            if self.session.stale():
-                return f"reads through {', '.join(self.session.stale())} are stale or fail"
-            roles = sorted(self.session.servers.roles.values())
-            if nodes and roles and roles != ["primary", *["standby"] * (len(roles) - 1)]:
-                return ", ".join(f"{name} is {role}" for name, role in self.session.servers.roles.items())
+            if session.stale():
+                return f"reads through {', '.join(session.stale())} are stale or fail"
+            roles = sorted(session.servers.roles.values())
+            if roles_before and roles not in (roles_before, ["primary", *["standby"] * (len(roles) - 1)]):
+                return ", ".join(f"{name} is {role}" for name, role in session.servers.roles.items())
             return ""
 
-        await wait_until(
-            truth(lambda: not missing()),
-            deadline_s=SERVICE_S,
-            interval_s=0.1,
-            what=f"a steady service {when}",
-            why_not=missing,
-            hint="" if self.owed else hint,
+        what = f"a steady service {when}"
+        with self._announce(what, SERVICE_S, lacks, hint):
+            await wait_until(
+                truth(lambda: not lacks()), deadline_s=SERVICE_S, interval_s=0.1, what=what, why_not=lacks, hint=hint
+            )
+
+    @contextlib.contextmanager
+    def _announce(self, what: str, limit_s: float, why: Callable[[], str], hint: str = "") -> Iterator[None]:
+        """Say what the block waits for, if it takes long."""
+        if self.owed:
+            hint = "then --heal runs; Ctrl-C runs it now, and ends the measurement"
+        timer = asyncio.get_running_loop().call_later(
+            SILENT_S, lambda: self.session.screen.say(words.still_waits(what, why(), limit_s, hint))
         )
+        try:
+            yield
+        finally:
+            timer.cancel()
 
 
 async def _do(command: str) -> None:

@@ -53,12 +53,15 @@ class Servers:
         """Remember that a server itself said no."""
         self._refusal = t, error
 
-    def explain(self, began: float) -> list[str]:
-        """Return what is known of the cause of an outage that has ended, and forget what commits waited for."""
+    def explain(self, began: float, primary: str) -> list[str]:
+        """Return what is known of the cause of an outage that has ended, and forget what commits waited for.
+
+        ``primary`` took the writes before the outage.
+        """
         waited_for, self.waits_for = self.waits_for, ""
         refused_at, error = self._refusal
         if waited_for:
             return [words.let_wait(waited_for)]
         if refused_at >= began:
             return [words.said_no(error)]
-        return [words.way_failed(name) for name, since in self._primary_since.items() if since < began]
+        return [words.way_failed(primary)] if self._primary_since.get(primary, began) < began else []

@@ -5,24 +5,31 @@ import os
 import sys
 import time
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass
+from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from psycopg import pq
 
 from tuchanka import __version__
+from tuchanka.measure.analysis.application import ApplicationWatch
 from tuchanka.measure.analysis.beats import STABLE_S
+from tuchanka.measure.analysis.objectives import Objectives
+from tuchanka.measure.analysis.outages import HANGING_S, PRIMARY, as_write, is_fresh
+from tuchanka.measure.application.environment import environment_for
+from tuchanka.measure.application.program import Application, run_application
+from tuchanka.measure.application.waiting import RECOVERY_S
 from tuchanka.measure.client.beat import Tick, stopped_before, ticks
 from tuchanka.measure.client.connection import Deadline
 from tuchanka.measure.client.identity import ABOUT, About
 from tuchanka.measure.client.pool import Connections, asked
 from tuchanka.measure.client.streams import Node, Reader, Stream, Writer
 from tuchanka.measure.client.target import Target
+from tuchanka.measure.events.drill import Attempt
 from tuchanka.measure.events.kinds import (
     Clock,
     Event,
-    Outcome,
     Read,
     RoleProbe,
     RunStarted,
@@ -40,7 +47,7 @@ from tuchanka.measure.session.visit import FIRST_S, OTHERS, WRITERS, Visit
 DEADLINE_S = 1.0
 # After a beat's deadline an outage has been told.
 SETTLE_S = 1.0
-PRIMARY = "primary"
+EFFECT_S = 120.0
 PAGES = "SC_PHYS_PAGES" in os.sysconf_names
 COUNT_S, AWAY_COUNT_S, HURRIED_S = 10.0, 5.0, 1.0
 # An outage is over without fresh reads when they stay away for so long.
@@ -70,6 +77,12 @@ class MeasureOptions:
     ``command`` is run in each of ``rounds``, ``heal`` after it; ``fault`` is what that is called. ``again`` is the
     command line that repeats it all, without any password. With ``read_only`` a beat asks for a primary instead.
     Every ``reconnect``-th write has a new connection.
+
+    The ``application`` connects by ``application_conninfo``, or as the heartbeat does; with ``own_server`` it
+    inherits none of libpq's variables. The service is steady after ``stable_s`` without a failure. A round waits
+    ``effect_s`` for the command's effect (0: none is required), and ``application_s`` for the application once the
+    database is back. With ``expects_loss``, only the RPO limits the loss. ``note`` is printed first, and is shown in
+    the report.
     """
 
     target: Target
@@ -87,10 +100,22 @@ class MeasureOptions:
     reconnect: int = 0
     fault: str = ""
     again: str = ""
+    application: Application | None = None
+    application_conninfo: str = field(default="", repr=False)
+    own_server: bool = False
+    objectives: Objectives = field(default_factory=Objectives)
+    expects_loss: bool = False
+    stable_s: float = STABLE_S
+    effect_s: float = EFFECT_S
+    application_s: float = RECOVERY_S
+    note: str = ""
 
 
 class Session:
-    """A measurement under way. ``stop`` ends it; with ``hurry`` nothing is waited for any more."""
+    """A measurement under way. ``stop`` ends it; with ``hurry`` nothing is waited for any more.
+
+    ``on_beat`` gets each write, role and attempt at once. ``disturbed_at`` is when anything last failed or changed.
+    """
 
     def __init__(self, options: MeasureOptions, keep: Callable[[Event], None], screen: Screen) -> None:
         self.options, self.screen = options, screen
@@ -98,7 +123,8 @@ class Session:
         self.commits, self.outages = Commits(), Outages()
         self.over: list[Over] = []
         self.reads = {name: Reads() for name, _ in options.reads}
-        self.on_write: Callable[[Write], None] = lambda _: None
+        self.application = ApplicationWatch()
+        self.on_beat: Callable[[Event], None] = lambda _: None
         self.problem = ""
         self.counted = False
         self.servers = Servers(by_host=len(options.target.hosts) > 1)
@@ -115,10 +141,12 @@ class Session:
             bool(options.reads),
             keep,
             writes=not options.read_only,
+            may_lose=options.expects_loss or options.objectives.limits_loss,
         )
         self._pauses = Pauses(options.rate, keep, screen.say, self.visit.connections.renew)
         self._writes_to = self._told = ""
-        self.failed_at = -1.0
+        self.failed_at = self.disturbed_at = -1.0
+        self._application_failed_at: float | None = None
         self._headed = False
         self._tasks: set[asyncio.Task[None]] = set()
         self._telling = asyncio.Lock()
@@ -126,7 +154,7 @@ class Session:
     def _served(self, server: str) -> None:
         """Note who committed a write; a change that no outage tells of is told by itself."""
         if server != self._writes_to:
-            self._writes_to = server
+            self._writes_to, self.disturbed_at = server, _now()
             if self._told:
                 self._begin(self._tell_change(server))
 
@@ -150,15 +178,18 @@ class Session:
         self._writes_to = self._told = about.server
         self._keep(Clock(now, time.time()))
         self._keep(_run_started(self.options, about))
+        application = self.options.application
+        self._keep(self.options.objectives.to_event(now, application.kind if application else "", self.options.note))
         self.trials.begin(now, self.primary)
         streams = _streams(self.options, self.visit, self.servers)
         chore = asyncio.create_task(self._look_after())
         try:
-            async for tick in ticks(rate, self.options.duration_s, self.stop):
-                self._pauses.note(tick)
-                self.outages.begin(tick.seq, tick.due)
-                for stream in streams:
-                    self._begin(self._beat(stream, tick, first=stream is streams[0]))
+            async with self._run_application():
+                async for tick in ticks(rate, self.options.duration_s, self.stop):
+                    self._pauses.note(tick)
+                    self.outages.begin(tick.seq, tick.due)
+                    for stream in streams:
+                        self._begin(self._beat(stream, tick, first=stream is streams[0]))
             while self._tasks:  # an outage that ends now is told, too
                 await asyncio.gather(*self._tasks)
         finally:
@@ -170,6 +201,31 @@ class Session:
             self._thinner.flush()
         if isinstance(result, Exception):
             raise result
+
+    def _run_application(self) -> AbstractAsyncContextManager[None]:
+        options = self.options
+        if options.application is None:
+            return nullcontext()
+        conninfo = options.application_conninfo or options.target.conninfo
+        environment = environment_for(conninfo, own_server=options.own_server)
+        return run_application(options.application, environment, options.name, self._take_attempt, rate=options.rate)
+
+    def _take_attempt(self, attempt: Attempt) -> None:
+        """Take an attempt of the application, and say when the application starts, fails or recovers."""
+        watch = self.application
+        started, outage = watch.has_succeeded, watch.current
+        watch.feed(attempt)
+        self._thinner.feed(attempt)
+        self.on_beat(attempt)
+        if attempt.outcome != "ok":
+            self.disturbed_at = attempt.t
+            if outage is None:
+                self._application_failed_at = attempt.due
+                self.screen.say(words.application_fails(attempt))
+        elif not started:
+            self.screen.say(words.application_started(attempt))
+        elif outage and watch.current is None:
+            self.screen.say(words.application_back(watch.outages[-1]))
 
     def _begin(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)
@@ -186,13 +242,20 @@ class Session:
                 continue
             self._thinner.feed(event)
             if isinstance(event, RoleProbe):
-                if primaries := self.servers.note_role(event):
-                    self.screen.say(words.two_primaries(primaries))
+                self._take_role(event)
             elif isinstance(event, Read) and event.vip != PRIMARY:
                 self.reads[event.vip].feed(event)
+                if not is_fresh(event):
+                    self.disturbed_at = event.t
             elif isinstance(event, Read):
-                came: Outcome = "acknowledged" if event.ok else "refused"
-                self._take(Write(event.t, event.instance, tick.seq, event.due, event.due, came, event.error))
+                self._take(as_write(event, tick.seq))
+
+    def _take_role(self, probe: RoleProbe) -> None:
+        self.on_beat(probe)
+        if self.servers.roles.get(probe.node) != probe.role:
+            self.disturbed_at = probe.t
+        if primaries := self.servers.note_role(probe):
+            self.screen.say(words.two_primaries(primaries))
 
     def _take(self, write: Write) -> None:
         """Take a write's outcome."""
@@ -209,7 +272,9 @@ class Session:
             self.failed_at = write.t
             if write.outcome == "indeterminate" and not self.servers.waits_for:
                 self._begin(self._ask_why())
-        self.on_write(write)
+        if not good or write.t - write.sent >= HANGING_S:
+            self.disturbed_at = write.t
+        self.on_beat(write)
         if not self.options.read_only:
             self._thinner.feed(write)
         for over in self.outages.end(write.seq, write):
@@ -234,7 +299,7 @@ class Session:
             self._headed = True
             self.screen.say(words.HEAD)
         self.screen.say(words.outage(over, lost, before, after))
-        for line in self.servers.explain(over.outage.began):
+        for line in self.servers.explain(over.outage.began, before.name if before else ""):
             self.screen.say(line)
 
     async def _who(self) -> Server | None:
@@ -268,6 +333,7 @@ class Session:
         now, up_to, since = _now(), self.commits.up_to, self.outages.since
         if since is not None:
             self.trials.hit(since, self.primary)
+        self._note_application_outage()
         if self.options.read_only:
             self.trials.end(now, self.problem)
             await self.visit.close()
@@ -294,7 +360,8 @@ class Session:
         clock = fold = _now()
         while not await stopped_before(_now() + 1.0, self.stop):
             now = _now()
-            self.screen.show(words.status(self.commits, self.outages.since, now))
+            application = self.application if self.options.application else None
+            self.screen.show(words.status(self.commits, self.outages.since, now, application))
             if now - clock >= CLOCK_EVERY_S:
                 clock = now
                 self._keep(Clock(now, time.time()))
@@ -305,9 +372,17 @@ class Session:
                 old = self.outages.settled - int(FOLD_AGE_S * self.options.rate)
                 await asked(self.visit.connections, self.visit.table.fold(old), Deadline(FIRST_S))
             whole = not self.stale() or now - self.failed_at > READS_S
-            if calm and whole and self.trials.is_hit and not self.options.command:
-                self.trials.stable(known)
-                self.next_trial()
+            if calm and whole and self.application.current is None and not self.options.command:
+                self._note_application_outage()
+                if self.trials.is_hit:
+                    self.trials.stable(known)
+                    self.next_trial()
+
+    def _note_application_outage(self) -> None:
+        """Make an outage of the application the subject of the trial, unless the database had an outage, too."""
+        if self._application_failed_at is not None:
+            self.trials.hit(max(self._application_failed_at, self.trials.began), self.primary)
+            self._application_failed_at = None
 
     def stale(self) -> list[str]:
         """Return where reads aren't fresh."""

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+from tuchanka.measure.events.drill import ApplicationTimedOut
 from tuchanka.measure.events.kinds import (
     CommitsCounted,
     Event,
@@ -21,13 +22,15 @@ PROMISES = {
 }
 OF_NODES = {"one primary": "no two nodes accept writes at once"}
 OF_READS = {"reads": "fresh reads resume", "reads stay": "no row that a client has read is lost"}
+NO_LOSS = {"commits", "reads stay"}
 
 
 @dataclass
 class Trials:
     """Splits the time into trials without a gap, so that each beat belongs to one: an outage ends a trial.
 
-    ``fault`` is what an outage is called, empty if the user gave no name.
+    ``fault`` is what an outage is called, empty if the user gave no name. With ``may_lose``, a lost commit fails a
+    trial only if the loss exceeds the RPO.
     """
 
     name: str
@@ -36,6 +39,7 @@ class Trials:
     reads: bool
     keep: Callable[[Event], None]
     writes: bool = True
+    may_lose: bool = False
     ended: list[int] = field(default_factory=list)
     _number: int = 0
     _began: float = 0.0
@@ -63,6 +67,11 @@ class Trials:
         return self._number
 
     @property
+    def began(self) -> float:
+        """When the trial began that is under way."""
+        return self._began
+
+    @property
     def is_hit(self) -> bool:
         """Whether anything happened."""
         return self._hit
@@ -70,6 +79,10 @@ class Trials:
     def stable(self, t: float) -> None:
         """Note that the service is back, and stays."""
         self.keep(ServiceStable(t, self._number))
+
+    def application_timed_out(self, t: float) -> None:
+        """Note that the application is no longer waited for."""
+        self.keep(ApplicationTimedOut(t, self._number))
 
     def healed(self, t: float) -> None:
         """Note that what was done is undone."""
@@ -96,6 +109,8 @@ class Trials:
         # Where a number is started twice, the later one counts.
         promises = PROMISES | (OF_READS if self.reads else {}) if self.writes else {"reads": "reads come back"}
         promises |= OF_NODES if self.nodes else {}
+        if self.may_lose:
+            promises = {name: text for name, text in promises.items() if name not in NO_LOSS}
         instances = {self.name: list(self.nodes)}
         self.keep(
             TrialStarted(

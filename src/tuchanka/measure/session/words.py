@@ -6,15 +6,17 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import Protocol
 
+from tuchanka.measure.analysis.application import ApplicationOutage, ApplicationWatch
 from tuchanka.measure.analysis.transactions.story import Example, folded, often, verdict_lines
 from tuchanka.measure.client.identity import About
+from tuchanka.measure.events.drill import Attempt
 from tuchanka.measure.events.kinds import WORDS, TransactionsJudged, Write
 from tuchanka.measure.session.course import Commits, Over, Reads
 from tuchanka.measure.session.guest import Table
 from tuchanka.ranges import length
 
 # What people read for an outcome that isn't good; programs read the other words.
-OUTCOMES = {"warned": "not waited for by a standby", **WORDS, "refused": "refused"}
+OUTCOMES = {"warned": "not waited for by a standby", "indeterminate": WORDS["indeterminate"], "refused": "refused"}
 STANDING = "open connections can't show that new clients are refused; use --reconnect 10 for that"
 HEAD = "outage             length   refused  waiting  lost  unclear  primary (timeline)"
 
@@ -93,9 +95,33 @@ def two_primaries(names: list[str]) -> str:
     return f"{clock(time.monotonic())}  TWO PRIMARIES: {' and '.join(names)} accept writes"
 
 
-def still_waits(when: str, why: str, seconds: float, hint: str) -> str:
+def still_waits(what: str, why: str, seconds: float, hint: str) -> str:
     """Say what keeps a round from going on, and how it ends."""
-    return f"waiting for a steady service {when}, for {seconds / 60:.0f} minutes at most: {why}; {hint}"
+    limit = f"{seconds / 60:.0f} minutes" if seconds >= 120 else f"{seconds:g} s"
+    return f"waiting for {what}, for {limit} at most: {why}{'; ' if hint else ''}{hint}"
+
+
+def application_started(attempt: Attempt) -> str:
+    """Return that the application has succeeded for the first time."""
+    return f"{clock(attempt.t)}  the application succeeded for the first time"
+
+
+def application_fails(attempt: Attempt) -> str:
+    """Return that an outage of the application has begun."""
+    return f"{clock(attempt.due)}  the application fails: {attempt.error}"
+
+
+def application_back(outage: ApplicationOutage) -> str:
+    """Return that an outage of the application has ended."""
+    over = outage.over or outage.began
+    return f"{clock(over)}  the application is back after {brief(over - outage.began)}"
+
+
+def application_status(watch: ApplicationWatch, now: float) -> str:
+    """Return how the application is just now, in a few words."""
+    if watch.current and watch.current.over is None:
+        return f"application down for {brief(now - watch.current.began)}"
+    return "application ok" if watch.has_succeeded else "application starting"
 
 
 def heals(name: str) -> str:
@@ -146,13 +172,14 @@ def first(write: Write) -> str:
     return f"{clock(write.t)}  the first write was not acknowledged: {write.error}"
 
 
-def status(commits: Commits, since: float | None, now: float) -> str:
+def status(commits: Commits, since: float | None, now: float, application: ApplicationWatch | None = None) -> str:
     """Return how it is just now, in one line."""
+    begin = f"{clock(now)}  " + (f"{application_status(application, now)}; " if application else "")
     if since is not None:
-        return f"{clock(now)}  no write for {brief(now - since)}: {commits.error}"
+        return f"{begin}no write for {brief(now - since)}: {commits.error}"
     counts = ", ".join(f"{number:,} {OUTCOMES.get(one, one)}" for one, number in sorted(commits.outcomes.items()))
     median = commits.median_s
-    return f"{clock(now)}  {'' if median is None else f'answered in {brief(median)}; '}{counts}"
+    return f"{begin}{'' if median is None else f'answered in {brief(median)}; '}{counts}"
 
 
 def slept(seconds: float) -> str:

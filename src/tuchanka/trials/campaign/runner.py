@@ -6,7 +6,7 @@ import os
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
 from tuchanka.cluster.contract.stack import primary_of
@@ -17,7 +17,9 @@ from tuchanka.cluster.health import problems
 from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.operations.up import bring_up
+from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.analysis.verdict import Verdict, judge
+from tuchanka.measure.application.program import Application
 from tuchanka.measure.events.kinds import EvidenceKept, RolledBack
 from tuchanka.prediction import Prediction
 from tuchanka.topology.types import Cluster, Topology
@@ -47,6 +49,8 @@ class Todo:
     command: str
     stop_on_failure: bool = False
     used_s: float = 0.0
+    application: Application | None = None
+    objectives: Objectives = field(default_factory=Objectives)
 
 
 def side_by_side(clusters: int, cores: int | None = None) -> int:
@@ -68,6 +72,7 @@ async def run_campaign(deployment: Deployment, todo: Todo, history: History, pro
         with progress.step("heal", "everything"):
             await heal_lab(deployment, [machine.name for machine in deployment.machines_of(clusters)])
     history.add(await run_started(deployment, clusters, todo.command))
+    history.add(todo.objectives.to_event(time.monotonic(), todo.application.kind if todo.application else ""))
     campaign = _Campaign(deployment, todo, history, progress, clusters)
     await together(*(campaign.work_through(cluster) for cluster in clusters))
     if campaign.given_up:
@@ -187,10 +192,19 @@ class _Campaign:
         failover = deployment.stack_of(cluster).predict(deployment.topology, cluster, "failover") or Prediction(
             "failover", ()
         )
-        options = self.todo.options
-        load = options.load
         return Trial(
-            planned.number, cluster, instance, fault, target, role, prediction, failover, load, options.workload
+            planned.number,
+            cluster,
+            instance,
+            fault,
+            target,
+            role,
+            prediction,
+            failover,
+            load=self.todo.options.load,
+            workload=self.todo.options.workload,
+            application=self.todo.application,
+            objectives=self.todo.objectives,
         )
 
     async def _healthy(self, cluster: Cluster, number: int) -> None:
@@ -246,7 +260,12 @@ def outcome(verdict: Verdict) -> str:
     if not verdict.recovered:
         return f"failed: {verdict.problem}"
     service = verdict.service
+    application = (
+        f"; application {outage_s:.1f} s"
+        if verdict.application and (outage_s := verdict.application.outage_s)
+        else ""
+    )
     if service.reaction_s is None:
-        return "recovered, no write outage"
+        return f"recovered, no write outage{application}"
     late = f" ({service.noticed_late})" if service.noticed_late else ""
-    return f"recovered, write outage {service.reaction_s:.1f} s{late}"
+    return f"recovered, write outage {service.reaction_s:.1f} s{late}{application}"

@@ -15,6 +15,8 @@ from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.outage import ServiceWatch, are_stable, are_steady, count_commits, describe_missing
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.checks.audit import unsettled
+from tuchanka.measure.analysis.objectives import Objectives
+from tuchanka.measure.application.program import Application
 from tuchanka.measure.events.kinds import (
     ClocksCompared,
     CommitsCounted,
@@ -33,6 +35,7 @@ from tuchanka.measure.transactions.work import Wanted
 from tuchanka.prediction import Prediction
 from tuchanka.services import registry
 from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.campaign.application import TrialApplication
 from tuchanka.trials.campaign.clocks import carried, sample
 from tuchanka.trials.campaign.evidence import (
     alarms_closed,
@@ -76,7 +79,8 @@ class Trial:
 
     The verdict is about ``instance``; ``target_role`` is its role on the target. ``failover`` is predicted for a
     power loss of the primary: a fault without an outage is watched for that long. ``load`` is what the instance
-    has to serve beside the heartbeat, ``workload`` the transactions that are judged.
+    has to serve beside the heartbeat, ``workload`` the transactions that are judged, ``application`` the user's
+    program.
     """
 
     number: int
@@ -89,6 +93,8 @@ class Trial:
     failover: Prediction
     load: Load | None = None
     workload: Wanted | None = None
+    application: Application | None = None
+    objectives: Objectives = field(default_factory=Objectives)
 
 
 @dataclass(slots=True)
@@ -187,12 +193,14 @@ async def _break_and_repair(
     history.watchers += [watch.feed for watch in watches]
     config = configure(deployment, [(cluster, instance) for instance in cluster.instances])
     keeps_all = "commits" in _promises(deployment, trial)
+    application = TrialApplication(trial.application, trial.objectives, number, history, progress)
     try:
         async with (
             loaded(deployment, cluster, trial.instance, trial.load, number, history.add, progress),
             transacting(deployment, cluster, trial.instance, trial.workload, number, history, keeps_all=keeps_all),
             recording(deployment, config, history.add),
             waiting_log_sampled(deployment, cluster, history.add),
+            application.running(deployment, cluster, trial.instance),
         ):
             with progress.step("heartbeat", cluster.name):
                 await wait_until(truth(lambda: are_steady(watches)), deadline_s=STEADY_S, what="a steady heartbeat")
@@ -206,6 +214,8 @@ async def _break_and_repair(
                 if OwnClock in trial.fault.needs:
                     await _compare_clocks(trial.target.machines, state)
                 await alarms_raised(deployment, cluster, number, history.add)
+            if returned:  # before the healing, which might help the application
+                await application.wait_for_recovery()
             with progress.step("heal", trial.target.name):
                 await within(HEAL_S, take_back(trial.fault, trial.target), what="the healing")
                 state.healed = True
@@ -218,6 +228,7 @@ async def _break_and_repair(
             await alarms_closed(deployment, cluster, number, history.add)
             settled = time.monotonic() + AFTERMATH_S
             await wait_until(truth(lambda: time.monotonic() >= settled), deadline_s=2 * AFTERMATH_S, what="the end")
+            await application.wait_for_recovery()
     finally:
         for watch in watches:
             history.watchers.remove(watch.feed)

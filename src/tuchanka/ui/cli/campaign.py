@@ -25,7 +25,10 @@ from tuchanka.files import write_atomically
 from tuchanka.machines.doctor import require_host
 from tuchanka.machines.providers import registry
 from tuchanka.manage.install import pipeline
+from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.analysis.patience import KINDS, Kind, shares
+from tuchanka.measure.application.program import Application
+from tuchanka.measure.events.drill import DrillStarted
 from tuchanka.measure.events.history import FILE, load
 from tuchanka.measure.events.kinds import CampaignPlanned, Clock, Event
 from tuchanka.measure.load.config import Load
@@ -54,6 +57,7 @@ from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import find
 from tuchanka.trials.faults.targets import ROLES, kind_of, resolve, unfit
 from tuchanka.ui.cli.context import call_of
+from tuchanka.ui.cli.drill import Client, MaxLost, MaxOutage, Probe, application_of, objectives_of, repeat_options
 from tuchanka.ui.cli.options import called, deployment_options, seconds_of, settings
 from tuchanka.ui.cli.output import Agreed, confirm, new_folder, show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
@@ -104,6 +108,8 @@ def show_plan(context: typer.Context, topology: Topology, todo: Todo, done: Sequ
     )
 
 
+BESIDE_THE_PLAN = {"probe", "client", "max_outage", "max_lost", "stop_on_failure"}
+"""The options of ``test`` that repeat a run, although its plan does not have them."""
 DEMO_CLUSTER = "tuchanka2"
 GO_ON = {
     "show the status": "status",
@@ -175,6 +181,10 @@ def try_faults(
             metavar="LEVEL", help="Isolation level of --workload, or all.", show_default="the server's default"
         ),
     ] = None,
+    probe: Probe = None,
+    client: Client = None,
+    max_outage: MaxOutage = None,
+    max_lost: MaxLost = None,
     stop_on_failure: Annotated[bool, typer.Option("--stop-on-failure", help="Stop after a failed trial.")] = False,
     resume_: Annotated[bool, typer.Option("--resume", help="Continue the run in --out.")] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan.")] = False,
@@ -187,21 +197,24 @@ def try_faults(
     """
     topology, _ = load_topology(call_of(context))
     refuse_errors(call_of(context), topology, existing=is_built_from(call_of(context), topology))
+    application, objectives = application_of(probe, client), objectives_of(max_outage, max_lost)
     if resume_:
-        if out is None or any(
-            one is not None for one in (clusters, fault, target, rounds, duration, seed, load_, workload, isolation)
-        ):
+        of_plan = (clusters, fault, target, rounds, duration, seed, load_, workload, isolation, max_outage, max_lost)
+        if out is None or any(option is not None for option in of_plan):
             raise InputError(
                 "--resume continues the recorded plan of a run",
                 hint="pass the run's directory as --out, and omit the options that define a plan",
             )
         folder = out.absolute()
-        todo = _left_of(folder, topology, stop_on_failure=stop_on_failure)
+        todo = _left_of(folder, topology, application, stop_on_failure=stop_on_failure)
     else:
         folder = new_folder(out, "test")
         options = _options_of(topology, clusters, fault, target or "primary", rounds, duration, seed, load_)
         options = replace(options, workload=wanted_by(workload, isolation))
-        todo = Todo(options, make_plan(topology, CATALOGUE, options), command_line(options), stop_on_failure)
+        others = repeat_options(context, {name: None for name in context.params if name not in BESIDE_THE_PLAN})
+        command = " ".join([command_line(options), *map(shlex.quote, others)])
+        plan = make_plan(topology, CATALOGUE, options)
+        todo = Todo(options, plan, command, stop_on_failure, application=application, objectives=objectives)
     if topology.on_servers:
         drills.refuse_forbidden(topology, todo.options.faults, datetime.now(UTC))
         if todo.options.load or todo.options.workload:
@@ -291,7 +304,7 @@ def command_line(options: CampaignOptions) -> str:
     return shlex.join(words)
 
 
-def _left_of(folder: Path, topology: Topology, *, stop_on_failure: bool) -> Todo:
+def _left_of(folder: Path, topology: Topology, application: Application | None, *, stop_on_failure: bool) -> Todo:
     """Return what is left of an interrupted run.
 
     Raises:
@@ -304,7 +317,17 @@ def _left_of(folder: Path, topology: Topology, *, stop_on_failure: bool) -> Todo
     for name in options.faults:
         find(CATALOGUE, name)
     command = next(event.command for event in events if isinstance(event, CampaignPlanned))
-    return Todo(options, undone(plan, events), command, stop_on_failure, used_s(events))
+    drill = next((event for event in events if isinstance(event, DrillStarted)), None)
+    recorded = drill.application if drill else ""
+    # A history is no place to take a command from, and it has the command only with its secrets masked.
+    if drill and recorded != (application.kind if application else ""):
+        raise InputError(
+            f"was recorded with --{recorded}" if recorded else "was recorded without an application",
+            where=str(folder),
+            hint=f"pass --{recorded} again" if recorded else "omit --probe and --client",
+        )
+    left = undone(plan, events)
+    return Todo(options, left, command, stop_on_failure, used_s(events), application, Objectives.of(drill))
 
 
 def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool = False) -> bool:

@@ -2,12 +2,12 @@
 
 import asyncio
 import re
-import shlex
 import shutil
 import signal
 import sys
 import uuid
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Annotated
 
@@ -17,22 +17,35 @@ from tuchanka.api.measuring import record_session
 from tuchanka.errors import InputError
 from tuchanka.measure.client.identity import About
 from tuchanka.measure.client.target import Target
+from tuchanka.measure.client.urls import is_url, to_libpq
 from tuchanka.measure.events.history import FILE
 from tuchanka.measure.events.kinds import Event
 from tuchanka.measure.heartbeat.serve import Lines
 from tuchanka.measure.session import words
 from tuchanka.measure.session.rounds import Rounds
-from tuchanka.measure.session.session import MeasureOptions, Session
+from tuchanka.measure.session.session import EFFECT_S, MeasureOptions, Session
 from tuchanka.measure.transactions.clients import Work
 from tuchanka.measure.transactions.work import wanted_by
 from tuchanka.trials.campaign.history import History
 from tuchanka.ui.cli.adopted import with_topology
+from tuchanka.ui.cli.drill import (
+    Client,
+    MaxLost,
+    MaxOutage,
+    Probe,
+    application_of,
+    limit_of,
+    objectives_of,
+    repeat_command,
+)
 from tuchanka.ui.cli.options import seconds_of, settings
 from tuchanka.ui.cli.output import new_folder, sure
 from tuchanka.ui.cli.watchers import on_the_page
 
 CONNINFO = typer.Argument(
-    metavar="CONNINFO", help="A connection string, as for psql.", show_default="from the environment"
+    metavar="CONNINFO",
+    help="A connection string, as for psql, JDBC or SQLAlchemy.",
+    show_default="from the environment",
 )
 LAST_LINES_S = 2.0
 
@@ -45,9 +58,9 @@ def add_to(app: typer.Typer) -> None:
 class Terminal:
     """Prints lines, and on a terminal below them how it is just now. A terminal that hangs holds nothing up."""
 
-    def __init__(self, *, errors: bool) -> None:
+    def __init__(self, *, errors: bool, live: bool = True) -> None:
         stream = sys.stderr if errors else sys.stdout
-        self._live = stream.isatty()
+        self._live = live and stream.isatty()
         self._lines = Lines(stream.fileno(), broken=lambda: None)
 
     def say(self, line: str) -> None:
@@ -97,6 +110,13 @@ def measure(
         str, typer.Option(metavar="COMMAND", help="Command that undoes --run.", show_default="none")
     ] = "",
     rounds: Annotated[int, typer.Option(min=1, help="How many times to execute --run.")] = 1,
+    effect_timeout: Annotated[
+        str, typer.Option(metavar="TIME", help="Fail if --run has no effect within this time; 0 requires no effect.")
+    ] = f"{EFFECT_S:g}s",
+    probe: Probe = None,
+    client: Client = None,
+    max_outage: MaxOutage = None,
+    max_lost: MaxLost = None,
     fault: Annotated[
         str, typer.Option(help="The fault's name in the report.", show_default="the command, or outage")
     ] = "",
@@ -136,16 +156,25 @@ def measure(
 ) -> None:
     """Measure the write outages and lost commits of any PostgreSQL service, given a connection string.
 
-    The exit status is 1 if an acknowledged commit was lost, two nodes accepted writes, writes or up-to-date reads had
-    not resumed at the end, or --heal failed.
+    The exit status is 1 if an objective was missed, an acknowledged commit was lost without --max-lost, two nodes
+    accepted writes, writes, up-to-date reads or the application had not resumed at the end, --run had no effect, or
+    --heal failed.
     """
-    conninfo, node = with_topology(context, conninfo, node)
+    url = conninfo if is_url(conninfo) else ""
+    conninfo, node = with_topology(context, to_libpq(conninfo), node)
     target = Target.of(conninfo)
     if heal and not run:
         raise InputError("--heal needs --run", hint="add --run, or omit --heal")
     if workload and (read_only or table):
         raise InputError("--workload needs a table of its own", hint="omit --read-only and --table")
-    reads = tuple(map(Target.of, read or ()))
+    if max_lost is not None and read_only:
+        raise InputError("--max-lost needs writes", hint="omit --read-only or --max-lost")
+    reads, nodes = tuple(map(Target.of, read or ())), tuple(map(as_node, node or ()))
+    shown = {
+        "conninfo": target.shown,
+        "node": [f"{label}={to.shown}" for label, to in nodes],
+        "read": [to.shown for to in reads],
+    }
     wanted = Work(asked, target, reads) if (asked := wanted_by(workload, isolation)) else None
     options = MeasureOptions(
         target=target,
@@ -155,34 +184,60 @@ def measure(
         duration_s=None if duration is None else seconds_of(duration),
         table=table,
         reads=tuple((to.place, to) for to in reads),
-        nodes=tuple(map(as_node, node)) if node else target.each(),
+        nodes=nodes or target.each(),
         command=run,
         heal=heal,
         rounds=rounds,
         fault=fault,
         read_only=read_only,
         reconnect=reconnect,
-        again=shlex.join(
-            ["tuchanka", "measure", target.shown, "--rate", f"{rate:g}"]
-            + (["--workload", str(wanted.wanted)] if wanted else [])
-        ),
+        again=repeat_command(context, shown),
+        application=application_of(probe, client),
+        application_conninfo=url if conninfo == to_libpq(url) else "",  # unless a topology has added the hosts
+        objectives=objectives_of(max_outage, max_lost),
+        effect_s=limit_of(effect_timeout, "--effect-timeout"),
     )
-    screen = Terminal(errors=settings(context).json)
+    if clean:
+        with closing(Terminal(errors=settings(context).json)) as screen:
+            asyncio.run(_clean(options, screen))
+    else:
+        run_measurement(context, options, out=out, yes=yes, workload=wanted)
+
+
+def run_measurement(
+    context: typer.Context,
+    options: MeasureOptions,
+    *,
+    out: Path | None,
+    yes: bool,
+    execute: Callable[[str], Awaitable[None]] | None = None,
+    check: Callable[[], Awaitable[None]] | None = None,
+    workload: Work | None = None,
+    kind: str = "measure",
+    live: bool = True,
+) -> None:
+    """Measure, show the progress in the terminal and on the live page, and write the report.
+
+    ``execute`` and ``check`` are those of ``Rounds``. ``kind`` ends the name of the report's directory. Without
+    ``live`` there is no status line, so that other programs can write to the terminal.
+
+    Raises:
+        typer.Exit: a trial failed, or ``--heal`` did.
+    """
+    screen = Terminal(errors=settings(context).json, live=live)
     work: Rounds | None = None
     try:
-        if clean:
-            asyncio.run(_clean(options, screen))
-            return
-        folder = new_folder(out, "measure")
+        folder = new_folder(out, kind)
         with History(folder / FILE) as history:
             try:
                 session = Session(options, history.add, screen)
-                work = Rounds(session)
+                work = Rounds(session, execute, check)
                 about = asyncio.run(session.visit.open())
                 _agree(session, about, yes=yes)
-                page = on_the_page(context, folder, duration_s=options.duration_s, rounds=rounds if run else None)
-                session.on_write = context.with_resource(page)  # until the report is written
-                asyncio.run(_measure(session, work, about, wanted, folder))
+                rounds = options.rounds if options.command else None
+                page = on_the_page(context, folder, duration_s=options.duration_s, rounds=rounds)
+                session.on_beat = context.with_resource(page)  # until the report is written
+                asyncio.run(_measure(session, work, about, workload, folder))
             finally:
                 if not history.events:
                     history.path.unlink()
@@ -192,7 +247,7 @@ def measure(
     finally:
         screen.close()
         if work is not None and work.unhealed:  # the last word, whatever else went wrong
-            typer.echo(words.still_broken(words.command_name(heal), work.unhealed), err=True)
+            typer.echo(words.still_broken(words.command_name(options.heal), work.unhealed), err=True)
     if work.unhealed:
         raise typer.Exit(1)
 
@@ -218,10 +273,7 @@ def _report(context: typer.Context, folder: Path, events: Sequence[Event], *, co
     except KeyboardInterrupt:
         raise KeyboardInterrupt(f"'tuchanka report {folder}' writes the report") from None
     show_report(context, report, tables=commands)
-    failed = [verdict for verdict in report.verdicts if not verdict.recovered]
-    for verdict in failed if not commands and not settings(context).json else ():
-        typer.echo(f"problem: {verdict.problem}")
-    if failed:
+    if not all(verdict.recovered for verdict in report.verdicts):
         raise typer.Exit(1)
 
 

@@ -16,7 +16,7 @@ from tuchanka.errors import InputError, UnknownName
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import new_folder, show
-from tuchanka.ui.report.console import has_phases, phases_table, results
+from tuchanka.ui.report.console import conclusions, has_phases, phases_table, results
 from tuchanka.ui.report.other_systems import OtherSystem, read
 from tuchanka.ui.report.runs import Note, Report, read_report
 from tuchanka.ui.report.write import write
@@ -42,11 +42,14 @@ def add_to(app: typer.Typer) -> None:
 
 
 def show_report(context: typer.Context, report: Report, *, tables: bool = True, phases: bool = False) -> None:
-    """Print a report that has been written: its ``tables``, with ``phases`` of few trials where the time went."""
+    """Print a report that has been written: its ``tables`` or only its conclusions.
+
+    With ``phases``, print where the time went, if there are few trials.
+    """
     if settings(context).json:
         typer.echo((report.out / "summary.json").read_text(encoding="utf-8"), nl=False)
         return
-    for table in results(report) if tables else ():
+    for table in results(report) if tables else conclusions(report):
         show(table)
     # Of more trials, where the time of each went is for the page alone.
     for verdict in report.verdicts if phases and len(report.verdicts) <= 5 else ():

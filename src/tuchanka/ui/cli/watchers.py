@@ -7,7 +7,7 @@ from pathlib import Path
 
 import typer
 
-from tuchanka.measure.events.kinds import Write
+from tuchanka.measure.events.kinds import Event
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.serve.register import announce_run, page_address
 
@@ -15,7 +15,7 @@ from tuchanka.ui.serve.register import announce_run, page_address
 @contextmanager
 def on_the_page(
     context: typer.Context, folder: Path, *, duration_s: float | None = None, rounds: int | None = None
-) -> Iterator[Callable[[Write], None]]:
+) -> Iterator[Callable[[Event], None]]:
     """Announce a run whose history is there, and print where it can be watched.
 
     Only a terminal gets the token: anything else may be a log that others read.

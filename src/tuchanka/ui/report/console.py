@@ -1,14 +1,22 @@
 """Tables for the terminal: the trials, and where the time of each went. Pure."""
 
-from collections.abc import Sequence
+import math
+from collections.abc import Iterator, Sequence
+from textwrap import fill
 
 from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from tuchanka.measure.analysis.application import application_outages
+from tuchanka.measure.analysis.outages import outages, service_beats
+from tuchanka.measure.analysis.trial_record import TrialRecord
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.ui.report.charts import phases
+from tuchanka.ui.report.charts.timeline import around
 from tuchanka.ui.report.compare import differences, helper_gains
+from tuchanka.ui.report.drill import drill_records, summarize_application
+from tuchanka.ui.report.findings import application_outcome, slowest_application
 from tuchanka.ui.report.groups import groups_of
 from tuchanka.ui.report.measured import HEAD as OUTAGES
 from tuchanka.ui.report.measured import is_measured, measured
@@ -32,12 +40,13 @@ COLUMNS = (
 
 # More trials than this are shown by their kind: a hundred rows would be unreadable.
 FEW = 10
+WIDTH, LANE = 79, 64
 
 
 def results(report: Report) -> list[RenderableType]:
     """Return what is printed of a report: every trial of few, the kinds of many; and the differences."""
     if is_measured(report):
-        return [outages_table(report)]
+        return [outages_table(report), *drill_results(report)]
     few = len(report.verdicts) <= FEW and not report.compare
     found = [trials_table(report.verdicts) if few else groups_table(report)]
     loads = loads_of_trials(report.verdicts) if few else loads_of_groups(groups_of(report))
@@ -45,7 +54,51 @@ def results(report: Report) -> list[RenderableType]:
         found.append(load_table(loads))
     if not report.compare:
         found += map(Text, summary(judged for trial in report.trials for judged in trial.recorded.transactions))
+        found += drill_results(report)
     return [*found, differences_table(report)] if report.compare else found
+
+
+def conclusions(report: Report) -> list[RenderableType]:
+    """Return what is left to print of a measurement whose outages were printed as they ended."""
+    problems = [Text(f"problem: {problem}", "red") for problem in measured(report).problems]
+    return [*drill_results(report), *problems]
+
+
+def drill_results(report: Report) -> list[RenderableType]:
+    """Return the application beside the database, the application's errors, and the objectives; 80 columns wide."""
+    lines: list[RenderableType] = []
+    slowest, application = slowest_application(report.trials), summarize_application(report.trials)
+    if slowest and application:
+        which = f"trial {slowest.verdict.subject.trial}: " if report.trials[1:] and not is_measured(report) else ""
+        lines += [
+            *_lanes(slowest.recorded),
+            Text(which + application.line, "bold" if application.recovered else "bold red"),
+        ]
+        lines += [_hanging("  error: ", error) for error in application.errors]
+        lines += [_hanging("  hint:  ", advice) for advice in application.advice]
+    for row in (row for record in drill_records(report) for row in record.objectives if row.met is not None):
+        verdict = Text("met", "green") if row.met else Text("MISSED", "bold red")
+        lines.append(Text.assemble(f"{row.name}: {row.result}; objective {row.objective}: ", verdict))
+    return lines
+
+
+def _hanging(label: str, text: str) -> Text:
+    return Text(fill(text, WIDTH, initial_indent=label, subsequent_indent=" " * len(label), break_on_hyphens=False))
+
+
+def _lanes(trial: TrialRecord) -> Iterator[Text]:
+    """Yield a line each for the database and the application, in which ``=`` is service and ``x`` an outage."""
+    chart = around(trial)
+    if chart is None or not (application := application_outages(trial)):
+        return
+    step = (chart.end - chart.begin) / LANE
+    starts = [chart.begin + column * step for column in range(LANE)]
+    for name, every in (("database", outages(service_beats(trial))), ("application", application)):
+        spans = [(outage.began, outage.over or math.inf) for outage in every]
+        down = (any(began < start + step and start < over for began, over in spans) for start in starts)
+        yield Text.assemble(f"{name:<12}", *(("x", "bold red") if is_down else ("=", "green") for is_down in down))
+    first, last = (f"{t - chart.zero:+.1f} s" for t in (chart.begin, chart.end))
+    yield Text(f"{'':<12}{first}{last:>{LANE - len(first)}}", "dim")
 
 
 def trials_table(verdicts: Sequence[Verdict]) -> RenderableType:
@@ -53,7 +106,8 @@ def trials_table(verdicts: Sequence[Verdict]) -> RenderableType:
     table = Table(title="Trials", title_justify="left")
     for column in ("#", "fault", "instance", "result"):
         table.add_column(column)
-    for column in COLUMNS:
+    with_application = any(verdict.application for verdict in verdicts)
+    for column in (*COLUMNS, *(["application\noutage"] if with_application else [])):
         table.add_column(column, justify="right")
     for one in verdicts:
         table.add_row(
@@ -69,6 +123,7 @@ def trials_table(verdicts: Sequence[Verdict]) -> RenderableType:
             count(one.commits.indeterminate),
             "never" if one.safety.dual_primary_s == 0 else Text(seconds(one.safety.dual_primary_s), "bold red"),
             seconds(one.restoration.restored_s),
+            *([application_outcome(one)] if with_application else []),
         )
     problems = [
         Text(f"trial {one.subject.trial}: {clean(problem)}", "red") for one in verdicts for problem in one.problems

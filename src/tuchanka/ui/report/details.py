@@ -7,6 +7,7 @@ from typing import Any
 from tuchanka.measure.analysis.commits import LoadFigures
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.measure.events.journal import Fencing
+from tuchanka.ui.report.findings import application_outcome
 from tuchanka.ui.report.groups import may_still_be
 from tuchanka.ui.report.tables import load_in_short
 from tuchanka.ui.report.wording import (
@@ -96,6 +97,10 @@ def details(verdict: Verdict) -> list[Figure]:
     if service.later_failed_reads or service.later_stale_reads:
         value = f"{count(service.later_failed_reads)} / {count(service.later_stale_reads)}"
         found.append(Figure("Reads failed / stale during the repair", value, later_reads(verdict)))
+    if verdict.application:
+        last_error = "".join(f"last error: {error}" for error in verdict.application.errors[:1])
+        tone = "" if verdict.application.recovered else "bad"
+        found.insert(1, Figure("Application outage", application_outcome(verdict), last_error, tone))
     found += _load(verdict.load) if verdict.load else []
     found += [_fenced(one) for one in verdict.fencing]
     if service.reads_back:

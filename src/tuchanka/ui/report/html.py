@@ -23,8 +23,11 @@ from tuchanka.ui.report.charts.outage import outage_chart
 from tuchanka.ui.report.charts.timeline import definitions, overview, timeline
 from tuchanka.ui.report.compare import Difference, differences, helper_gains
 from tuchanka.ui.report.details import details, key_figures
+from tuchanka.ui.report.drill import OBJECTIVES_HEAD, drill_records, notes, summarize_application
+from tuchanka.ui.report.findings import describe_application, describe_loss, slowest_application, worst_finding
 from tuchanka.ui.report.groups import Group, figures_elsewhere, groups_of
 from tuchanka.ui.report.measured import HEAD, MEANS, is_measured, measured
+from tuchanka.ui.report.nodes import NODES_HEAD
 from tuchanka.ui.report.other_systems import OtherFigure
 from tuchanka.ui.report.runs import Report, ReportedTrial
 from tuchanka.ui.report.story import Story, story
@@ -40,7 +43,7 @@ from tuchanka.ui.report.tables import (
     tally,
 )
 from tuchanka.ui.report.transactions import Transactions, transactions
-from tuchanka.ui.report.wording import Figure, clean, count, seconds, title, why_no_reaction
+from tuchanka.ui.report.wording import Figure, clean, seconds, title, why_no_reaction
 
 # So few trials are read one after the other: they lie open.
 OPEN = 5
@@ -54,20 +57,23 @@ _ENVIRONMENT = jinja2.Environment(
     trim_blocks=True,
     lstrip_blocks=True,
 )
-_SECONDS = re.compile(r"(?<![\w.-])(\d+(?:\.\d+)? s)\b")
+_SECONDS = re.compile(r"(?<![\w.-])(\d+(?:\.\d+)? s|(?<=application )never)\b")
 
 
 def _with_figure(headline: str) -> Markup:
-    """Return a headline whose last time is large; no line breaks before a unit."""
+    """Return a headline whose last time is large, or the time of two primaries; no line breaks before a unit."""
     pieces = _SECONDS.split(headline)
+    large = 1 if pieces[0].lower().endswith("two primaries for ") else len(pieces) - 2
     return Markup().join(
-        element("strong" if number == len(pieces) - 2 else "span", piece) if number % 2 else piece
+        element("strong" if number == large else "span", piece) if number % 2 else piece
         for number, piece in enumerate(pieces)
     )
 
 
 _ENVIRONMENT.filters["with_figure"] = _with_figure
 _ENVIRONMENT.globals |= {"figures": wording, "WORDS": WORDS, "colour": phases.colour}
+_ENVIRONMENT.globals |= {"OBJECTIVES_HEAD": OBJECTIVES_HEAD, "NODES_HEAD": NODES_HEAD, "notes": notes}
+_ENVIRONMENT.globals |= {"drill_records": drill_records, "summarize_application": summarize_application}
 _STATIC = jinja2.Environment(loader=jinja2.PackageLoader("tuchanka.ui.report", "static"), autoescape=False)  # noqa: S701 - our own style sheet, no values in it
 
 _STACKS = re.compile(r'(<table class="[^"]*\bstacks\b.*?</thead>)(.*?</table>)', re.DOTALL)
@@ -147,8 +153,7 @@ def render_html(report: Report) -> str:
 
 def _measured(report: Report) -> str:
     seen = measured(report)
-    hit = (trial for trial in report.trials if trial.verdict.service.outages)
-    longest = max(hit, key=lambda trial: trial.verdict.service.reaction_s or math.inf, default=None)
+    longest = max((trial for trial in report.trials if any(_harm(trial))), key=_harm, default=None)
     page = _ENVIRONMENT.get_template("measured.html.j2").render(
         report=report,
         headline=seen.headline,
@@ -163,6 +168,13 @@ def _measured(report: Report) -> str:
         style=Markup(_STATIC.get_template("report.css").render()),  # noqa: S704 - our own style sheet
     )
     return _STACKS.sub(_labelled, page)
+
+
+def _harm(trial: ReportedTrial) -> tuple[float, float, int]:
+    """Return what ranks the trials of a measurement: the time with two primaries, the outage, the loss."""
+    verdict = trial.verdict
+    outage_s = math.inf if verdict.recovery.outage_s is None else verdict.recovery.outage_s
+    return verdict.safety.dual_primary_s or 0.0, outage_s, verdict.commits.lost or 0
 
 
 def _labelled(table: re.Match[str]) -> str:
@@ -185,9 +197,11 @@ def headline(report: Report) -> str:
     if report.compare:
         names = " and ".join(run.name for run in report.runs)
         return clean(f"{names}: {len(verdicts)} trials compared")
+    finding, slowest = worst_finding(report.trials), slowest_application(report.trials)
+    application = describe_application(slowest.verdict) if slowest else ""
     if len(verdicts) > 1:
         outcome = f"{len(verdicts)} trials, {'each recovered' if not failed else f'{failed} not recovered'}"
-        return f"{outcome}: {_worst(verdicts)}"
+        return f"{outcome}: {'; '.join(filter(None, (finding, _worst(verdicts), application)))}"
     verdict = verdicts[0]
     if verdict.service.reaction_s is not None:
         outcome = f"{verdict.subject.instance} took no writes for {seconds(verdict.service.reaction_s)} after"
@@ -195,9 +209,9 @@ def headline(report: Report) -> str:
         outcome = f"{verdict.subject.instance} took no more writes after"
     else:
         outcome = f"{verdict.subject.instance} kept taking writes through"
-    return clean(
-        f"{outcome} the {verdict.subject.fault} of {verdict.subject.target}, its {verdict.subject.target_role}"
-    )
+    outcome += f" the {verdict.subject.fault} of {verdict.subject.target}, its {verdict.subject.target_role}"
+    lost = _count_lost(verdicts)
+    return clean("; ".join(filter(None, (finding, outcome, application, "" if lost == 0 else describe_loss(lost)))))
 
 
 def _worst(verdicts: Sequence[Verdict]) -> str:
@@ -207,11 +221,13 @@ def _worst(verdicts: Sequence[Verdict]) -> str:
     else:
         longest = max((one.service.reaction_s or 0.0 for one in verdicts), default=0.0)
         writes = f"write outage {seconds(longest)} at most" if longest else "no write outage"
+    return f"{writes}, {describe_loss(_count_lost(verdicts))}"
+
+
+def _count_lost(verdicts: Sequence[Verdict]) -> int | None:
+    """Return the lost commits of the heartbeat and the load; None if some weren't counted."""
     lost = [one.commits.lost for one in verdicts] + [one.load.lost for one in verdicts if one.load]
-    if None in lost:
-        return f"{writes}, not all commits counted"
-    total = sum(filter(None, lost))
-    return f"{writes}, {count(total) if total else 'no'} acknowledged commit{'s' if total > 1 else ''} lost"
+    return None if None in lost else sum(filter(None, lost))
 
 
 def _cluster(report: Report, name: str, groups: list[Group]) -> _Cluster:

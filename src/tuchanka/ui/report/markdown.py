@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from tuchanka.ui.report.compare import differences, helper_gains
+from tuchanka.ui.report.drill import OBJECTIVES_HEAD, drill_records, notes, summarize_application
 from tuchanka.ui.report.groups import figures_elsewhere, groups_of
 from tuchanka.ui.report.measured import HEAD as OUTAGES
 from tuchanka.ui.report.measured import is_measured, measured
@@ -93,18 +94,34 @@ def render_markdown(report: Report) -> str:
     if failed:
         parts += ["", "## Failed trials", ""]
         parts += [f"- {one.subject.trial}: {_plain(title(one))}: {_plain(one.problem)}" for one in failed]
-    return "\n".join(parts) + "\n"
+    return "\n".join([*parts, *_drill(report)]) + "\n"
 
 
 def _measured(report: Report) -> str:
     seen = measured(report)
-    parts = [f"# {_plain(seen.headline)}", "", *_ground(report), ""]
+    parts = [f"# {_plain(seen.headline)}", "", *(f"{_plain(note)}\n" for note in notes(report)), *_ground(report), ""]
     if seen.aways:
         parts += [*_table(OUTAGES, ([*map(_plain, one.cells)] for one in seen.aways)), ""]
-    parts += ["Commits: " + ", ".join(f"{value} {name}" for name, value in seen.commits)]
+    if seen.commits:
+        parts += ["Commits: " + ", ".join(f"{value} {name}" for name, value in seen.commits)]
     if seen.problems:
-        parts += ["", "## Not as it should be", "", *(f"- {_plain(one)}" for one in seen.problems)]
-    return "\n".join(parts) + "\n"
+        parts += ["", "## Problems", "", *(f"- {_plain(one)}" for one in seen.problems)]
+    return "\n".join([*parts, *_drill(report)]) + "\n"
+
+
+def _drill(report: Report) -> list[str]:
+    """Return the sections on the application and on the objectives."""
+    parts = []
+    if application := summarize_application(report.trials):
+        parts += ["", "## The application", "", f"{application.line.capitalize()}.", ""]
+        parts += [f"- Error: {_plain(error)}" for error in application.errors]
+        parts += [f"- What helps: {_plain(advice)}" for advice in application.advice]
+    for record in drill_records(report):
+        rows = [list(row.cells) for row in record.objectives]
+        parts += ["", "## Record of the drill", "", *_table(OBJECTIVES_HEAD, rows), ""]
+        parts += [f"- {name}: {_plain(value)}" for name, value in (*record.facts, ("Command", record.command))]
+        parts += [f"- {time} {_plain(what)}" for time, what in record.steps]
+    return parts
 
 
 def _ground(report: Report) -> list[str]:

@@ -3,24 +3,33 @@
 There are no planned trials, and no journal tells of phases. So the page shows each outage, and what clients met.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from itertools import groupby
 
 from markupsafe import Markup
 
-from tuchanka.measure.analysis.outages import outages, waits
+from tuchanka.measure.analysis.losses import Loss
+from tuchanka.measure.analysis.outages import Outage, outages, service_beats, waits
 from tuchanka.ui.report.charts.timeline import timeline
+from tuchanka.ui.report.findings import (
+    compare_with_database,
+    describe_application,
+    describe_loss,
+    slowest_application,
+    worst_finding,
+)
+from tuchanka.ui.report.nodes import NodeRow, node_rows
 from tuchanka.ui.report.runs import Report, ReportedTrial, Run
 from tuchanka.ui.report.transactions import Transactions, transactions
-from tuchanka.ui.report.wording import NONE, clean, count, seconds
+from tuchanka.ui.report.wording import NONE, clean, count, seconds, utc
 
 HEAD = ("outage (UTC)", "what", "length", "refused", "waiting", "lost", "unclear", "primary before")
 MEANS: Mapping[str, str] = {
     "length": "from the first failed write until the next acknowledged write",
     "refused": "how long writes were refused immediately",
     "waiting": "how long clients waited, including writes that succeeded in the end",
-    "lost": "acknowledged commits that are missing afterwards",
+    "lost": "acknowledged commits that were missing after the outage, and not before",
     "unclear": "commits that got no answer, and may or may not have been applied",
 }
 """An outcome in a history, and what people read."""
@@ -28,12 +37,15 @@ MEANS: Mapping[str, str] = {
 
 @dataclass(frozen=True, slots=True)
 class Away:
-    """One outage: the cells of its row, as in ``HEAD``, how long it was (None: it isn't over), and its chart."""
+    """One outage: the cells of its row, as in ``HEAD``, how long it was (None: it isn't over), and its chart.
+
+    Commits can also be lost although no write has failed; such a row is no outage.
+    """
 
     cells: tuple[str, ...]
     length_s: float | None
-    lost: int | None
     chart: Markup | None
+    is_outage: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +57,7 @@ class Measured:
     problems: tuple[str, ...]
     headline: str
     transactions: tuple[Transactions, ...] = ()
+    nodes: tuple[NodeRow, ...] = ()
 
 
 def is_measured(report: Report) -> bool:
@@ -55,9 +68,10 @@ def is_measured(report: Report) -> bool:
 
 def measured(report: Report) -> Measured:
     """Return what is shown."""
-    aways = tuple(one for run in report.runs for trial in run.trials for one in _aways(run, trial))
-    commits = [one.commits for one in report.verdicts]
+    aways = tuple(away for run in report.runs for away in _aways(run))
+    commits = [verdict.commits for verdict in report.verdicts]
     lost = None if any(one.lost is None for one in commits) else sum(one.lost or 0 for one in commits)
+    wrote = not all(service_beats(trial.recorded) and not trial.recorded.writes for trial in report.trials)
     return Measured(
         aways,
         (
@@ -65,64 +79,73 @@ def measured(report: Report) -> Measured:
             ("lost", "unknown: no primary could be queried" if lost is None else count(lost)),
             ("unclear", count(sum(one.indeterminate for one in commits))),
             ("refused", count(sum(one.refused for one in commits))),
-        ),
-        tuple(dict.fromkeys(clean(problem) for one in report.verdicts for problem in one.problems)),
-        _headline(aways, lost),
-        tuple(one for trial in report.trials for one in transactions(trial.recorded.transactions)),
+        )
+        * wrote,
+        tuple(dict.fromkeys(clean(problem) for verdict in report.verdicts for problem in verdict.problems)),
+        _headline(report, [away for away in aways if away.is_outage], describe_loss(lost) if wrote else ""),
+        tuple(found for trial in report.trials for found in transactions(trial.recorded.transactions)),
+        tuple(node_rows(report.trials[-1].recorded.probes)),
     )
 
 
-def _headline(aways: tuple[Away, ...], lost: int | None) -> str:
-    """Return the outcome in one sentence."""
-    over = [one.length_s for one in aways if one.length_s is not None]
-    told = f"{len(aways) or 'No'} outage{'' if len(aways) == 1 else 's'}"
+def _headline(report: Report, aways: Sequence[Away], loss: str) -> str:
+    """Return the outcome in one sentence, which begins with the worst finding."""
+    over = [away.length_s for away in aways if away.length_s is not None]
+    told = f"{len(aways) or 'no'} outage{'' if len(aways) == 1 else 's'}"
     if len(over) == 1 and len(aways) == 1:
         told += f" of {seconds(over[0])}"
     elif over:
         told += f", {seconds(sum(over))} in all, the longest {seconds(max(over))}"
     told += ", one isn't over" if len(over) < len(aways) else ""
-    if lost is None:
-        return f"{told}; not all commits were counted"
-    return f"{told}; {count(lost) if lost else 'no'} acknowledged commit{'s' if lost > 1 else ''} lost"
+    if slowest := slowest_application(report.trials):
+        alone = len(aways) == 1 and slowest.verdict.recovery.database_s != 0
+        told = compare_with_database(slowest.verdict) if alone else f"{told}; {describe_application(slowest.verdict)}"
+    sentence = "; ".join(filter(None, (worst_finding(report.trials), told, loss)))
+    return sentence[0].upper() + sentence[1:]
 
 
-def _aways(run: Run, trial: ReportedTrial) -> Iterator[Away]:
-    """Yield the outages of a trial; its chart stands at the first."""
-    writes, subject = trial.recorded.writes, trial.verdict.subject
-    every = outages(writes)
-    chart = timeline(trial.recorded, trial.verdict) if every else None
-    since = 0
-    for one in every:
-        length = None if one.over is None else one.over - one.began
-        refused = waits(writes, (one,)).refused_s
-        lost = _lost(trial, since, None if one is every[-1] else one.last)
-        since = one.last + 1
-        waited = (one.known if one.over is None else one.over) - one.began - refused
-        cells = (
-            f"{_clock(run, one.began)}{NONE}{'' if one.over is None else _clock(run, one.over)}",
-            subject.fault,
-            "not over" if length is None else seconds(length),
-            seconds(refused),
-            seconds(max(0.0, waited)),
-            "?" if lost is None else count(lost),
-            count(
-                sum(1 for write in writes if one.first <= write.seq <= one.last and write.outcome == "indeterminate")
-            ),
-            subject.target,
-        )
-        yield Away(tuple(map(clean, cells)), length, lost, chart)
-        chart = None
+def _aways(run: Run) -> Iterator[Away]:
+    """Yield the outages of a run, and the losses that came without an outage, in order of time.
+
+    As in the terminal, an outage has lost what the first count after it missed for the first time.
+    """
+    losses = sorted((loss for trial in run.trials for loss in trial.recorded.losses), key=lambda loss: loss.t)
+    # The last count is recorded for every trial.
+    counts = [max(same, key=lambda loss: loss.trial) for _, same in groupby(losses, key=lambda loss: loss.t)]
+    rows: list[tuple[float, Away]] = []
+    for trial in run.trials:
+        every = outages(service_beats(trial.recorded))
+        chart = timeline(trial.recorded, trial.verdict) if every else None
+        for outage in every:
+            loss = next((loss for loss in counts if loss.t >= (outage.over or outage.began)), None)
+            counts = [other for other in counts if other is not loss]
+            rows.append((outage.began, _outage_row(run, trial, outage, loss, chart)))
+            chart = None
+    trials = {trial.own: trial for trial in run.trials}
+    rows += [(loss.t, _loss_row(run, trials[loss.trial], loss)) for loss in counts if loss.commits]
+    yield from (away for _, away in sorted(rows, key=lambda row: row[0]))
 
 
-def _lost(trial: ReportedTrial, first: int, last: int | None) -> int | None:
-    """Return how many of these commits are gone: an outage costs some of those before it."""
-    commits = trial.verdict.commits
-    if commits.lost is None:
-        return None
-    return sum(
-        max(0, (high if last is None else min(high, last)) - max(low, first) + 1) for low, high in commits.lost_ranges
+def _outage_row(run: Run, trial: ReportedTrial, outage: Outage, loss: Loss | None, chart: Markup | None) -> Away:
+    writes, subject = service_beats(trial.recorded), trial.verdict.subject
+    length = None if outage.over is None else outage.over - outage.began
+    refused = waits(writes, (outage,)).refused_s
+    waited = (outage.known if outage.over is None else outage.over) - outage.began - refused
+    unclear = sum(outage.first <= write.seq <= outage.last and write.outcome == "indeterminate" for write in writes)
+    cells = (
+        f"{utc(run, outage.began)}{NONE}{'' if outage.over is None else utc(run, outage.over)}",
+        subject.fault,
+        "not over" if length is None else seconds(length),
+        seconds(refused),
+        seconds(max(0.0, waited)),
+        "?" if loss is None else count(loss.commits),
+        count(unclear),
+        subject.target,
     )
+    return Away(tuple(map(clean, cells)), length, chart)
 
 
-def _clock(run: Run, t: float) -> str:
-    return f"{datetime.fromtimestamp(run.wall_offset_s + t, UTC):%H:%M:%S}"
+def _loss_row(run: Run, trial: ReportedTrial, loss: Loss) -> Away:
+    target = clean(trial.verdict.subject.target)
+    cells = (utc(run, loss.t), "no write failed", NONE, NONE, NONE, count(loss.commits), "0", target)
+    return Away(cells, 0.0, timeline(trial.recorded, trial.verdict), is_outage=False)

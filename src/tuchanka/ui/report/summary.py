@@ -9,6 +9,7 @@ from typing import Any
 from tuchanka.measure.analysis.checks import OUTCOMES, PromiseOutcome
 from tuchanka.measure.analysis.commits import LoadFigures
 from tuchanka.measure.analysis.verdict import Verdict, sum_phases
+from tuchanka.measure.events.drill import DrillStarted
 from tuchanka.ui.report.compare import Difference, differences, helper_gains
 from tuchanka.ui.report.groups import Group, Spread, groups_of
 from tuchanka.ui.report.runs import Report
@@ -31,7 +32,7 @@ def summarise(verdicts: Sequence[Verdict]) -> dict[str, Any]:
 
 def _trial(verdict: Verdict) -> dict[str, Any]:
     """Return the figures of a trial, without their groups: the keys of a trial are a contract with other programs."""
-    anatomy = verdict.anatomy
+    anatomy, application = verdict.anatomy, verdict.application
     return {
         **asdict(verdict.subject),
         **asdict(verdict.service),
@@ -41,6 +42,9 @@ def _trial(verdict: Verdict) -> dict[str, Any]:
         "redundancy_s": verdict.restoration.redundancy_s,
         **asdict(verdict.recording),
         "load": None if verdict.load is None else asdict(verdict.load),
+        "application": asdict(application) | {"recovered": application.recovered} if application else None,
+        "outage_s": verdict.recovery.outage_s,
+        "lost_s": verdict.recovery.lost_s,
         "recovered": verdict.recovered,
         "predicted_s": verdict.predicted_s,
         "predicted": verdict.predicted,
@@ -74,6 +78,8 @@ def totals(verdicts: Sequence[Verdict]) -> dict[str, Any]:
         "read_reaction_max_s": max(read_reactions, default=None),
         "acknowledged": sum(one.commits.acknowledged for one in verdicts),
         "lost": _all_or_none([one.commits.lost for one in verdicts], sum),
+        "outage_max_s": _all_or_none([one.recovery.outage_s for one in verdicts], max),
+        "lost_max_s": _all_or_none([one.recovery.lost_s for one in verdicts], max),
         "warned": sum(one.commits.warned for one in verdicts),
         "indeterminate": sum(one.commits.indeterminate for one in verdicts),
         "refused": sum(one.commits.refused for one in verdicts),
@@ -131,11 +137,19 @@ def summary(report: Report) -> dict[str, Any]:
     for values, trial in zip(told["trials"], report.trials, strict=True):
         if trial.run:
             values |= {"run": trial.run, "trial_of_run": trial.own}
+    drills = dict.fromkeys((trial.recorded.drill, run.wall_offset_s) for run in report.runs for trial in run.trials)
+    told["drills"] = [_drill(drill, offset_s) for drill, offset_s in drills if drill]
     told["groups"] = [_group(group) for group in groups_of(report)]
     if report.compare:
         told["helpers"] = [asdict(one) for one in helper_gains(report)]
         told["differences"] = [_difference(one) for one in differences(report)]
     return told
+
+
+def _drill(drill: DrillStarted, wall_offset_s: float) -> dict[str, Any]:
+    """Return who ran a drill, its objectives, and when it started in seconds since 1970."""
+    values = drill.values()
+    return {"started": round(values.pop("t") + wall_offset_s, DIGITS), **values}
 
 
 def _group(group: Group) -> dict[str, Any]:

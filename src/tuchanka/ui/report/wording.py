@@ -3,6 +3,7 @@
 import math
 import re
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.ui.report.groups import Spread
@@ -131,6 +132,15 @@ def when(report: Report) -> str:
     """Return a heading: what was measured, and when."""
     began = ", ".join(run.began for run in report.runs if run.began)
     return clean(" ".join(filter(None, [f"Trials of {', '.join(report.labs) or 'tuchanka'}", began])))
+
+
+def utc(run: Run, t: float, *, with_date: bool = False) -> str:
+    """Return a monotonic time of a run as the time of day in UTC."""
+    try:
+        moment = datetime.fromtimestamp(run.wall_offset_s + t, UTC)
+    except (ValueError, OverflowError, OSError):  # the history was edited
+        return "?"
+    return f"{moment:%Y-%m-%d %H:%M:%S}" if with_date else f"{moment:%H:%M:%S}"
 
 
 def ground(run: Run) -> list[str]:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from tuchanka.measure.events.history import to_json
-from tuchanka.measure.events.kinds import Write
+from tuchanka.measure.events.kinds import Event
 
 BEATS_BYTES = 1 << 20
 
@@ -23,7 +23,7 @@ BEATS_BYTES = 1 << 20
 class Entry:
     """The folder of a run. ``ends`` (monotonic seconds) and ``rounds`` are what its history doesn't say of its end.
 
-    ``beats`` has each write at once, where the history folds calm ones together.
+    ``beats`` has each write, role and attempt at once, where the history folds calm ones together.
     """
 
     folder: Path
@@ -102,8 +102,8 @@ def _prune(register: Path) -> None:
 @contextmanager
 def announce_run(
     folder: Path, *, duration_s: float | None = None, rounds: int | None = None
-) -> Iterator[Callable[[Write], None]]:
-    """Have pages show the run in the folder, as running while this lasts; give what shows them a write at once.
+) -> Iterator[Callable[[Event], None]]:
+    """Have pages show the run in the folder, as running while this lasts; give what shows them a beat at once.
 
     No measurement fails for the sake of a page: what can't be written is a warning.
     """
@@ -117,12 +117,12 @@ def announce_run(
         beats = None
         sys.stderr.write(f"tuchanka: warning: {path.parent}: {error.strerror}, so no page follows this run\n")
 
-    def show(write: Write) -> None:
+    def show(beat: Event) -> None:
         if beats is not None:
             try:
                 if beats.tell() > BEATS_BYTES:
                     beats.truncate(0)
-                beats.write(f"{to_json(write)}\n".encode())
+                beats.write(f"{to_json(beat)}\n".encode())
             except OSError as error:
                 give_up(error)
 

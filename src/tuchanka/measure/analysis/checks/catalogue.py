@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from tuchanka.measure.analysis.checks import CheckResult, Judgement, audit, safety, service
+from tuchanka.measure.analysis.checks import CheckResult, Judgement, audit, drill, safety, service
 from tuchanka.measure.analysis.trial_record import TrialRecord
 
 
@@ -73,6 +73,11 @@ EXAMINERS: tuple[Examiner, ...] = (
     Examiner(
         "move taken back", "a cutover that exceeds its budget is cancelled", safety.move_taken_back, always=False
     ),
+    Examiner(
+        drill.APPLICATION, "the application recovers", drill.application_recovers, always=False, about="instance"
+    ),
+    Examiner(drill.RTO, "no outage exceeds the RTO", drill.outage_within_objective, always=False, about="instance"),
+    Examiner(drill.RPO, "no loss exceeds the RPO", drill.loss_within_objective, always=False, about="instance"),
 )
 
 
@@ -85,6 +90,7 @@ def examine(trial: TrialRecord, examiners: Sequence[Examiner] = EXAMINERS) -> tu
     promised = trial.started.promises
     # A measurement has one verdict on the transactions of all its trials, in the last of them.
     named = {*promised, "transactions"} if trial.transactions else set(promised)
+    named |= drill.select_checks(trial)
     chosen = [one for one in examiners if (one.name in named if promised else one.always)]
     nothing = Judgement("not checked", "no fault was injected")
     found = {one.name: one.examine(trial) if trial.injected is not None else nothing for one in chosen}

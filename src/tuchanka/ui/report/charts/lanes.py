@@ -9,6 +9,7 @@ from operator import attrgetter
 from markupsafe import Markup
 
 from tuchanka.measure.analysis.trial_record import TrialRecord
+from tuchanka.measure.events.kinds import RoleProbe
 from tuchanka.svg import element, group
 from tuchanka.ui.report.wording import between, clean
 
@@ -48,6 +49,13 @@ HEIGHT, STEP = 20.0, 26.0
 CHARACTER = 6.4
 # So long after an observation nothing is claimed any more.
 SILENT_S = 1.5
+ATTEMPTS = {
+    "ok": ("ok", "role acknowledged"),
+    "failed": ("fails", "role failed"),
+    "silent": ("hangs", "role indeterminate"),
+    "ended": ("has exited", "role failed"),
+}
+"""The outcome of an application's attempt → its words and its colour."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,10 +93,18 @@ def chart(begin: float, end: float, zero: float) -> Chart:
 
 def roles(trial: TrialRecord) -> list[tuple[str, list[Observation]]]:
     """Return a lane for every node's role."""
-    return [
-        (node, [Observation(one.due, one.role, f"role {one.role}") for one in trial.probes if one.node == node])
-        for node in trial.nodes
-    ]
+    return [(node, [_role(probe) for probe in trial.probes if probe.node == node]) for node in trial.nodes]
+
+
+def _role(probe: RoleProbe) -> Observation:
+    timeline = f", timeline {probe.timeline}" if probe.timeline and probe.role == "primary" else ""
+    return Observation(probe.due, f"{probe.role}{timeline}", f"role {probe.role}")
+
+
+def application(trial: TrialRecord) -> list[tuple[str, list[Observation]]]:
+    """Return the lane of the user's application, if there is one."""
+    seen = [Observation(attempt.due, *ATTEMPTS[attempt.outcome]) for attempt in trial.attempts]
+    return [("application", seen)] if seen else []
 
 
 def addresses(trial: TrialRecord) -> list[tuple[str, list[Observation]]]:

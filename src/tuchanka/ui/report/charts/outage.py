@@ -7,12 +7,13 @@ from dataclasses import dataclass
 
 from markupsafe import Markup
 
+from tuchanka.measure.analysis.outages import service_beats
 from tuchanka.measure.analysis.trial_record import TrialRecord
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.ui.report.charts import lanes
 from tuchanka.ui.report.charts.lanes import LEFT, RIGHT, element
 from tuchanka.ui.report.charts.phases import colour
-from tuchanka.ui.report.charts.timeline import WRITES_HEIGHT, around, read_lanes, write_bars
+from tuchanka.ui.report.charts.timeline import WRITES_HEIGHT, around, lost_writes, read_lanes, write_bars, write_kind
 from tuchanka.ui.report.wording import clean, seconds
 
 
@@ -56,17 +57,17 @@ def outage_chart(trial: TrialRecord, verdict: Verdict) -> OutageChart | None:
         if length:
             phases.append(span(begin, begin + length, name, colour(name)))
             begin += length
-    writes = [write for write in trial.writes if over.shows(write.due)]
+    writes, lost = [write for write in service_beats(trial) if over.shows(write.due)], lost_writes(trial)
     frame = {"viewBox": f"{LEFT:g} 0 {RIGHT - LEFT:g} {WRITES_HEIGHT:g}", "preserveAspectRatio": "none"}
-    bars = write_bars(over, writes, WRITES_HEIGHT)
+    bars = write_bars(over, writes, WRITES_HEIGHT, lost)
     return OutageChart(
         fault=place(over.zero),
         phases=phases if phases[1:] else [],  # a single one is the outage itself
         writes=element("svg", bars, role="img", aria_label="How long each write waited for its answer", **frame),
-        outcomes=list(dict.fromkeys(write.outcome for write in writes)),
+        outcomes=list(dict.fromkeys(write_kind(write, lost) for write in writes)),
         lanes=[
             (clean(name), [span(band.begin, band.end, band.words, band.look) for band in lanes.bands(over, seen)])
-            for name, seen in (*read_lanes(trial, over.zero), *lanes.roles(trial))
+            for name, seen in (*lanes.application(trial), *read_lanes(trial, over.zero), *lanes.roles(trial))
         ],
         ticks=[(place(over.zero + tick), f"{tick:g}") for tick in over.x.ticks(8)],
     )

@@ -4,14 +4,16 @@ There may be a thousand trials on a page. So neighbouring beats that went alike 
 apart, and what every chart has (patterns, grids) is drawn once (``definitions``).
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
-from itertools import groupby
+from itertools import combinations, groupby, product
 
 from markupsafe import Markup
 
-from tuchanka.measure.analysis.commits import acknowledged, served
+from tuchanka.measure.analysis.application import application_outages
+from tuchanka.measure.analysis.commits import acknowledged, commits, served
 from tuchanka.measure.analysis.outages import Outage, caused, is_good
+from tuchanka.measure.analysis.roles import primary_spans
 from tuchanka.measure.analysis.trial_record import TrialRecord
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.measure.events.kinds import WORDS, LoadServed, Read, Write
@@ -34,6 +36,7 @@ BEFORE_S, AFTER_S = 2.5, 1.0
 # Beats a second, of a trial's heartbeat.
 RATE = 10.0
 WRITES_HEIGHT, READS_HEIGHT, GAP = 104.0, 78.0, 30.0
+LOST_HEIGHT = 35.0
 LATENCY = (0.001, 1.0)
 AGE = (0.01, 100.0)
 AGE_TICKS = ((0.1, "0.1 s"), (1.0, "1 s"), (10.0, "10 s"), (100.0, "100 s"))
@@ -58,7 +61,7 @@ def definitions() -> Markup:
         "defs",
         *(
             _pattern(kind)
-            for kind in ("acknowledged", "warned", "refused", "indeterminate", "fresh", "stale", "failed")
+            for kind in ("acknowledged", "lost", "warned", "refused", "indeterminate", "fresh", "stale", "failed")
         ),
         _grid("grid-writes", LATENCY_TICKS, LATENCY, WRITES_HEIGHT),
         _grid("grid-reads", AGE_TICKS, AGE, READS_HEIGHT),
@@ -83,7 +86,7 @@ def timeline(trial: TrialRecord, verdict: Verdict) -> Markup | None:
     last = next(iter(caused(trial)[-1:]), None)
     if last:
         parts.append(_away(over, verdict, last, y))
-    parts.append(_writes(over, [one for one in trial.writes if over.shows(one.due)], y))
+    parts.append(_writes(over, [one for one in trial.writes if over.shows(one.due)], y, lost_writes(trial)))
     y += WRITES_HEIGHT + GAP
     if trial.own.load:
         parts.append(throughput(over, trial.own.load, y))
@@ -92,7 +95,7 @@ def timeline(trial: TrialRecord, verdict: Verdict) -> Markup | None:
         own = [one for one in trial.reads if one.vip == vip and over.shows(one.due)]
         parts.append(_reads(over, vip, own, last, y))
         y += READS_HEIGHT + GAP
-    found, y = lanes.lanes(over, [*lanes.roles(trial), *lanes.addresses(trial)], y - 8)
+    found, y = lanes.lanes(over, [*lanes.application(trial), *lanes.roles(trial), *lanes.addresses(trial)], y - 8)
     parts += found
     parts.append(lanes.axis(over, y + 4))
     return element(
@@ -115,7 +118,9 @@ def overview(trial: TrialRecord, verdict: Verdict) -> Markup | None:
     zero = trial.injected if trial.injected is not None else min(dues)
     over = lanes.chart(min(dues), max([*dues, *trial.healthy]), zero)
     placed, top = lanes.marks(over, _events(trial, zero))
-    found = [("writes", [Observation(one.due, one.outcome, f"role {one.outcome}") for one in trial.writes])]
+    lost = lost_writes(trial)
+    kinds = [(write.due, write_kind(write, lost)) for write in trial.writes]
+    found = [("writes", [Observation(due, kind, f"role {kind}") for due, kind in kinds]), *lanes.application(trial)]
     found += [*read_lanes(trial, zero), *lanes.roles(trial), *lanes.addresses(trial), *lanes.streams(trial)]
     parts, y = lanes.lanes(over, found, top + 12)
     return element(
@@ -146,13 +151,34 @@ def _dues(trial: TrialRecord) -> list[float]:
 
 
 def around(trial: TrialRecord) -> Chart | None:
-    """Return the time from shortly before the fault until the service was stable; None without a beat."""
+    """Return the time from shortly before the fault until the service was stable; None without a beat.
+
+    The time is extended to the lost commits, the application's outages, and the time with two primaries.
+    """
     dues = _dues(trial)
     if not dues:
         return None
     zero = trial.injected if trial.injected is not None else min(dues)
-    end = max(dues) if trial.stable is None else min(max(dues), trial.stable + AFTER_S)
-    return lanes.chart(max(min(dues), zero - BEFORE_S), end, zero)
+    lost = lost_writes(trial)
+    shown = [zero, max(dues) if trial.stable is None else trial.stable]
+    shown += [write.due for write in trial.writes if write.seq in lost]
+    shown += [t for outage in application_outages(trial) for t in (outage.began, outage.over or max(dues))]
+    spans = [primary_spans(trial.probes, node) for node in trial.nodes]
+    for first, second in (pair for ours, theirs in combinations(spans, 2) for pair in product(ours, theirs)):
+        begin, end = max(first[0], second[0]), min(first[1], second[1])
+        shown += [begin, end] if begin < end else []
+    return lanes.chart(max(min(dues), min(shown) - BEFORE_S), min(max(dues), max(shown) + AFTER_S), zero)
+
+
+def lost_writes(trial: TrialRecord) -> frozenset[int]:
+    """Return the numbers of the trial's writes that were acknowledged, and were missing in the end."""
+    found = commits(trial.own)
+    return found.lost if found else frozenset()
+
+
+def write_kind(write: Write, lost: Container[int]) -> str:
+    """Return the class of a write's colour."""
+    return "lost" if write.seq in lost else write.outcome
 
 
 def _marks(verdict: Verdict) -> list[Mark]:
@@ -192,19 +218,19 @@ def _away(over: Chart, verdict: Verdict, outage: Outage, y: float) -> Markup:
     return group(parts)
 
 
-def _writes(over: Chart, writes: list[Write], y: float) -> Markup:
+def _writes(over: Chart, writes: list[Write], y: float, lost: Container[int]) -> Markup:
     base = y + WRITES_HEIGHT
     grid = element("use", href="#grid-writes", y=base)
-    return group([_lane("writes", "latency of the answer", y), grid, write_bars(over, writes, base)])
+    return group([_lane("writes", "latency of the answer", y), grid, write_bars(over, writes, base, lost)])
 
 
-def write_bars(over: Chart, writes: list[Write], base: float) -> Markup:
-    """Return a bar for each write, as high as its answer took."""
+def write_bars(over: Chart, writes: list[Write], base: float, lost: Container[int]) -> Markup:
+    """Return a bar for each write, as high as its answer took; a lost write is high enough to be noticed."""
     beats = []
     for one in writes:
         took = one.t - one.due
-        high = max(log_height(took, *LATENCY, WRITES_HEIGHT), 3.0)
-        beats.append(_Beat(high, one.outcome, one.error, one.seq, one.due - over.zero, took))
+        high = max(log_height(took, *LATENCY, WRITES_HEIGHT), LOST_HEIGHT if one.seq in lost else 3.0)
+        beats.append(_Beat(high, write_kind(one, lost), one.error, one.seq, one.due - over.zero, took))
     return _bars(over, beats, base, "beat")
 
 

@@ -1,0 +1,52 @@
+"""The settings that help against well-known errors of applications after a failover. Pure."""
+
+import re
+from collections.abc import Iterable
+
+ADVICE = {
+    r"read.?only ?(sql ?)?transaction|\b25006\b|recovery is in progress": (
+        "The connections still lead to the old primary, which is read-only now. Discard a connection after SQLSTATE "
+        "25006; a ping such as SELECT 1 does not detect this. Also limit the connections' lifetime (pool_recycle, "
+        "maxLifetime, max_lifetime), and with several hosts set target_session_attrs=read-write "
+        "(pgjdbc: targetServerType=primary)."
+    ),
+    r"no attempt has ended|the probe did not end": (
+        "The application waits for a server that no longer answers. With libpq, set connect_timeout=3 "
+        "keepalives_idle=5 keepalives_interval=2 keepalives_count=3 tcp_user_timeout=10000. Other drivers need "
+        "socketTimeout (pgjdbc), command_timeout (asyncpg), query_timeout (node-postgres) or a deadline (pgx)."
+    ),
+    r"connection (is |has been |already )closed|conn closed|not queryable|closed connection|no connection to the": (
+        "The application reuses a closed connection. Reconnect after a connection error, or let the pool test its "
+        "connections: pool_pre_ping=True (SQLAlchemy), check=ConnectionPool.check_connection (psycopg), "
+        "CONN_HEALTH_CHECKS (Django)."
+    ),
+    r"QueuePool limit|couldn't get a connection after|Connection is not available, request timed out|PoolTimeout": (
+        "The pool has no usable connection. Set a connection timeout and a socket timeout, so that connections to "
+        "the old primary are given up, and return connections to the pool after errors."
+    ),
+    r"current transaction is aborted|invalid transaction is rolled back|PendingRollbackError": (
+        "The application continues a failed transaction. Roll back after an error, and retry the whole transaction."
+    ),
+    r"duplicate key value|UniqueViolation|\b23505\b": (
+        "A commit whose answer was lost may have succeeded. Make the retry idempotent: generate the key in the "
+        "application, and use INSERT ... ON CONFLICT DO NOTHING."
+    ),
+    r"prepared statement \S+ does not exist": (
+        "Prepared statements don't survive a failover. Prepare them again on each new connection; behind PgBouncer, "
+        "set max_prepared_statements."
+    ),
+    r"server_login_retry|server login has been failing": (
+        "PgBouncer waits 15 seconds after a failed login. Set server_login_retry = 1."
+    ),
+    r"the client ended with status [1-9].*(connection|server|ECONNRESET|57P01)": (
+        "The application exits when it loses a connection. Catch the error, and reconnect; with node-postgres, add "
+        "a listener for 'error' to the pool and to each client."
+    ),
+}
+"""A pattern of an error → what to change in the application."""
+
+
+def find_advice(errors: Iterable[str]) -> tuple[str, ...]:
+    """Return the advice for each of the errors that is well known, once, in the order of the errors."""
+    found = (advice for error in errors for known, advice in ADVICE.items() if re.search(known, error, re.IGNORECASE))
+    return tuple(dict.fromkeys(found))

@@ -1,0 +1,1 @@
+"""Runs the user's program as a client of a measurement, and records its attempts."""

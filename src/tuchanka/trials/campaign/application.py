@@ -1,0 +1,80 @@
+"""Runs the user's application beside the heartbeat of a trial: in the lab's network, as the calling user."""
+
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.measure.analysis.application import ApplicationWatch
+from tuchanka.measure.analysis.beats import STABLE_S
+from tuchanka.measure.analysis.objectives import Objectives
+from tuchanka.measure.application.environment import environment_for, format_url
+from tuchanka.measure.application.program import Application, find_calling_user, run_application
+from tuchanka.measure.application.waiting import RECOVERY_S, wait_for_recovery, wait_for_start
+from tuchanka.measure.events.drill import ApplicationTimedOut, Attempt
+from tuchanka.services.heartbeat import DATABASE, PASSWORD, USER
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.campaign.history import History
+
+
+def application_url(deployment: Deployment, address: str, port: int) -> str:
+    """Return a URL, with its password, for the heartbeat's database, in which an application may create tables."""
+    password = deployment.secrets().services[PASSWORD]
+    return format_url({"host": address, "port": str(port), "dbname": DATABASE, "user": USER, "password": password})
+
+
+@dataclass
+class TrialApplication:
+    """The application in one trial. Without an ``application``, nothing is run and nothing is waited for."""
+
+    application: Application | None
+    objectives: Objectives
+    trial: int
+    history: History
+    progress: Progress
+    _watch: ApplicationWatch = field(default_factory=ApplicationWatch)
+    _timed_out: bool = False
+
+    @asynccontextmanager
+    async def running(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> AsyncIterator[None]:
+        """Keep the application running inside the block, which begins when the application works.
+
+        Raises:
+            NotHeld: the application does not work even without a fault.
+        """
+        if self.application is None:
+            yield
+            return
+        vip = str(instance.primary_vip.address)
+        async with deployment.way_to(cluster, [vip], instance.port) as (near, port):
+            environment = environment_for(application_url(deployment, near[vip], port), own_server=True)
+            async with run_application(
+                self.application,
+                environment,
+                instance.name,
+                self._take,
+                rate=deployment.topology.heartbeat.rate,
+                wrap=deployment.inside,
+                user=find_calling_user(),
+            ):
+                with self.progress.step("application", "start"):
+                    await wait_for_start(self._watch, STABLE_S)
+                yield
+
+    def _take(self, attempt: Attempt) -> None:
+        self._watch.feed(attempt)
+        self.history.add(attempt)
+
+    async def wait_for_recovery(self) -> None:
+        """Wait until the application works again; record it if the application does not."""
+        if self.application is None or self._timed_out:
+            return
+        limit_s = self.objectives.max_outage_s or RECOVERY_S
+        with self.progress.step("application", "recovery") as note:
+            note(f"waiting for {limit_s:g} s at most")
+            self._timed_out = not await wait_for_recovery(self._watch, limit_s, STABLE_S)
+            note(f"not back: {self._watch.error}" if self._timed_out else "works")
+        if self._timed_out:
+            self.history.add(ApplicationTimedOut(time.monotonic(), self.trial))

@@ -1,0 +1,120 @@
+"""The report as the record of a drill: objectives and results, the application's errors, who ran what when. Pure."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from tuchanka.measure.analysis.checks.drill import describe_rpo
+from tuchanka.measure.analysis.objectives import Objectives
+from tuchanka.measure.session.trials import WATCHED
+from tuchanka.ui.report.findings import compare_with_database, slowest_application
+from tuchanka.ui.report.runs import Report, ReportedTrial, Run
+from tuchanka.ui.report.wording import again, clean, count, seconds, utc
+
+OBJECTIVES_HEAD = ("measure", "objective", "result", "met")
+MOST_STEPS = 40
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectiveRow:
+    """The RTO or the RPO, and the worst result of all trials; ``met`` is None without an objective."""
+
+    name: str
+    objective: str
+    result: str
+    met: bool | None
+
+    @property
+    def cells(self) -> tuple[str, str, str, str]:
+        """The row below ``OBJECTIVES_HEAD``."""
+        return self.name, self.objective, self.result, {True: "yes", False: "NO", None: ""}[self.met]
+
+
+@dataclass(frozen=True, slots=True)
+class ApplicationSummary:
+    """The application's worst trial: the outcome in a line, the last errors, and what helps against them."""
+
+    line: str
+    recovered: bool
+    errors: tuple[str, ...]
+    advice: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class DrillRecord:
+    """One run: ``facts`` say who ran it where and when, ``steps`` when each fault was injected and healed."""
+
+    facts: tuple[tuple[str, str], ...]
+    command: str
+    objectives: tuple[ObjectiveRow, ...]
+    steps: tuple[tuple[str, str], ...]
+
+    @property
+    def has_objectives(self) -> bool:
+        """Whether the user set an RTO or an RPO."""
+        return any(row.met is not None for row in self.objectives)
+
+
+def drill_records(report: Report) -> list[DrillRecord]:
+    """Return the record of each run that has noted who ran it."""
+    return [_record(run) for run in report.runs if any(trial.recorded.drill for trial in run.trials)]
+
+
+def notes(report: Report) -> list[str]:
+    """Return what the runs say about their own meaning."""
+    drills = (trial.recorded.drill for trial in report.trials)
+    return list(dict.fromkeys(clean(drill.note) for drill in drills if drill and drill.note))
+
+
+def summarize_application(trials: Sequence[ReportedTrial]) -> ApplicationSummary | None:
+    """Return how the application fared at worst; None without an application."""
+    trial = slowest_application(trials)
+    if trial is None or (figures := trial.verdict.application) is None:
+        return None
+    errors = tuple(map(clean, figures.errors))
+    # An application that is back as soon as the database needs no advice.
+    slow = figures.outage_s is None or figures.outage_s > (trial.verdict.recovery.database_s or 0.0) + 1
+    return ApplicationSummary(compare_with_database(trial.verdict), figures.recovered, errors, figures.advice * slow)
+
+
+def _record(run: Run) -> DrillRecord:
+    records = [trial.recorded for trial in run.trials]
+    drills = [record.drill for record in records if record.drill]
+    ends = [record.ended.t for record in records if record.ended]
+    facts = (
+        ("Run by", clean(", ".join(dict.fromkeys(f"{drill.user} on {drill.host}" for drill in drills)))),
+        ("Started", f"{utc(run, drills[0].t, with_date=True)} UTC"),
+        ("Ended", f"{utc(run, max(ends), with_date=True)} UTC" if ends else "unknown"),
+    )
+    steps = [(utc(run, t), clean(what)) for t, what in sorted(_steps(run))]
+    if len(steps) > MOST_STEPS:
+        steps[MOST_STEPS:] = [("", f"{count(len(steps) - MOST_STEPS)} more steps are in history.jsonl")]
+    return DrillRecord(facts, again(run), _objective_rows(run, Objectives.of(drills[-1])), tuple(steps))
+
+
+def _steps(run: Run) -> Iterator[tuple[float, str]]:
+    for record in (trial.recorded for trial in run.trials):
+        fault = record.started.fault
+        if record.injected is not None and fault != WATCHED:
+            yield record.injected, f"{fault} on {record.started.target}"
+        if record.healed is not None:
+            yield record.healed, f"{fault} healed"
+
+
+def _objective_rows(run: Run, objectives: Objectives) -> tuple[ObjectiveRow, ...]:
+    results = [trial.verdict.recovery for trial in run.trials]
+    ended = [result.outage_s for result in results if result.outage_s is not None]
+    outage_s = max(ended) if len(ended) == len(results) else None
+    outage = "an outage did not end" if outage_s is None else seconds(outage_s) if outage_s else "no outage"
+    rto = ObjectiveRow("RTO (longest outage)", "none", outage, None)
+    if objectives.max_outage_s is not None:
+        rto = ObjectiveRow(rto.name, f"{objectives.max_outage_s:g} s", outage, objectives.allows_outage(outage_s))
+    losses = [(result.lost, result.lost_s or 0.0) for result in results if result.lost is not None]
+    loss, met = "unknown", False
+    if len(losses) == len(results):
+        lost, lost_s = max(losses)
+        loss = f"{count(lost)} commit{'' if lost == 1 else 's'}, {seconds(lost_s)}" if lost else "nothing lost"
+        met = all(objectives.allows_loss(*pair) for pair in losses)
+    rpo = ObjectiveRow("RPO (greatest loss)", "none", loss, None)
+    if objectives.limits_loss:
+        rpo = ObjectiveRow(rpo.name, describe_rpo(objectives), loss, met)
+    return rto, rpo
