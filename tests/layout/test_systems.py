@@ -11,7 +11,8 @@ from tuchanka.topology.load import load
 from tuchanka.topology.traits import NAMES
 
 SOURCE = Path(__file__).parents[2] / "src" / "tuchanka"
-DEBIAN = re.compile(r"\bapt\b|\bdpkg\b|/etc/postgresql|/usr/lib/postgresql")
+# Documentation may name a directory in backticks.
+DEBIAN = re.compile(r"\bapt\b|\bdpkg\b|/(etc|usr/lib)/postgresql|(?<!`)/var/(lib|log)/postgresql")
 # packages.txt lists what a lab's host needs. Root runs directories.sh on the nodes, and it takes no path on trust.
 EXEMPT = re.compile(r"^(machines/systems/|system_paths\.py$|directories\.sh$)|/packages\.txt$|\.pyc$")
 

@@ -139,8 +139,8 @@ def test_a_database_is_in_one_move_at_a_time(lab: Lab) -> None:
 def test_what_was_made_since_an_upgrade_began_is_not_left_behind(lab: Lab) -> None:
     async def go() -> None:
         async with world(lab):
-            wish = await find_request(lab, "v15", "v17@17")
-            move = await engine.follow(lab, await begin_move(lab, wish), Silent())
+            request = await find_request(lab, "v15", "v17@17")
+            move = await engine.follow(lab, await begin_move(lab, request), Silent())
             await ask(lab, "v15", "create database late;\ncreate table notes (a int);", "postgres")
             try:
                 with pytest.raises(

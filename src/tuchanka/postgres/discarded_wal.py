@@ -10,8 +10,9 @@ from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.pg_ctl import runs
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.wal import Segment, segment_name
+from tuchanka.system_paths import PATHS
 
-SAVED = "/var/lib/postgresql/discarded-wal"
+SAVED = f"{PATHS.home}/discarded-wal"
 KEPT = 10
 """The number of directories that are kept for each instance; the oldest go first."""
 FILE_S = 120.0

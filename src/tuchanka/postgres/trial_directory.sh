@@ -12,7 +12,8 @@ remove_trial_directory() {  # PROGRAMS DIRECTORY
 }
 
 make_trial_directory() {  # PROGRAMS NAME: prints a new one, in the first place with 100 MiB of disk space
-    places="/var/tmp /tmp /var/lib/postgresql"
+    home=~postgres
+    places="/var/tmp /tmp $home"
     for place in $places; do
         find -H "$place" -maxdepth 1 -type d -user "$(id -u)" -name "$2.??????" 2> /dev/null |
             while IFS= read -r left; do remove_trial_directory "$1" "$left"; done

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from tuchanka import logbook
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.errors import CommandFailed, TuchankaError
+from tuchanka.system_paths import PATHS
 from tuchanka.waiting import apart
 
 READ_S = 5.0
@@ -18,7 +19,7 @@ ONCE = """awk '{ line = $0; $1 = $2 = $3 = $4 = $5 = "" } !seen[$0]++ { print li
 SCRIPTS = {
     "journal": f'journalctl --quiet --since="-$1s" --lines=5000 | {ONCE}',
     "warnings": f'journalctl --quiet --since="-$1s" --lines=5000 --priority=warning | {ONCE}',
-    "server-logs": 'find /var/log/postgresql -name "*.log" -newermt "$1 seconds ago" -exec tail -v -n 30 {} +',
+    "server-logs": f'find {PATHS.logs} -name "*.log" -newermt "$1 seconds ago" -exec tail -v -n 30 {{}} +',
 }
 
 

@@ -14,12 +14,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tuchanka.machines.providers.bridge import namespace_file
+from tuchanka.system_paths import PATHS
 
 # An ordinary user has a folder of his own that is gone when the host restarts.
 RUN = (
     Path("/run" if os.geteuid() == 0 else os.environ.get("XDG_RUNTIME_DIR", f"/run/user/{os.geteuid()}")) / "tuchanka"
 )
-DATA = "/var/lib/postgresql"
+DATA = PATHS.home
 """Where a machine has its second disk."""
 
 

@@ -403,32 +403,32 @@ async def find_request(deployment: Deployment, what: str, to: str) -> Request:
         raise InputError("has no user database", where=what, hint="create a database first")
     if taken := sorted({*chosen} & there.keys()):
         raise InputError(f"{to} has a database {taken[0]!r} already", where=what, hint="remove or rename it")
-    wish = Request(what, source, target, {one: limits[one] for one in chosen})
-    _must_have_no_rival(deployment, wish)
-    return wish
+    request = Request(what, source, target, {one: limits[one] for one in chosen})
+    _must_have_no_rival(deployment, request)
+    return request
 
 
-def _must_have_no_rival(deployment: Deployment, wish: Request) -> None:
-    if other := rival(record.read_all(deployment.path), wish.move):
+def _must_have_no_rival(deployment: Deployment, request: Request) -> None:
+    if other := rival(record.read_all(deployment.path), request.move):
         what = f"{other.name} is still being moved from {other.source} to {other.target}"
-        raise InputError(what, where=wish.name, hint=f"first run 'tuchanka move finish {other.name}'")
+        raise InputError(what, where=request.name, hint=f"first run 'tuchanka move finish {other.name}'")
 
 
-async def examine(wish: Request) -> tuple[Point, ...]:
+async def examine(request: Request) -> tuple[Point, ...]:
     """Return everything that there is to say about the move."""
-    names = tuple(wish.limits)
-    return plan(*await together(ask_server(wish.source, names), ask_server(wish.target, ())))
+    names = tuple(request.limits)
+    return plan(*await together(ask_server(request.source, names), ask_server(request.target, ())))
 
 
-async def begin_move(deployment: Deployment, wish: Request) -> Move:
+async def begin_move(deployment: Deployment, request: Request) -> Move:
     """Keep the move from now on.
 
     Raises:
         DeploymentError: it can't be done without a loss.
     """
-    _must_have_no_rival(deployment, wish)
-    for point in await examine(wish):
+    _must_have_no_rival(deployment, request)
+    for point in await examine(request):
         if point.weight == "no":
-            raise DeploymentError(f"{point.where} {point.what}", where=wish.name, hint=point.todo)
-    record.write(deployment.path, wish.move)
-    return wish.move
+            raise DeploymentError(f"{point.where} {point.what}", where=request.name, hint=point.todo)
+    record.write(deployment.path, request.move)
+    return request.move

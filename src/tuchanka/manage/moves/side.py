@@ -14,9 +14,10 @@ from tuchanka.machines.base import Node
 from tuchanka.manage.moves.global_objects import carry_out, failures
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.session import session
+from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Instance
 
-PASSWORD_FILE = "/var/lib/postgresql/.tuchanka-move"  # noqa: S105 - where it is
+PASSWORD_FILE = f"{PATHS.home}/.tuchanka-move"
 TIMELINE = "select ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int;\n"
 CONNECT_S = 3
 DISTANCE = 10_000

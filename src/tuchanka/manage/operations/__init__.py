@@ -1,6 +1,6 @@
-"""What can be done with clusters, once for commands, faults and campaigns.
+"""The operations on clusters, which commands, faults and campaigns share.
 
-A function takes a lab and a wish, tells its steps to a ``Progress``, and returns a result; it prints nothing.
-Where the user must confirm first, ``plan_…`` returns what would be done, and another function does that.
-What takes a ``Deployment`` needs no power switch and no snapshots.
+An operation takes a deployment and a request, reports its steps to a ``Progress``, and returns a result. It prints
+nothing. If the user must confirm first, ``plan_…`` returns the plan, and another function carries it out.
+An operation that takes a ``Deployment`` needs no power switch and no snapshots.
 """

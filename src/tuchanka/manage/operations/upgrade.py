@@ -34,66 +34,66 @@ class UpgradeRequest:
     budget_s: float = 2.0
 
 
-async def find_set_by_hand(deployment: Deployment, wish: UpgradeRequest) -> ByHand:
+async def find_set_by_hand(deployment: Deployment, request: UpgradeRequest) -> ByHand:
     """Return the parameters that were set outside the topology, and whether the new version has each."""
-    _find_begun_move(deployment, wish)
-    if wish.to <= wish.instance.postgresql:
+    _find_begun_move(deployment, request)
+    if request.to <= request.instance.postgresql:
         return ByHand((), ())
-    return await set_by_hand(deployment, wish.instance, replace(wish.instance, postgresql=wish.to).paths)
+    return await set_by_hand(deployment, request.instance, replace(request.instance, postgresql=request.to).paths)
 
 
-def _find_begun_move(deployment: Deployment, wish: UpgradeRequest) -> Move | None:
+def _find_begun_move(deployment: Deployment, request: UpgradeRequest) -> Move | None:
     """Return the move of this upgrade, if it was begun.
 
     Raises:
         InputError: the instance is in another one.
     """
-    name = wish.instance.name
+    name = request.instance.name
     move = record.known(deployment.path, name)
-    if move and (wish.method == "link" or move.target != f"{name}@{wish.to}"):
+    if move and (request.method == "link" or move.target != f"{name}@{request.to}"):
         what = f"is being moved from {move.source} to {move.target}"
         raise InputError(what, where=name, hint=f"first run 'tuchanka move finish {name}'")
     return move
 
 
-def _render_new_topology(deployment: Deployment, wish: UpgradeRequest) -> str:
+def _render_new_topology(deployment: Deployment, request: UpgradeRequest) -> str:
     """Return the topology's text after the upgrade; it is rendered first, so that a failure begins nothing."""
     text = deployment.folder.topology_file.read_text(encoding="utf-8")
-    return with_version(text, wish.cluster.name, replace(wish.instance, postgresql=wish.to))
+    return with_version(text, request.cluster.name, replace(request.instance, postgresql=request.to))
 
 
-async def _begin(deployment: Deployment, wish: UpgradeRequest, progress: Progress) -> Move:
-    if wish.method == "physical":
-        await logical.check_data_files(deployment, wish.instance, wish.to)
-    await link.plan(deployment, wish.cluster, wish.instance, wish.to)
-    _render_new_topology(deployment, wish)
-    return await logical.begin_upgrade(deployment, wish.instance, wish.to, progress)
+async def _begin(deployment: Deployment, request: UpgradeRequest, progress: Progress) -> Move:
+    if request.method == "physical":
+        await logical.check_data_files(deployment, request.instance, request.to)
+    await link.plan(deployment, request.cluster, request.instance, request.to)
+    _render_new_topology(deployment, request)
+    return await logical.begin_upgrade(deployment, request.instance, request.to, progress)
 
 
-async def check_online(deployment: Deployment, wish: UpgradeRequest, progress: Progress) -> None:
+async def check_online(deployment: Deployment, request: UpgradeRequest, progress: Progress) -> None:
     """Refuse an upgrade that ``upgrade_online`` would refuse; the check leaves nothing behind."""
-    if _find_begun_move(deployment, wish) is None:
-        await logical.finish(deployment, await _begin(deployment, wish, progress))
+    if _find_begun_move(deployment, request) is None:
+        await logical.finish(deployment, await _begin(deployment, request, progress))
 
 
 async def upgrade_online(
-    deployment: Deployment, wish: UpgradeRequest, progress: Progress, *, measure: bool = True
+    deployment: Deployment, request: UpgradeRequest, progress: Progress, *, measure: bool = True
 ) -> Watched[tuple[Move, Handed]]:
     """Replicate an instance into the new version, switch the clients over, and compare both versions.
 
     The old version follows then; ``move`` has the way back, and the end.
     """
-    move = _find_begun_move(deployment, wish) or await _begin(deployment, wish, progress)
+    move = _find_begun_move(deployment, request) or await _begin(deployment, request, progress)
     deployment, move = await in_place.settle(deployment, move, logical.versions(deployment, move), progress)
     if move.serving == move.target:
         cutover = Watched((deployment, move, 0.0), time.monotonic(), None)
     else:
         move = await logical.ensure(deployment, move, progress)
-        if wish.method == "physical" and not move.timelines:
+        if request.method == "physical" and not move.timelines:
             move = await logical.copy_data_files(deployment, move, progress)
         move = await engine.follow(deployment, move, progress)
         cluster = deployment.topology.cluster_with_instance(move.name)
-        act = partial(in_place.hand, deployment, move, logical.versions(deployment, move), wish.budget_s, progress)
+        act = partial(in_place.hand, deployment, move, logical.versions(deployment, move), request.budget_s, progress)
         cutover = await watch_outage(deployment, cluster, cluster.instance(move.name), act, progress, measure=measure)
     deployment, move, gap_s = cutover.result
     await record_nodes(deployment, deployment.topology.cluster_with_instance(move.name))
@@ -105,32 +105,32 @@ async def upgrade_online(
 class LinkPlan:
     """An upgrade that pg_upgrade has checked, or that was begun; ``lost`` lists what the upgrade doesn't keep."""
 
-    wish: UpgradeRequest
+    request: UpgradeRequest
     upgrade: Upgrade
     lost: tuple[str, ...]
 
 
-async def plan_link(deployment: Deployment, wish: UpgradeRequest, progress: Progress) -> LinkPlan:
+async def plan_link(deployment: Deployment, request: UpgradeRequest, progress: Progress) -> LinkPlan:
     """Have pg_upgrade check the running server; ``upgrade_by_link`` or ``drop_link`` has to follow."""
-    _find_begun_move(deployment, wish)
-    upgrade = await link.plan(deployment, wish.cluster, wish.instance, wish.to)
-    _render_new_topology(deployment, wish)
+    _find_begun_move(deployment, request)
+    upgrade = await link.plan(deployment, request.cluster, request.instance, request.to)
+    _render_new_topology(deployment, request)
     if upgrade.begun:
-        return LinkPlan(wish, upgrade, ())
-    await link.check(deployment, wish.cluster, wish.instance, upgrade, progress)
-    return LinkPlan(wish, upgrade, await link.find_losses(deployment, wish.instance, upgrade))
+        return LinkPlan(request, upgrade, ())
+    await link.check(deployment, request.cluster, request.instance, upgrade, progress)
+    return LinkPlan(request, upgrade, await link.find_losses(deployment, request.instance, upgrade))
 
 
 async def drop_link(deployment: Deployment, plan: LinkPlan) -> None:
     """Remove what ``plan_link`` has left; an upgrade that was begun is kept."""
     if not plan.upgrade.begun:
-        await link.forget(deployment, plan.wish.instance, plan.upgrade)
+        await link.forget(deployment, plan.request.instance, plan.upgrade)
 
 
 async def upgrade_by_link(deployment: Deployment, plan: LinkPlan, progress: Progress) -> Gap | None:
     """Make a backup, and upgrade irreversibly; return the outage, unless an earlier call began the upgrade."""
-    cluster, instance, upgrade = plan.wish.cluster, plan.wish.instance, plan.upgrade
-    text = _render_new_topology(deployment, plan.wish)
+    cluster, instance, upgrade = plan.request.cluster, plan.request.instance, plan.upgrade
+    text = _render_new_topology(deployment, plan.request)
     if not upgrade.begun and deployment.topology.archive is not None and instance.archive:
         await back_up(deployment, instance, upgrade.node, "diff", progress)
     act = partial(link.carry_out, deployment, cluster, instance, upgrade, progress)

@@ -27,6 +27,7 @@ from tuchanka.stacks.patroni.names import (
     patroni_clusters,
 )
 from tuchanka.stacks.patroni.render import etcd_files
+from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together, wait_until
 
@@ -143,4 +144,4 @@ async def dismiss(cluster: Cluster, node: Node) -> None:
     """Stop it, and remove etcd's data and the passwords."""
     await operate.stop_copies(node, instances_on(cluster, node.name))
     await _end_etcd(node)
-    await node.run(["sh", "-c", f"rm -f {SECRETS} /var/lib/postgresql/*.pgpass"])
+    await node.run(["sh", "-c", f"rm -f {SECRETS} {PATHS.home}/*.pgpass"])

@@ -13,6 +13,7 @@ from tuchanka.errors import InputError
 from tuchanka.machines.base import ENVIRONMENT
 from tuchanka.postgres.clients import Place
 from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.system_paths import PATHS
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
@@ -79,7 +80,7 @@ def psql(
         "env",
         "-C",
         "/",
-        "HOME=/var/lib/postgresql",
+        f"HOME={PATHS.home}",
         "psql",
         "-p",
         str(found.port),

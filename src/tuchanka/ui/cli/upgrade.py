@@ -54,30 +54,30 @@ def upgrade(
     """
     with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
-        wish = UpgradeRequest(cluster, cluster.instance(instance), to, method, budget)
+        request = UpgradeRequest(cluster, cluster.instance(instance), to, method, budget)
         if not settings(context).json:
-            by_hand = run(upgrading.find_set_by_hand(deployment, wish))
+            by_hand = run(upgrading.find_set_by_hand(deployment, request))
             for line in by_hand.kept:
                 show(f"set by hand, and kept: {line}")
             for line in by_hand.left:
                 show(Text(f"set by hand, and not migrated: {line}", "yellow"))
         if method == "link":
-            _by_link(context, deployment, wish, dry_run=dry_run, yes=yes)
+            _by_link(context, deployment, request, dry_run=dry_run, yes=yes)
         elif dry_run:
             with TerminalProgress() as progress:
-                run(upgrading.check_online(deployment, wish, progress))
+                run(upgrading.check_online(deployment, request, progress))
             show(f"{instance} can be upgraded to {to} online")
         else:
-            _online(context, deployment, wish)
+            _online(context, deployment, request)
 
 
 def _by_link(
-    context: typer.Context, deployment: Deployment, wish: UpgradeRequest, *, dry_run: bool, yes: bool
+    context: typer.Context, deployment: Deployment, request: UpgradeRequest, *, dry_run: bool, yes: bool
 ) -> None:
     began = time.monotonic()
     with TerminalProgress() as progress:
-        plan = run(upgrading.plan_link(deployment, wish, progress))
-    name, old, to = wish.instance.name, plan.upgrade.old, wish.to
+        plan = run(upgrading.plan_link(deployment, request, progress))
+    name, old, to = request.instance.name, plan.upgrade.old, request.to
     if plan.lost and not settings(context).json:
         show(f"pg_upgrade doesn't migrate from {old}: {', '.join(plan.lost)}")
     if dry_run:
@@ -96,29 +96,29 @@ def _by_link(
         show_json({"instance": name, "from": old, "to": to, "seconds": took, **(asdict(gap) if gap else {})})
     else:
         show(f"{name}: PostgreSQL {old} → {to} in {took} s" + (f", {words(gap)}" if gap else ""))
-        _remind(wish)
+        _remind(request)
     if gap is not None and gap.lost:
         raise typer.Exit(1)
 
 
-def _online(context: typer.Context, deployment: Deployment, wish: UpgradeRequest) -> None:
-    began, name = time.monotonic(), wish.instance.name
+def _online(context: typer.Context, deployment: Deployment, request: UpgradeRequest) -> None:
+    began, name = time.monotonic(), request.instance.name
     with TerminalProgress() as progress:
-        done = run(upgrading.upgrade_online(deployment, wish, progress))
+        done = run(upgrading.upgrade_online(deployment, request, progress))
     (_, handed), gap = done.result, done.gap
     took = round(time.monotonic() - began, 1)
     if settings(context).json:
         compared = {"rows": handed.rows, "differences": list(map(str, handed.differences))}
-        show_json({"instance": name, "to": wish.to, "seconds": took, **(asdict(gap) if gap else {}), **compared})
+        show_json({"instance": name, "to": request.to, "seconds": took, **(asdict(gap) if gap else {}), **compared})
     else:
-        show(f"{name}: PostgreSQL {wish.to} serves, {took} s" + (f", {words(gap)}" if gap else ""))
+        show(f"{name}: PostgreSQL {request.to} serves, {took} s" + (f", {words(gap)}" if gap else ""))
         show_comparison(handed.rows, handed.differences)
         show(f"  to revert: 'tuchanka move back {name}'; to remove the old version: 'tuchanka move finish {name}'")
-        _remind(wish)
+        _remind(request)
     if handed.differences or (gap is not None and gap.lost):
         raise typer.Exit(1)
 
 
-def _remind(wish: UpgradeRequest) -> None:
-    key = version_key(wish.cluster.name, wish.instance.name)
-    show(f"  also set this in your topology file: {key} = {wish.to}")
+def _remind(request: UpgradeRequest) -> None:
+    key = version_key(request.cluster.name, request.instance.name)
+    show(f"  also set this in your topology file: {key} = {request.to}")
