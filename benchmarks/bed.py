@@ -1,4 +1,4 @@
-"""Hosts with PostgreSQL in a network of their own, as anybody sets them up, without a cluster.
+"""Hosts with PostgreSQL in a network of their own, in common configurations, without a cluster manager.
 
 Everything is in namespaces of the process that imports this (see ``alone``), and ends with it: hosts, servers, files.
 """

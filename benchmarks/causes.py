@@ -158,7 +158,7 @@ def provoke(lab: Path, failure: Failure) -> tuple[str, str]:
     finally:
         run_on(lab, failure.node, UNDO)
     message, _, log = (
-        done.stderr.partition("tuchanka: error: ")[2].strip().partition("; everything that was run is in ")
+        done.stderr.partition("tuchanka: error: ")[2].strip().partition("; the command's log is in ")
     )
     if re.search(failure.words, message):
         return "message", message

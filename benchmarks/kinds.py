@@ -1,4 +1,4 @@
-"""The set-ups of ``setups.py``: each function makes one in a new network, as somebody would who isn't us."""
+"""The set-ups of ``setups.py``: each function builds one configuration in a new network, without tuchanka."""
 
 import os
 import shlex
@@ -99,7 +99,7 @@ def synchronous(bed: Bed) -> Setup:
 
 
 def synchronous_both_ways(bed: Bed) -> Setup:
-    """The standby has the primary's setting: as a primary it waits for a standby that nobody has made."""
+    """The standby has the primary's setting: as a primary it waits for a standby that does not exist."""
     one, other = two(bed, standby=("synchronous_standby_names='*'",))
     change(one, "synchronous_standby_names = '*'")
     return Setup(*strings(one, other), one, other, status=1)
@@ -230,7 +230,7 @@ def _admit(rule: str, *servers: Server) -> None:
 
 
 def client_certificates(bed: Bed) -> Setup:
-    """Nobody gets in without a certificate; each server's is checked, too."""
+    """Every login needs a client certificate, and each server's certificate is verified."""
     one, other = _two_with_tls(bed)
     _admit("hostssl all all all cert", one, other)
     certificate = f"sslcert={KEYS}/client.crt sslkey={KEYS}/client.key sslrootcert={KEYS}/ca.crt sslmode=verify-full"
@@ -292,7 +292,7 @@ def ipv6(bed: Bed) -> Setup:
 
 
 def gssapi(bed: Bed) -> Setup:
-    """Nobody gets in without a ticket, and that encrypts the connection."""
+    """Every login needs a Kerberos ticket, which also encrypts the connection."""
     kdc = bed.host("kdc")
     config, keytab = kdc.folder / "krb5.conf", kdc.folder / "keytab"
     config.write_text(
@@ -400,7 +400,7 @@ def standby_of_another_cluster(bed: Bed) -> Setup:
 
 
 def standby_of_the_old_primary(bed: Bed) -> Setup:
-    """It follows a server that nobody names any more."""
+    """The standby follows a server that is no longer in the connection string."""
     old, new = two(bed)
     left = bed.host("pg3").copy(old)
     new.promote()

@@ -100,7 +100,7 @@ def main() -> None:
         json.dumps({"outages": loop.outages(dues), "lost": [dues[one] for one in acknowledged.keys() - there]}),
         flush=True,
     )
-    os._exit(0)  # threads of writes that nobody will ever answer
+    os._exit(0)  # threads of writes that will never be answered
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """Whether a load that takes all processors has a node fenced: ``sudo .venv/bin/python benchmarks/saturated.py``.
 
-A pair and its witness in a lab of its own for each profile, and pgbench with sixteen clients that never wait. Nobody
-breaks anything, so every fencing and every other primary is a false alarm.
+A pair and its witness in a lab of its own for each profile, and pgbench with sixteen clients that never wait. No
+fault is injected, so every fencing and every other primary is a false alarm.
 """
 
 import argparse

@@ -167,11 +167,13 @@ class FakeMachine:
 
     def _must_be_on(self, what: str = "is off") -> None:
         if not self.on:
-            raise MachineError(what, where=self.name, hint="switch it on first")
+            raise MachineError(what, where=self.name, hint="power the machine on first")
 
     def _must_be_off(self) -> None:
         if self.on:
-            raise DeploymentError("is on, so its disk can't be changed", where=self.name, hint="switch it off first")
+            raise DeploymentError(
+                "is on, so its disk can't be changed", where=self.name, hint="power the machine off first"
+            )
 
     async def run(
         self,

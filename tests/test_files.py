@@ -36,7 +36,7 @@ def test_text_is_read_as_it_was_written(text: str):
 def test_a_code_page_is_not_guessed(tmp_path: Path):
     file = tmp_path / "saved"
     file.write_bytes("a = 1\nb = 'Москва'".encode("cp1251"))
-    with pytest.raises(InputError, match="saved: line 2: isn't UTF-8; save it as UTF-8"):
+    with pytest.raises(InputError, match="saved: line 2: isn't UTF-8; save the file as UTF-8"):
         read_text(file, hint="")
 
 

@@ -77,7 +77,7 @@ def as_text(content: bytes, path: Path) -> str:
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
         where = f"{printable(str(path))}: line {line}"
-        raise InputError("isn't UTF-8", where=where, hint="save it as UTF-8") from error
+        raise InputError("isn't UTF-8", where=where, hint="save the file as UTF-8") from error
 
 
 def read_bytes(path: Path, *, hint: str) -> bytes:
@@ -98,7 +98,7 @@ def read_bytes(path: Path, *, hint: str) -> bytes:
     if content is None:
         raise InputError("is not a regular file", where=name, hint=hint)
     if len(content) > LARGEST_BYTES:
-        raise InputError("is bigger than 1 MiB", where=name, hint=hint)
+        raise InputError("is larger than 1 MiB", where=name, hint=hint)
     return content
 
 

@@ -70,7 +70,7 @@ def test_it_has_a_shell_a_driver_and_a_script_that_the_shell_understands(tmp_pat
 
 @pytest.mark.parametrize("kernels", [0, 2])
 def test_an_image_has_exactly_one_kernel(tmp_path: Path, kernels: int):
-    with pytest.raises(ImageError, match=f"the image has {kernels} files 'boot/vmlinuz-"):
+    with pytest.raises(ImageError, match=f"the image has {kernels} files that match 'boot/vmlinuz-"):
         kernel_of(image(tmp_path, kernels=kernels))
 
 

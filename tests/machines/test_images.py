@@ -192,7 +192,9 @@ def test_what_is_broken_or_foreign_is_refused_and_changes_nothing(
 
 def test_an_image_for_another_recipe_is_refused(file: Path, tmp_path: Path):
     wanted = Recipe(suite="s", packages=("newer",), before=(), after=())
-    with pytest.raises(InputError, match=f"this topology needs {wanted.name}; save it with this version"):
+    with pytest.raises(
+        InputError, match=f"this topology needs {wanted.name}; save the image with this version of tuchanka"
+    ):
         asyncio.run(images.load([wanted], file, silent, tmp_path / "new"))
 
 

@@ -211,7 +211,7 @@ def test_a_link_whose_flapping_was_killed_is_put_up(room: Room):
 @pytest.mark.skipif(Latency not in kind("nspawn").missing(), reason="this kernel has netem")
 def test_what_the_kernel_cannot_do_is_refused(room: Room):
     refused = room.lab.run("fault", "inject", "latency", A, status=3).stderr
-    assert "latency: not on this host: the kernel has no netem" in refused
+    assert "latency: this host does not support the fault: the kernel has no netem" in refused
 
 
 @pytest.mark.skipif(Latency in kind("nspawn").missing(), reason="this kernel has no netem")

@@ -102,7 +102,7 @@ def test_a_side_that_somebody_has_opened_is_not_removed(lab: Lab) -> None:
         async with world(lab):
             move = await begin(lab)
             await ask(lab, "v17", "alter database shop connection limit -1;", "postgres")
-            with pytest.raises(DeploymentError, match="lets clients into shop, and what they wrote would be lost"):
+            with pytest.raises(DeploymentError, match="accepts clients in shop, whose writes would be lost"):
                 await engine.finish(lab, move)
             node, port = lab.machine(NODE), instances(lab)[1].port
             await psql(node, port, let_follow(["shop"]))
@@ -116,7 +116,9 @@ def test_the_only_copy_of_a_database_is_not_removed(lab: Lab) -> None:
             move = await begin(lab)
             await ask(lab, "v17", f"{OURS}alter subscription tuchanka_move disable;")
             await ask(lab, "v15", f"{drop_slots(['shop'])}drop database shop with (force);", "postgres")
-            with pytest.raises(DeploymentError, match="no longer has shop, and v17 may have its only rows"):
+            with pytest.raises(
+                DeploymentError, match="no longer has shop, and v17 may have the only copy of its rows"
+            ):
                 await engine.finish(lab, move)
             with pytest.raises(DeploymentError, match="no longer has shop"):
                 await engine.follow(lab, move, Silent())
@@ -210,7 +212,7 @@ def test_a_role_of_both_sides_gets_what_it_lacks_and_keeps_its_password(lab: Lab
         async with world(lab, *roles, "alter role app set search_path = shop", "grant staff to app"):
             await ask(lab, "v17", "".join(f"{one};\n" for one in roles), "postgres")
             told = [point.what for point in await examine(await find_request(lab, "v15.shop", "v17"))]
-            assert 'has roles that get more there: "staff" to "app"' in told
+            assert 'has roles that the move grants additional privileges: "staff" to "app"' in told
             move, _ = await engine.hand(lab, await begin(lab), 20.0, Silent())
             assert move.kept == ("role app keeps its own password",)
             assert await ask(lab, "v17", "select pg_has_role('app', 'staff', 'member');") == ["t"]
@@ -391,7 +393,7 @@ set session_replication_role = replica; insert into c values (2, 99);
             refused = [one for one in await examine(await find_request(lab, "v15", "v17")) if one.weight == "no"]
             assert [(one.where, one.what.partition(":")[0]) for one in refused] == [
                 ("shelved", "allows no connections, so it cannot be copied"),
-                ("shop", "has rows without parents, which its foreign keys forbid"),
+                ("shop", "has rows that violate foreign keys"),
             ]
 
     asyncio.run(go())

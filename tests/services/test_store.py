@@ -115,7 +115,7 @@ def test_a_request_is_signed_as_aws_does():
     ("answer", "words"),
     [
         (200, ""),
-        (403, "it refuses the lab's key"),
+        (403, "the S3 store rejects the lab's access key"),
         (404, "there is no bucket archive"),
         (503, "it answers with status 503"),
         (ConnectionRefusedError(111, "Connection refused"), "it doesn't answer: [Errno 111] Connection refused"),
@@ -158,7 +158,7 @@ def test_the_bucket_is_made_once_the_store_answers_and_only_if_it_is_not_there(m
 def test_a_bucket_that_can_not_be_made_has_a_deadline(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(own_store, "MAKE_S", 0)
     monkeypatch.setattr(own_store, "ask", answering(403))
-    assert own_store.make_bucket(SETTINGS) == "it refuses the lab's key"
+    assert own_store.make_bucket(SETTINGS) == "the S3 store rejects the lab's access key"
 
 
 def test_its_program_prints_a_line_for_each_problem(
@@ -188,7 +188,7 @@ def test_a_disk_on_which_the_store_takes_nothing_more_is_full(tmp_path: Path, mo
     left = 20
     assert own_store.full(str(tmp_path)) == ""
     left = 19
-    assert own_store.full(str(tmp_path)) == "its disk is full, 19 MiB are left"
+    assert own_store.full(str(tmp_path)) == "the S3 store's disk is full: 19 MiB are left"
 
 
 def test_a_full_disk_is_asked_again_at_once():

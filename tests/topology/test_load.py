@@ -213,8 +213,8 @@ def test_what_can_not_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
         "loop.toml": "can't be read",
         ".": "is a directory",
         "pipe.toml": "is not a regular file",
-        "big.toml": "is bigger than 1 MiB",
-        "latin.toml": "line 2: isn't UTF-8; save it as UTF-8",
+        "big.toml": "is larger than 1 MiB",
+        "latin.toml": "line 2: isn't UTF-8; save the file as UTF-8",
         "nul\0.toml": "is not a valid file name",
     }.items():
         with pytest.raises(TopologyError) as caught:

@@ -301,7 +301,7 @@ def _log_call(command: str) -> Iterator[None]:
             yield
         except Exception as error:
             if logbook.may_explain(error):
-                error.add_note(f"everything that was run is in {logbook.place()}")
+                error.add_note(f"the command's log is in {logbook.place()}")
             raise
 
 

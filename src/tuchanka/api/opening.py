@@ -166,7 +166,7 @@ def require_root(call: Call, provider: str, purpose: str) -> None:
     """Raise ``HostError`` if the provider needs root, the user isn't root, and the frontend can't become root."""
     if os.geteuid() != 0 and registry.needs_root(provider):
         call.frontend.become_root(purpose)
-        raise HostError(f"{purpose} needs root", hint="run it with sudo")
+        raise HostError(f"{purpose} needs root", hint="repeat the command with sudo")
 
 
 # --- Opening without the lock
@@ -219,7 +219,10 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
     folder.keep_beside(call.topology_folder)
     applied = load_applied(folder)
     if applied.name != wanted.name:
-        what, hint = f"these servers were deployed as {applied.name!r}", "set that name, or list other servers"
+        what, hint = (
+            f"these servers were deployed as {applied.name!r}",
+            "set that name in the topology, or list other servers",
+        )
         raise DeploymentError(what, where=f"{wanted.source}: name", hint=hint)
     servers = servers.at(reach_like(applied, wanted))
     if missing_files(servers.topology):
@@ -292,7 +295,7 @@ def lock_servers(call: Call) -> Iterator[Servers]:
         changing = _CHANGING.setdefault(wanted.name, threading.Lock())
         if not changing.acquire(blocking=False):
             what = "another call of this process is working on this deployment"
-            raise DeploymentBusy(what, where=wanted.name, hint="wait for it to end")
+            raise DeploymentBusy(what, where=wanted.name, hint="wait for that call to return")
         cleanup.callback(changing.release)
         if not call.ends_process:
             cleanup.callback(lambda: asyncio.run(hold.unlock()))

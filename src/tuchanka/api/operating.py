@@ -73,10 +73,13 @@ def restore_target(
         is_cluster = any(cluster.name == target for cluster in deployment.topology.clusters)
         cluster = deployment.topology.cluster(target) if is_cluster else deployment.topology.cluster_of(target)
         if is_cluster and instance is not None:
-            what = f"{target} is a cluster, so no instance can follow"
-            raise InputError(what, hint="use tuchanka restore NODE INSTANCE")
+            what = f"{target} is a cluster, but an instance can be named only after a node"
+            raise InputError(what, hint="run 'tuchanka restore NODE INSTANCE'")
         if from_archive and not is_cluster:
-            raise InputError(f"{target} is a node; --from-archive is for clusters", hint=f"pass {cluster.name}")
+            raise InputError(
+                f"{target} is a node; --from-archive is for clusters",
+                hint=f"pass the name of its cluster, {cluster.name}",
+            )
         request = RestoreRequest(cluster, None if is_cluster else target, instance, force)
         if from_archive:
             return _restore_from_archive(call, deployment, request, dry_run=dry_run)
@@ -109,7 +112,7 @@ def _restore_from_archive(
 def confirm_cold_start(call: Call, cluster: Cluster, cold: ColdStart | None) -> None:
     """Have the frontend confirm which copies become the primaries of a cluster that has none."""
     if cold is not None:
-        loss = "commits that only other copies have are lost"
+        loss = "commits that only other nodes have are lost"
         call.frontend.confirm(f"start {cluster.name}, which has no primary, with {cold.choice}: {loss}")
 
 
@@ -117,4 +120,6 @@ def report_absent_nodes(call: Call, cluster: Cluster, cold: ColdStart | None) ->
     """Report the nodes that were unreachable during a cold start."""
     if cold is not None and cold.away:
         absent = ", ".join(cold.away)
-        call.frontend.inform(f"{cluster.name} runs without {absent}: run restore when the node is reachable again")
+        call.frontend.inform(
+            f"{cluster.name} runs without {absent}: run 'tuchanka restore' when the node is reachable again"
+        )

@@ -22,7 +22,7 @@ def main() -> int:
 
         return run()
     except KeyboardInterrupt:
-        sys.stderr.write("tuchanka: interrupted before it began\n")
+        sys.stderr.write("tuchanka: interrupted before the command started\n")
         return 3
     except ImportError as error:
         sys.stderr.write(f"tuchanka: error: {outdated(error)}\n")
@@ -35,7 +35,7 @@ def outdated(error: ImportError) -> str:
 
     checkout = Path(__file__).parents[3]
     what = f"--editable {checkout}" if (checkout / "pyproject.toml").exists() else "--force-reinstall tuchanka"
-    hint = f"'{sys.executable} -m pip install {what}' brings it up to date"
+    hint = f"run '{sys.executable} -m pip install {what}' to update the environment"
     return f"{sys.prefix}: the environment is older than the program ({error}); {hint}"
 
 

@@ -58,7 +58,7 @@ def _of_node(was: NodeState, now: NodeState) -> Found:
         yield f"{name} is {'online' if now.online else 'offline'}", _good(now.online)
     if was.unclean != now.unclean:
         yield (
-            f"{name} {'waits to be fenced' if now.unclean else 'need not be fenced any more'}",
+            f"{name} {'waits to be fenced' if now.unclean else 'no longer has to be fenced'}",
             _good(not now.unclean),
         )
     for flag in ("standby", "maintenance"):
@@ -145,7 +145,7 @@ def _of_fencings(was: tuple[Fencing, ...], now: tuple[Fencing, ...]) -> Found:
         elif before is None or before.ended is None:
             how = f" ({one.how})" if one.how else ""
             if one.well and one.itself:
-                yield f"{one.target} fenced itself: no other node could", "bad"
+                yield f"{one.target} fenced itself, because no other node could fence it", "bad"
             elif one.well:
                 yield f"{one.target} was fenced by {one.by}{how}, {one.seconds:.2f} s after the request", "good"
             else:

@@ -39,7 +39,7 @@ HINTS = (
     (NO_SESSION, "try '{ssh} true', and set MaxSessions to at least 1 in its sshd_config"),
     ("Host key verification failed", "log in once with '{ssh}', and compare the key's fingerprint"),
     ("Permission denied", "'{ssh}' must work without a prompt: add your key to ssh-agent"),
-    ("Could not resolve hostname", "add a Host entry for it to ~/.ssh/config"),
+    ("Could not resolve hostname", "add a Host entry for the server to ~/.ssh/config"),
     (
         "no answer within",
         "check that the server and its bastion are up; if '{ssh}' is merely slow, raise ConnectTimeout",

@@ -265,7 +265,7 @@ class Master:
 
     def lost(self, command: str) -> MachineError:
         """Return the error for a command that was under way when the connection ended."""
-        self.close("it answers nothing any more")
+        self.close("the SSH connection has stopped responding")
         return MachineError(
             f"the connection was lost during {command!r}: {self.failure}", where=self.destination.name
         )

@@ -106,15 +106,18 @@ GUARDED: Mapping[str, Guarded] = MappingProxyType(
             commit_level,
             {
                 "off": _loss(
-                    "a commit is acknowledged before it is on any disk: a crash or a failover loses it",
+                    "a commit is acknowledged before it is on any disk: a crash or a failover loses that commit",
                     *("durable", "replicated"),
                 ),
                 "local": _loss(
-                    "a commit is acknowledged before a standby has it: a failover loses it",
+                    "a commit is acknowledged before a standby has received it, so a failover can lose that commit",
                     "replicated",
                 ),
                 "remote_write": _loss(
-                    "a commit is acknowledged before it is on a standby's disk: the loss of both machines loses it",
+                    (
+                        "a commit is acknowledged before it is on a standby's disk: "
+                        "the loss of both machines loses that commit"
+                    ),
                     "replicated",
                 ),
             },
@@ -169,7 +172,8 @@ GUARDED: Mapping[str, Guarded] = MappingProxyType(
             limit,
             {
                 "some": _loss(
-                    "a COMMIT within a procedure or a DO block waits for its standby no longer than that, and is "
+                    "a COMMIT in a procedure or a DO block stops waiting for the standby at that timeout, "
+                    "and is acknowledged without the standby"
                     "acknowledged without it; other commits wait on"
                 )
             },

@@ -58,8 +58,8 @@ def command(old: InstancePaths, new: InstancePaths, *words: str) -> list[str]:
         f"{new.programs}/pg_upgrade",
         *(f"--old-bindir={old.programs}", f"--new-bindir={new.programs}"),
         *(f"--old-datadir={old.config}", f"--new-datadir={new.config}"),
-        # Neither what the new server writes meanwhile nor what the old one reads belongs into an archive, and nobody
-        # is there to confirm a commit.
+        # Neither what the new server writes meanwhile nor what the old one reads belongs in an archive, and no
+        # standby is there to confirm a commit.
         *(f"--{age}-options=-c archive_mode=off -c synchronous_standby_names=" for age in ("old", "new")),
         *("--link", "--jobs=2", *words),
     ]
@@ -114,7 +114,7 @@ async def check_release(machine: Runner, old: InstancePaths, port: int, new: Ins
                 f"its PostgreSQL {new.version} is an older release than {old.instance}'s {old.version}, "
                 f"and can't read its catalogue (database {database})",
                 where=machine.name,
-                hint=f"install the newest release of {new.version}, or take --method logical",
+                hint=f"install the newest release of {new.version}, or use --method logical",
             )
 
 
@@ -164,7 +164,7 @@ async def take_back(machine: Runner, old: InstancePaths, new: InstancePaths) -> 
     stop = [f"{new.programs}/pg_ctl", "stop", "-D", new.data, "-m", "immediate", "-w", "-s"]
     await machine.run(stop, user="postgres", check=False)
     argv = ["sh", "-c", TAKE_BACK, "sh", old.data, new.data, work_folder(new), REPORTS]
-    await run_long(machine, argv, user="postgres", what="the return to the old data")
+    await run_long(machine, argv, user="postgres", what="the rollback to the old data directory")
     await storage.remove(machine, *new.storage)
 
 
@@ -185,7 +185,7 @@ async def _explain_failure(machine: Runner, old: InstancePaths, new: InstancePat
         raise DeploymentError(
             f"pg_upgrade refuses {old.instance}: {why.replace(new.data, folder)}",
             where=machine.name,
-            hint=f"correct that; its reports are in {folder}/{REPORTS}",
+            hint=f"correct the problem; pg_upgrade's reports are in {folder}/{REPORTS}",
         ) from error
 
 

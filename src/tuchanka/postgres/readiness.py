@@ -387,7 +387,7 @@ def _lost(slot: Mapping[str, Any]) -> Reason:
     anew = (
         "rebuild that standby"
         if slot["type"] == "physical"
-        else "have its client create a new slot and resynchronize"
+        else "have the slot's client create a new slot and resynchronize"
     )
     return Reason(
         "slot",

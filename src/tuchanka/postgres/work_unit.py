@@ -124,7 +124,7 @@ async def run_work(machine: Runner, work: Work, note: Note = ignore_note, *, che
     fields = await _ask(machine, "start", directory, _options(work, identity), stdin)
     if fields.get("key") != work.key:
         state = make_state(fields)
-        hint = f"wait for its end, or cancel it with 'tuchanka exec {machine.name} -- {state.stop_command}'"
+        hint = f"wait for that work to end, or cancel it with 'tuchanka exec {machine.name} -- {state.stop_command}'"
         raise DeploymentError(f"other work is running: {state}", where=machine.name, hint=hint)
     fields = await _follow(machine, directory, fields, note)
     if fields.get("failure") == "stalled":

@@ -44,7 +44,7 @@ class Tail:
             crashed = self.since and not self.after and _seconds(self.restarted, self.last) < BRIEF_S
             return "" if crashed else "was started again after"
         if self.cut:
-            return "wrote more than its log still has after"
+            return "wrote an unknown amount, whose WAL has been removed, after"
         if self.after and _seconds(self.after, self.last) > WENT_ON_S:
             return "went on after"
         return ""
@@ -85,5 +85,7 @@ async def written_after(
         f"TZ=UTC LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={timeline} "
         f"--start={position} 2>/dev/null | LC_ALL=C awk -v stopped={int(stopped)} -v since='{since or 9}' '{COUNT}'"
     )
-    done = await run_long(machine, ["sh", "-c", script, "count"], what="the count of its commits", check=False)
+    done = await run_long(
+        machine, ["sh", "-c", script, "count"], what="the count of the commits in the WAL", check=False
+    )
     return replace(parse_count(done.stdout), since=since)

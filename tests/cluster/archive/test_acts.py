@@ -131,7 +131,7 @@ def test_a_refill_up_to_the_end_replays_everything_that_the_archive_has():
     [
         ("/var/lib/postgresql/17/krogan2.aside\n@@\n@@\n99999999999\n", "already has a temporary server"),
         ("@@\nLISTEN 0 200\n@@\n99999999999\n", "the port 5499 is taken"),
-        ("@@\n@@\n1000\n", "the backup takes 1024 MiB, 0 MiB are free"),
+        ("@@\n@@\n1000\n", "the backup needs 1024 MiB, but only 0 MiB are free"),
     ],
 )
 def test_what_can_not_stand_aside(answer: str, what: str):
@@ -232,7 +232,7 @@ def test_a_backup_that_fails_says_why():
 def test_a_store_that_refuses_is_asked_for_no_backup():
     made = machine((" info", BROKEN))
     for work in (make_backup(made, "a", "krogan2", "full", 17), verify_files(made, "a", "krogan2")):
-        with pytest.raises(DeploymentError, match=r"^a: the archive of krogan2 can't be asked: unable to open; "):
+        with pytest.raises(DeploymentError, match=r"^a: the archive of krogan2 can't be read: unable to open; "):
             clock.run(work)
     assert asked(made, (" backup", " verify")) == []
 
@@ -240,7 +240,7 @@ def test_a_store_that_refuses_is_asked_for_no_backup():
 def test_log_that_does_not_get_to_the_archive_has_a_deadline(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("tuchanka.cluster.archive.backup.PUSH_S", 0.3)
     made = machine(*STORE, ("psql", says("1\n")))
-    with pytest.raises(DeadlineExceeded, match="on its way from a to the archive"):
+    with pytest.raises(DeadlineExceeded, match="the archiving of the WAL of krogan2 from a"):
         clock.run(push_all(made, "a", "krogan2", 5432))
 
 
@@ -255,10 +255,10 @@ def test_an_archive_that_can_not_be_verified_says_why():
     [
         (
             DeadlineExceeded("'pgbackrest' had not ended after 15 s", where="a"),
-            "the store had not answered after 15 s",
+            "the archive's storage did not answer within 15 s",
         ),
         (BROKEN, "unable to open"),
-        (says("[{}]"), "pgbackrest info says what isn't known here"),
+        (says("[{}]"), "the output of 'pgbackrest info' can't be parsed"),
     ],
 )
 def test_a_store_that_can_not_be_asked(answer: Answer, why: str):

@@ -196,7 +196,7 @@ def test_a_timeline_that_was_given_up_asks_for_a_backup(node: Node):
     node.answer = backed_up  # type: ignore[method-assign]
     assert node.keep() == [pgbackrest.BEFORE, "--type=diff backup"]
     # What `status` says until then.
-    assert "of a timeline that was given up: a restore begins with 20261127-191051F until the next is made" in said[0]
+    assert "on an abandoned timeline: a restore begins with 20261127-191051F until the next backup" in said[0]
     assert not window.exists()
 
 
@@ -220,7 +220,9 @@ def test_what_failed_while_the_store_was_away_is_tried_at_once(node: Node):
 def test_a_clock_that_went_back_is_one_line(node: Node):
     for backup in node.info[0]["backup"]:
         backup["timestamp"]["stop"] = int(time.time()) + 7200
-    with pytest.raises(DeploymentError, match=r"^the clock is \d+ s behind the newest backup: set it$"):
+    with pytest.raises(
+        DeploymentError, match=r"^the clock is \d+ s behind the newest backup: correct the node's clock$"
+    ):
         node.keep()
 
 
@@ -241,14 +243,16 @@ def test_a_backup_that_fails_says_why(node: Node):
 
 def test_a_primary_without_its_history_is_one_line(node: Node):
     node.current = NAMES[4].replace("00000001", "00000003", 1)
-    with pytest.raises(DeploymentError, match="the history of 000000030000000000000007 isn't in pg_wal"):
+    with pytest.raises(
+        DeploymentError, match="the timeline history file for 000000030000000000000007 is not in pg_wal"
+    ):
         node.keep()
 
 
 @pytest.mark.parametrize(
     ("server", "status", "said"),
     [
-        (2, 0, "k: the server takes no connections now\n"),
+        (2, 0, "k: PostgreSQL does not accept connections now\n"),
         (3, 1, "k: 'psql' ended with status 3: FATAL: it is wrong\n"),
     ],
 )

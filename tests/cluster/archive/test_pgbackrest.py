@@ -73,13 +73,13 @@ def test_a_store_that_does_not_answer():
         ),
         (
             "[CryptoError] unable to verify certificate by 'depot': [9] certificate is not yet valid\n",
-            "unable to verify certificate by 'depot': [9] certificate is not yet valid: is the node's clock right?",
+            "unable to verify certificate by 'depot': [9] certificate is not yet valid: check the node's clock",
         ),
-        (FORBIDDEN, "the store refuses the key (SignatureDoesNotMatch)"),
+        (FORBIDDEN, "the S3 service rejects the access key (SignatureDoesNotMatch)"),
         (FORBIDDEN.replace("SignatureDoesNotMatch", "SlowDown"), "Check your key. (SlowDown)"),
         (
             FORBIDDEN.replace("SignatureDoesNotMatch", "RequestTimeTooSkewed"),
-            "the store's clock and the node's differ by too much (RequestTimeTooSkewed)",
+            "the clocks of the S3 service and the node differ too much (RequestTimeTooSkewed)",
         ),
     ],
 )

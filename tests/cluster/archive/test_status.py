@@ -41,9 +41,11 @@ def test_findings():
     assert replace(WHOLE, gaps=(unknown,)).findings == (
         "the WAL from 000000010000000000000009 on is missing, and no backup has been made since",
     )
-    assert replace(WHOLE, failing=True).findings == ("the last push has failed",)
+    assert replace(WHOLE, failing=True).findings == ("the last attempt to archive a WAL segment has failed",)
     assert replace(WHOLE, backups=()).findings == ("there is no backup yet",)
-    assert replace(WHOLE, backups=(), problem="no route").findings == ("the store can't be asked: no route",)
+    assert replace(WHOLE, backups=(), problem="no route").findings == (
+        "the archive's storage can't be read: no route",
+    )
     bad = replace(BACKUPS[0], failed=True)
     assert replace(WHOLE, backups=(bad,)).findings == ("the backup 20261127-191051F has pages with wrong checksums",)
 

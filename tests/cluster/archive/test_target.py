@@ -45,7 +45,7 @@ def test_positions_and_the_end():
         (None, None, False, "no recovery target"),
         ("2026-11-27", "0/1", False, "no recovery target"),
         (None, "0/1", True, "no recovery target"),
-        ("yesterday", None, False, "isn't a time"),
+        ("yesterday", None, False, "is not a valid time"),
         (None, "0/1; drop", False, "is not an LSN"),
         (None, "0/123456789", False, "is not an LSN"),
     ],
@@ -64,10 +64,10 @@ def refused(wanted: Target, now: float = FIRST + 100.0) -> str:
 
 def test_what_the_archive_can_not_have():
     before = Target("time", at=datetime.fromtimestamp(FIRST - 1, UTC))
-    assert "is before the end of the first backup; the first time is " in refused(before)
+    assert "is before the end of the first backup; the earliest possible time is " in refused(before)
     assert "is in the future; pass --latest" in refused(Target("time", at=datetime.fromtimestamp(FIRST + 101, UTC)))
     assert refused(Target("lsn", position="0/1")) == (
-        "0/1 is before the end of the first backup; the first position is 0/2000120"
+        "0/1 is before the end of the first backup; the earliest possible LSN is 0/2000120"
     )
     with pytest.raises(InputError, match="krogan2 has no backup"):
         check_target(LATEST, NOTHING, 0, "krogan2")

@@ -151,7 +151,7 @@ def test_errors_are_virtualboxs_own_first_line(home: Path, monkeypatch: pytest.M
     monkeypatch.setattr("tuchanka.machines.providers.virtualbox.manage.search_path", lambda: str(home))
     with pytest.raises(HostError, match="VBoxManage was not found; install VirtualBox"):
         asyncio.run(manage.manage("list", "vms"))
-    with pytest.raises(HostError, match="made no host-only adapter: 0%"):
+    with pytest.raises(HostError, match="could not create a host-only adapter: 0%"):
         created("0%...")
 
 

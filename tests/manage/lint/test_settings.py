@@ -48,7 +48,7 @@ def test_a_weakness_is_an_error_with_its_consequence_unless_accepted(line: str):
 def test_a_limit_of_statements_is_no_error_for_it_ends_before_the_commit():
     (warning,) = found('statement_timeout = "30s"')
     assert (warning.severity, warning.key) == ("warning", f"{KEY}.settings.statement_timeout")
-    assert warning.what.startswith("a COMMIT within a procedure or a DO block")
+    assert warning.what.startswith("a COMMIT in a procedure or a DO block")
     assert found('statement_timeout = "30s"', accept='["statement_timeout"]') == []
 
 

@@ -103,7 +103,7 @@ def test_a_renamed_role_is_renamed_there_unless_others_have_it():
     known = alike(server({"app": role(20)}), server(), Known()).known
     now = server({"shop": role(20)})
     assert done(alike(now, server({"app": role(30)}), known)) == ['alter role "app" rename to "shop"']
-    with pytest.raises(DeploymentError, match="is called 'shop' now"):
+    with pytest.raises(DeploymentError, match="was renamed to 'shop'"):
         alike(now, server({"app": role(30)}), replace(known, made=()))
 
 

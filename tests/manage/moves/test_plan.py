@@ -65,7 +65,7 @@ def test_an_ordinary_database_moves_with_nothing_but_notes():
 def test_the_time_is_that_of_reading_at_the_rate_that_was_measured():
     source = replace(facts("old", database={"bytes": 1 << 30}), rates={"shop": 64 << 20})
     (point,) = (one for one in plan(source, facts("new", free=1 << 40)) if "can be read" in one.what)
-    assert point.what == "can be read in 16 s (64.0 MiB/s): the copy takes that or more"
+    assert point.what == "can be read in 16 s (64.0 MiB/s), so the copy takes at least that long"
 
 
 @pytest.mark.parametrize(
@@ -73,15 +73,15 @@ def test_the_time_is_that_of_reading_at_the_rate_that_was_measured():
     [
         ({"large_objects": 2}, "large objects"),
         ({"unlogged": ["public.cache"]}, "public.cache"),
-        ({"subscriptions": 1}, "follows another server"),
+        ({"subscriptions": 1}, "subscribes to another server"),
         ({"prepared": 1}, "prepared transactions"),
         ({"locale": "de_DE.UTF-8"}, "de_DE.UTF-8"),
         ({"extensions": {"postgis": "3"}}, "postgis"),
         ({"tablespaces": ["fast"]}, "fast"),
-        ({"keyless": ["t"], "incomparable": ["t"]}, "give them a primary key"),
+        ({"keyless": ["t"], "incomparable": ["t"]}, "add a primary key"),
         ({"enum_hashes": ["t"]}, "--method link"),
         ({"readonly": ["t"]}, "grant all"),
-        ({"bytes": 1 << 30}, "make room"),
+        ({"bytes": 1 << 30}, "free disk space"),
         ({"login": ["audit"]}, "event trigger"),
         ({"orphans": ["c_p_fkey of c"]}, "c_p_fkey of c"),
     ],

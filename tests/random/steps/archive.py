@@ -83,7 +83,9 @@ def go_back(world: World, which: Which, killed: Killed) -> str | None:
     started = world.hands.sql(ARCHIVED, "postgres", STARTED)
     why = world.command("archive", "restore", ARCHIVED, "--at", mark.time, "--yes", moments=killed)
     if undone:
-        if "both sides would serve" not in why or started != world.hands.sql(ARCHIVED, "postgres", STARTED):
+        if "both instances or neither would accept writes" not in why or started != world.hands.sql(
+            ARCHIVED, "postgres", STARTED
+        ):
             raise Wrong(f"a restore to before a cutover isn't refused in time: {why}")
         return f"{ARCHIVED} may not go back to what it was {mark.words}"
     if why:

@@ -50,7 +50,7 @@ def move_cut(world: World, database: Which, killed: Killed, leave: Which) -> str
     verb = "cut" if one.server == one.first else "back"
     words = ("move", verb, one.move, "--budget", BUDGET_S)
     why = world.command(*words, moments=killed, leave=leave % 3 == 2)
-    if "copies what is missing" in why:
+    if "to copy the missing data" in why:
         why = world.command("move", "start", one.move) or world.command(*words)
     if why == KILLED:
         for each in going:

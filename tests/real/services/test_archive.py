@@ -66,8 +66,12 @@ def test_a_time_that_it_has_not_is_one_line(pair: LabWithServices) -> None:
 @pytest.mark.parametrize(
     ("file", "setting", "what"),
     [
-        ("pgbackrest.conf", "repo1-s3-bucket", "the store has no such bucket (NoSuchBucket)"),
-        ("conf.d/secrets.conf", "repo1-s3-key-secret", "the store refuses the key (SignatureDoesNotMatch)"),
+        ("pgbackrest.conf", "repo1-s3-bucket", "the S3 bucket does not exist (NoSuchBucket)"),
+        (
+            "conf.d/secrets.conf",
+            "repo1-s3-key-secret",
+            "the S3 service rejects the access key (SignatureDoesNotMatch)",
+        ),
     ],
 )
 def test_a_store_that_refuses_is_one_line_that_says_why(
@@ -77,7 +81,7 @@ def test_a_store_that_refuses_is_one_line_that_says_why(
     pair.execute(node, "sh", "-c", f"cp -p {path} /root/kept && sed -i 's/^{setting}=.*/{setting}=wrong/' {path}")
     try:
         refused = pair.run("archive", "backup", INSTANCE, status=3)
-        assert f"the archive of krogan2 can't be asked: {what}; " in refused.stderr
+        assert f"the archive of krogan2 can't be read: {what}; " in refused.stderr
         assert "\n" not in refused.stderr.strip().rpartition("✗")[0]
     finally:
         pair.execute(node, "mv", "/root/kept", path)

@@ -37,4 +37,4 @@ def test_every_fault_of_services_is_recovered_from(watched: Watched, tmp_path: P
     assert "point in time" in kept["accident"]
     assert "lost log" in kept["total-loss"]
     (damaged,) = [one["detail"] for one in trials["store-corrupted"]["checks"] if one["name"] == "archive"]
-    assert "it has it now" in damaged
+    assert "has now been archived" in damaged

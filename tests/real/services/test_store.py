@@ -89,7 +89,7 @@ def test_a_full_disk_gives_what_it_has_and_takes_again_once_there_is_room(pair: 
     assert "503" in pair.store("late", status=None)
     assert pair.stored("first") == "first"
     (full,) = pair.depot(status=1)["problems"]
-    assert "its disk is full" in full
+    assert "the S3 store's disk is full" in full
     pair.execute("depot", "rm", "/srv/node/data/filler")
     pair.store("late")
     assert (pair.stored("late"), pair.depot(status=None)["problems"]) == ("late", [])

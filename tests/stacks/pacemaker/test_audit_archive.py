@@ -63,7 +63,7 @@ def _asked(monkeypatch: pytest.MonkeyPatch) -> Asked:
 
 
 def test_it_waits_until_the_log_is_there_and_the_gap_is_closed(asked: Asked) -> None:
-    note = "krogan2: the archive lacked 1; it has it now"
+    note = "krogan2: the archive lacked 1, which has now been archived"
     seen = asked([shown(5), shown(4), shown(), shown(), shown(0, note)], [OPEN, WHOLE])
     assert (seen.waiting, seen.gaps, seen.notes) == (0, (), (note,))
 

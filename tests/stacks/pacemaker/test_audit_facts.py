@@ -100,7 +100,7 @@ LIMIT=25%
 WHEN_STUCK=drop
 dropped 000000010000000000000022: 536870912 bytes of log wait for the archive, the limit is 522676224
 dropped 000000010000000000000023: 520093696 bytes of log wait for the archive, the limit is 522676224
-krogan2: the archive lacked 000000010000000000000007; it has it now
+krogan2: the archive lacked 000000010000000000000007, which has now been archived
 """
 
 
@@ -111,7 +111,7 @@ def archive_of(text: str) -> ArchiveFacts | None:
 
 
 def test_what_waits_for_the_archive_is_read_with_its_limit() -> None:
-    note = "krogan2: the archive lacked 000000010000000000000007; it has it now"
+    note = "krogan2: the archive lacked 000000010000000000000007, which has now been archived"
     assert archive_of(ARCHIVE) == ArchiveFacts(2, 32 << 20, 510426 * 4096 // 4, 512 << 20, (note,))
     assert archive_of(ARCHIVE.replace("25%", "4096")) == ArchiveFacts(2, 32 << 20, 4096, 512 << 20, (note,))
 

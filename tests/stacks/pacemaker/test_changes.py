@@ -54,7 +54,7 @@ def test_whatever_went_comes_back():
     assert len(back) == len(between(HEALTHY, LOST)) + 1
     assert (f"krogan2 on {B}: not streaming → streaming, async", "good") in back
     assert (f"the failures of krogan2 on {B} are cleaned up", "good") in back
-    assert (f"{A} need not be fenced any more", "good") in back
+    assert (f"{A} no longer has to be fenced", "good") in back
 
 
 def test_what_moves_all_the_time_is_no_change():

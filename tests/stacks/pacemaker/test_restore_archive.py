@@ -14,7 +14,7 @@ from tuchanka.stacks.pacemaker.restore.plan import Seen, choose, make_plan
 ARCHIVE = ArchiveSeen(
     frozenset({Segment(1, 3), Segment(1, 4), Segment(2, 5)}), backup="20261127-191051F", begins=Segment(1, 3)
 )
-SILENT = ArchiveSeen(problem="the store had not answered after 15 s")
+SILENT = ArchiveSeen(problem="the archive's storage did not answer within 15 s")
 LATE = changed(BEHIND, primary_segments=(Segment(2, 6),), archive=ARCHIVE)
 GONE = changed(DIVERGED, primary_segments=(Segment(2, 5), Segment(2, 6)), archive=ARCHIVE)
 NO_CHECKPOINT = changed(DIVERGED, log=replace(DIVERGED.copy.log, checkpoints=()), archive=ARCHIVE)
@@ -34,7 +34,7 @@ CHOICES = {
     "behind, the archive is silent": (
         changed(LATE, archive=SILENT),
         "base-backup",
-        "nor the archive (the store had not answered after 15 s) has",
+        "nor the archive (the archive's storage did not answer within 15 s) has",
     ),
     "diverged, the archive has the log": (GONE, "rewind", "the archive has the WAL since the checkpoint before that"),
     "diverged, no checkpoint": (

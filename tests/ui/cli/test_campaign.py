@@ -107,7 +107,7 @@ def test_without_a_fault_all_that_this_host_can_do_are_tried(tuchanka: Tuchanka,
     assert {one["fault"] for one in plan["trials"]} == fit - {"latency"}
     assert not {"bmc-off", "store-off"} & fit
     tuchanka("test", "tuchanka4", "--fault", "latency").refused(
-        3, "latency: not on this host: the kernel has no netem"
+        3, "latency: this host does not support the fault: the kernel has no netem"
     )
 
 

@@ -141,7 +141,7 @@ def test_ctrl_c_before_a_command_is_there(monkeypatch: pytest.MonkeyPatch, capsy
 
     monkeypatch.setattr("tuchanka.ui.cli.main.main", interrupted)
     assert begin() == 3
-    assert capsys.readouterr().err == "tuchanka: interrupted before it began\n"
+    assert capsys.readouterr().err == "tuchanka: interrupted before the command started\n"
 
 
 def test_an_environment_of_the_first_version_still_starts_the_program():

@@ -110,7 +110,7 @@ def test_check_refuses_settings_that_weaken_what_is_promised_unless_they_are_acc
     weak = 'synchronous_commit = "local"'
     outcome = tuchanka("check", "--topology", edited(tmp_path, '# shared_buffers = "256MB"', weak))
     assert (outcome.status, outcome.err) == (1, "")
-    assert "a failover loses it (synchronous_commit = local)" in " ".join(outcome.out.split())
+    assert "a failover can lose that commit (synchronous_commit = local)" in " ".join(outcome.out.split())
     table = "[clusters.tuchanka4.instances.krogan4]\n"
     text = (tmp_path / "my.toml").read_text().replace(table, f'{table}accept = ["synchronous_commit"]\n')
     (tmp_path / "my.toml").write_text(text)

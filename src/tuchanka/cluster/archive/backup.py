@@ -94,12 +94,12 @@ async def make_backup(
                 raise DeploymentError(
                     f"the backup of {instance} ended, because the primary left the node",
                     where=node,
-                    hint=f"'tuchanka archive backup {instance}' makes a backup on the new primary",
+                    hint=f"run 'tuchanka archive backup {instance}' to take a backup on the new primary",
                 ) from error
             raise DeploymentError(
                 f"the backup of {instance} failed: {pgbackrest.reason(error.output)}",
                 where=node,
-                hint="'tuchanka archive status' shows the archive's state",
+                hint="run 'tuchanka archive status' for details",
             ) from error
         return True
 
@@ -150,8 +150,8 @@ async def push_all(machine: Runner, node: str, instance: str, port: int) -> None
         deadline_s=PUSH_S,
         interval_s=0.2,
         remaining=lambda: {"segments": left},
-        what=f"the WAL of {instance} on its way from {node} to the archive",
-        hint="'tuchanka archive status' shows the archive's state",
+        what=f"the archiving of the WAL of {instance} from {node}",
+        hint="run 'tuchanka archive status' for details",
     )
 
 
@@ -168,7 +168,7 @@ async def verify_files(machine: Runner, node: str, instance: str) -> tuple[str, 
     if not done.stdout.strip():
         raise DeploymentError(
             f"the archive of {instance} can't be verified: {pgbackrest.reason(done.stderr)}",
-            hint="'tuchanka archive status' shows the archive's state",
+            hint="run 'tuchanka archive status' for details",
         )
     return damaged(done.stdout)
 

@@ -48,7 +48,7 @@ async def info(machine: Runner, instance: str) -> Info:
     try:
         found = pgbackrest.parse_info(answer)
     except (ValueError, KeyError, TypeError) as error:
-        raise Unavailable(f"pgbackrest info says what isn't known here ({error!r})") from error
+        raise Unavailable(f"the output of 'pgbackrest info' can't be parsed ({error!r})") from error
     if not found.exists:  # pgBackRest says the same of an empty mount point
         await ask(machine, probe_command(instance))
     return found
@@ -74,9 +74,9 @@ async def must_answer(machine: Runner, node: str, instance: str) -> Info:
 def cannot_ask(node: str, instance: str, error: Unavailable) -> DeploymentError:
     """Return the error for an archive that a node can't ask."""
     return DeploymentError(
-        f"the archive of {instance} can't be asked: {error}",
+        f"the archive of {instance} can't be read: {error}",
         where=node,
-        hint="'tuchanka status' shows how the store is",
+        hint="run 'tuchanka status' to check the archive's storage",
     )
 
 
@@ -174,7 +174,7 @@ async def list_folder(machine: Runner, command: Sequence[str]) -> dict[str, Any]
     try:
         return dict(json.loads(answer))
     except (ValueError, TypeError) as error:
-        raise Unavailable(f"pgbackrest repo-ls says what isn't known here ({error!r})") from error
+        raise Unavailable(f"the output of 'pgbackrest repo-ls' can't be parsed ({error!r})") from error
 
 
 async def ask(machine: Runner, command: Sequence[str]) -> str:
@@ -186,7 +186,7 @@ async def ask(machine: Runner, command: Sequence[str]) -> str:
     try:
         return (await machine.run(command, user="postgres", timeout=ASK_S)).stdout
     except DeadlineExceeded as error:
-        raise Unavailable(f"the store had not answered after {ASK_S:g} s") from error
+        raise Unavailable(f"the archive's storage did not answer within {ASK_S:g} s") from error
     except CommandFailed as error:
         raise Unavailable(pgbackrest.reason(error.output)) from error
     except MachineError as error:
@@ -301,7 +301,9 @@ async def written_log(machine: Runner, port: int) -> WrittenLog:
     size = int(found["segment"])
     current = parse_segment(found["current"], size)
     if current is None or (current.timeline > 1 and not found["history"]):
-        raise DeploymentError(f"the history of {found['current']} isn't in pg_wal", where=machine.name)
+        raise DeploymentError(
+            f"the timeline history file for {found['current']} is not in pg_wal", where=machine.name
+        )
     return WrittenLog(
         current=current,
         segment_bytes=size,
@@ -374,11 +376,11 @@ class ArchiveStatus:
         """What keeps the archive from giving everything back, a line each; empty if nothing does."""
         open_gaps = [gap for gap in self.gaps if not gap.known]
         return (
-            *([f"the store can't be asked: {self.problem}"] if self.problem else ()),
+            *([f"the archive's storage can't be read: {self.problem}"] if self.problem else ()),
             *(["there is no backup yet"] if not self.backups and not self.problem else ()),
             *([self.window] if self.window else ()),
             *(f"the WAL from {gap.first} on is missing, and no backup has been made since" for gap in open_gaps),
-            *(["the last push has failed"] if self.failing else ()),
+            *(["the last attempt to archive a WAL segment has failed"] if self.failing else ()),
             *(f"the backup {one.label} has pages with wrong checksums" for one in self.backups if one.failed),
         )
 

@@ -51,7 +51,7 @@ async def mark_half_changed(machine: Runner, paths: InstancePaths) -> None:
     """Mark the data as half changed, before any of it is changed."""
     await storage.make_parents(machine, paths)
     argv = ["sh", "-c", MARK, "mark", paths.data, paths.rewinding]
-    await run_long(machine, argv, user="postgres", what="the marking of the data")
+    await run_long(machine, argv, user="postgres", what="the marking of the data directory as incomplete")
 
 
 def unmark_command(paths: InstancePaths) -> Command:

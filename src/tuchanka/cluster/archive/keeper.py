@@ -64,13 +64,13 @@ def due(
     if last.ended > now + CLOCKS_S:
         raise ClockError(last.ended - now)
     if now - full.ended >= full_s:
-        return Due("full", f"the last full one, {full.label}, is {_hours(now - full.ended)} old")
+        return Due("full", f"the last full backup, {full.label}, is {_hours(now - full.ended)} old")
     if way is not None and not way.has(last):
-        return Due("diff", f"the last one, {last.label}, is of a timeline that was given up")
+        return Due("diff", f"the last backup, {last.label}, is on an abandoned timeline")
     if gap:
-        return Due("diff", f"the archive lacks {gap}, and no restore gets past it")
+        return Due("diff", f"the archive lacks {gap}, and recovery can't cross that gap")
     if now - last.ended >= differential_s:
-        return Due("diff", f"the last one, {last.label}, is {_hours(now - last.ended)} old")
+        return Due("diff", f"the last backup, {last.label}, is {_hours(now - last.ended)} old")
     return None
 
 
@@ -91,7 +91,7 @@ def main() -> int:
     try:
         kept = read_kept(Path(KEPT).read_text(encoding="utf-8"), sys.argv[1])
     except (OSError, ValueError, KeyError, TypeError):
-        return _say(f"{KEPT} says nothing of {sys.argv[1]}: render it again", 2)
+        return _say(f"{KEPT} has no entry for {sys.argv[1]}: run 'tuchanka apply'", 2)
     return run(ThisMachine(""), kept)
 
 
@@ -100,11 +100,11 @@ def run(machine: Runner, kept: KeptInstance) -> int:
     try:
         asyncio.run(keep(machine, kept))
     except Unavailable as error:
-        return _say(f"{kept.instance}: the store can't be asked: {error}", 1)
+        return _say(f"{kept.instance}: the archive's storage can't be read: {error}", 1)
     except CommandFailed as error:
         # A server that is starting or stopping is the cluster's business, and no problem of the archive.
         if error.status == NOT_CONNECTED:
-            return _say(f"{kept.instance}: the server takes no connections now", 0)
+            return _say(f"{kept.instance}: PostgreSQL does not accept connections now", 0)
         return _say(f"{kept.instance}: {error}", 1)
     except TuchankaError as error:
         return _say(f"{kept.instance}: {error}", 1)
@@ -134,7 +134,9 @@ async def keep(machine: Runner, kept: KeptInstance) -> None:
     try:
         wanted = due(found, time.time(), full_s=kept.full_s, differential_s=kept.differential_s, gap=gap, way=way)
     except ClockError as error:
-        raise DeploymentError(f"the clock is {error.seconds:.0f} s behind the newest backup: set it") from error
+        raise DeploymentError(
+            f"the clock is {error.seconds:.0f} s behind the newest backup: correct the node's clock"
+        ) from error
     window = since_set_back(found, way)
     _tell(kept.instance, window)
     if wanted is not None:
@@ -203,7 +205,7 @@ async def _back_up(machine: Runner, instance: str, kind: Kind) -> None:
 
 async def _push(machine: Runner, instance: str, file: Path) -> None:
     await _do(machine, pgbackrest.push_command(instance, str(file)), PUSH_S)
-    _note(f"{instance}: the archive lacked {file.name}; it has it now")
+    _note(f"{instance}: the archive lacked {file.name}, which has now been archived")
 
 
 async def _do(machine: Runner, argv: Sequence[str], timeout: float) -> str:

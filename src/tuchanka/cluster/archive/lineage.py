@@ -61,9 +61,7 @@ def since_set_back(found: Info, way: Lineage) -> str:
         return ""
     last = way.last(found)
     since = f"a restore begins with {last.label}" if last else "nothing can be restored"
-    return (
-        f"the newest backup, {found.last.label}, is of a timeline that was given up: {since} until the next is made"
-    )
+    return f"the newest backup, {found.last.label}, is on an abandoned timeline: {since} until the next backup"
 
 
 def read_lineage(timeline: int, history: str) -> Lineage:

@@ -89,11 +89,11 @@ def history_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
 
 
 ANSWERS = {
-    "NoSuchBucket": "the store has no such bucket",
-    "SignatureDoesNotMatch": "the store refuses the key",
-    "InvalidAccessKeyId": "the store refuses the key",
-    "AccessDenied": "the store refuses the key",
-    "RequestTimeTooSkewed": "the store's clock and the node's differ by too much",
+    "NoSuchBucket": "the S3 bucket does not exist",
+    "SignatureDoesNotMatch": "the S3 service rejects the access key",
+    "InvalidAccessKeyId": "the S3 service rejects the access key",
+    "AccessDenied": "the S3 service rejects the access key",
+    "RequestTimeTooSkewed": "the clocks of the S3 service and the node differ too much",
 }
 """What an S3 service answers, in words."""
 
@@ -205,7 +205,7 @@ def reason(text: str) -> str:
     told = re.sub(r"^(.*?ERROR: *)?(\[\d+\]: *)?(\[\w+\] *)?", "", words) or "it says nothing"
     if garbled := re.match(r"unable to load info file .*FormatError: .*?at line \d+", told):
         return f"{garbled[0]}: is the passphrase right?"
-    return f"{told}: is the node's clock right?" if re.search(r"not yet valid|has expired", told) else told
+    return f"{told}: check the node's clock" if re.search(r"not yet valid|has expired", told) else told
 
 
 def parse_list(text: str, segment_bytes: int = SEGMENT_BYTES) -> frozenset[Segment]:

@@ -47,7 +47,7 @@ async def plan_total_loss(deployment: Deployment, cluster: Cluster, *, force: bo
             raise RestoreRefused(
                 f"{instance.name}: {node} has data up to {position} at least, which may be more than the archive has",
                 where=cluster.name,
-                hint=f"'tuchanka restore {cluster.name}' starts from it; --force gives it up",
+                hint=f"run 'tuchanka restore {cluster.name}' to start from that data, or pass --force to discard it",
             )
         found.append(await _plan(deployment, instance, LATEST, f"the data on {', '.join(left)}" if left else "", now))
     return tuple(found)
@@ -76,8 +76,8 @@ async def stays_behind(machine: Runner, port: int) -> tuple[str, ...]:
     answer = (await psql(machine, port, OUTSIDE)).stdout.strip()
     subscriptions, _, slots = answer.partition("|")
     return (
-        *([f"the subscriptions {subscriptions} don't get again what they had since"] if subscriptions else ()),
-        *([f"the logical slots {slots} will be gone: who reads them has to begin anew"] if slots else ()),
+        *([f"the subscriptions {subscriptions} will not receive the discarded rows again"] if subscriptions else ()),
+        *([f"the logical slots {slots} will be dropped, so their consumers must be reinitialised"] if slots else ()),
     )
 
 
@@ -90,18 +90,27 @@ async def _plan(deployment: Deployment, instance: Instance, target: Target, disc
     if done.status != 0:
         # Whose files they are isn't known.
         raise DeploymentError(
-            f"{paths.data} isn't empty, and isn't a data directory", where=node, hint="move it away"
+            f"{paths.data} isn't empty, and isn't a data directory", where=node, hint="move that directory away"
         )
-    shown = await run_long(machine, ["sh", "-c", ROOM, "room", paths.data], what="the count of the data", check=False)
+    shown = await run_long(
+        machine, ["sh", "-c", ROOM, "room", paths.data], what="the measurement of the data's size", check=False
+    )
     free, used = (int(line.split()[0]) for line in shown.stdout.splitlines())
     if free + used < start.backup.size + RESERVE_BYTES:
         raise DeploymentError(
-            f"the backup takes {size(start.backup.size)}, {size(free + used)} are free without the data there",
+            (
+                f"the backup needs {size(start.backup.size)}, "
+                f"but only {size(free + used)} would be free after deleting the old data"
+            ),
             where=node,
-            hint="make room",
+            hint="free disk space",
         )
     if said := await trial_start.refusal(machine, paths):
-        raise DeploymentError(f"{instance.name} can't start: {said}", where=node, hint="correct that there first")
+        raise DeploymentError(
+            f"{instance.name} can't start: {said}",
+            where=node,
+            hint="correct the cause on that node, then repeat the command",
+        )
 
     async def fill(note: Note) -> None:
         await refill(deployment.machine(node), paths, instance.port, target, note)

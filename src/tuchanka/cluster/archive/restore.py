@@ -99,7 +99,7 @@ def make_target(
         try:
             time = datetime.fromisoformat(at)
         except ValueError as error:
-            raise InputError(f"{at!r} isn't a time", hint=EXAMPLE) from error
+            raise InputError(f"{at!r} is not a valid time", hint=EXAMPLE) from error
         zoned = time if time.tzinfo else time.replace(tzinfo=ZoneInfo(timezone))
         return Target("time", at=zoned.astimezone(UTC), timeline=timeline)
     if position is not None:
@@ -119,13 +119,14 @@ def check_target(target: Target, info: Info, now: float, instance: str, way: Lin
     """
     if not info.backups:
         raise InputError(
-            f"{instance} has no backup in the archive", hint="'tuchanka archive status' shows the archive's contents"
+            f"{instance} has no backup in the archive",
+            hint="run 'tuchanka archive status' to list the archive's contents",
         )
     there = [one for one in info.backups if way is None or way.has(one)]
     if way is not None and not there:
         raise InputError(
             f"{instance} has no backup from which timeline {way.timeline} can be reached",
-            hint=f"'tuchanka archive backup {instance}' makes a backup",
+            hint=f"run 'tuchanka archive backup {instance}' to take a backup",
         )
     first = there[0]
     if target.at is not None:
@@ -133,10 +134,10 @@ def check_target(target: Target, info: Info, now: float, instance: str, way: Lin
             raise InputError(f"{target} is in the future", hint="pass --latest to restore to the end of the archive")
         # The end of a backup is known to the second.
         there = [one for one in there if one.ended + 1 <= target.at.timestamp()]
-        begins = f"the first time is {datetime.fromtimestamp(first.ended + 1, UTC):%Y-%m-%d %H:%M:%S} UTC"
+        begins = f"the earliest possible time is {datetime.fromtimestamp(first.ended + 1, UTC):%Y-%m-%d %H:%M:%S} UTC"
     elif target.position:
         there = [one for one in there if lsn(one.stop or "0/0") <= lsn(target.position)]
-        begins = f"the first position is {first.stop}"
+        begins = f"the earliest possible LSN is {first.stop}"
     if not there:
         raise InputError(f"{target} is before the end of the first backup", hint=begins)
     return there[-1]
@@ -207,7 +208,7 @@ async def find_start(
             raise DeploymentError(
                 f"the archive of {instance} lacks {segment_name(one)}, and {target} comes after that segment",
                 where=node,
-                hint=f"'--lsn {position_text(one.number * SEGMENT_BYTES)}' restores up to the gap",
+                hint=f"pass '--lsn {position_text(one.number * SEGMENT_BYTES)}' to recover up to the gap",
             )
     return start
 
@@ -314,7 +315,7 @@ async def refill(machine: Runner, paths: InstancePaths, port: int, target: Targe
     await machine.run(strip_command(paths).argv, stdin=STRIP.encode(), user="postgres")
     await push_histories(machine, paths.instance, paths.data)
     await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")
-    await run_long(machine, unmark_command(paths).argv, user="postgres", what="the flush of the data")
+    await run_long(machine, unmark_command(paths).argv, user="postgres", what="the sync of the data directory")
 
 
 async def _replay_to(recovery: Recovery) -> None:
@@ -341,7 +342,7 @@ def _not_reached(machine: Runner, paths: InstancePaths, target: Target, why: str
     return DeploymentError(
         f"{paths.instance}: the recovery did not reach {target}: {why}",
         where=machine.name,
-        hint="'tuchanka archive status' shows up to where the archive has WAL",
+        hint="run 'tuchanka archive status' to see where the archived WAL ends",
     )
 
 
@@ -360,7 +361,7 @@ async def must_have_all(machine: Runner, paths: InstancePaths, port: int, target
         return
     end = (await psql(machine, port, "select pg_current_wal_lsn()")).stdout.strip()
     if lsn(end) < start.newest.number * SEGMENT_BYTES:
-        raise _not_reached(machine, paths, target, f"it ended at {end}, and the archive has more")
+        raise _not_reached(machine, paths, target, f"the recovery ended at {end}, although the archive has later WAL")
 
 
 async def _replay_all(recovery: Recovery) -> None:
@@ -372,11 +373,13 @@ async def _replay_all(recovery: Recovery) -> None:
     """
     machine, paths, least = recovery.machine, recovery.paths, recovery.start.newest.number * SEGMENT_BYTES
     starting = Command(pg_ctl.explain_start(paths, pg_ctl.start_command(paths, AWAY)))
-    hint = f"'journalctl -t postgres-{paths.instance}' there says why"
+    hint = f"run 'journalctl -t postgres-{paths.instance}' on that node for the cause"
     try:
         done = await recovery.replay(starting, until=position_text(least), still_s=STUCK_S)
     except DeadlineExceeded as error:
-        raise DeadlineExceeded(f"{error.what}, and the archive has more", where=machine.name, hint=hint) from error
+        raise DeadlineExceeded(
+            f"{error.what}, although the archive has later WAL", where=machine.name, hint=hint
+        ) from error
     if done.status:
         raise CommandFailed(machine.name, "pg_ctl start", done.status, done.stderr or done.stdout)
     last, since = 0, time.monotonic()
@@ -459,26 +462,26 @@ async def check_aside(machine: Runner, aside: Aside, size: int) -> None:
     disk = data.rpartition("/")[0]
     # What a killed run has left is no server.
     there = f"[ -e {aside.making} ] || ls -d {data}"
-    # Nor is its port anybody's, if it came as far as that.
+    # If the server had already started, its port does not count as taken either.
     ours = f'[ -e {aside.making} ] && [ "$(sed -n 4p {data}/postmaster.pid 2>/dev/null)" = {aside.port} ]'
     taken = f"{ours} || ss -Hltn 'sport = :{aside.port}'"
     # Nor does it take up room: the next run continues with it, or deletes it.
     leftovers = f"du -sbc {data} {data}.tablespaces 2>/dev/null | tail -n 1 | cut -f1"
     script = f"{there}; echo @@; {taken}; echo @@; df -B1 --output=avail {disk} | tail -n 1; {leftovers}"
-    done = await run_long(machine, ["sh", "-c", script], what="the look at the disk", check=False)
+    done = await run_long(machine, ["sh", "-c", script], what="the check of the disk space", check=False)
     found, port, free = (part.strip() for part in done.stdout.split("@@"))
     if found:
         raise DeploymentError(
             f"{aside.instance} already has a temporary server on this node",
             where=aside.node,
-            hint=f"'tuchanka archive discard {aside.instance} {aside.node}' removes that server",
+            hint=f"run 'tuchanka archive discard {aside.instance} {aside.node}' to remove that server",
         )
     if port:
         raise DeploymentError(f"the port {aside.port} is taken", where=aside.node, hint="choose another port")
     available = sum(map(int, free.split()))
     if available < size + RESERVE_BYTES:
         raise DeploymentError(
-            f"the backup takes {size >> 20} MiB, {available >> 20} MiB are free",
+            f"the backup needs {size >> 20} MiB, but only {available >> 20} MiB are free",
             where=aside.node,
             hint="free disk space",
         )

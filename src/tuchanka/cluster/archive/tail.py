@@ -64,7 +64,9 @@ async def find_end(machine: Runner, instance: str, found: Info, timeline: int, *
         return numbers.issuperset(range(before_hole.number, last.number))
 
     with contextlib.suppress(DeadlineExceeded):  # the caller names the missing file
-        await wait_until(have_arrived, deadline_s=ARRIVAL_S, interval_s=0.5, what="WAL files that are under way")
+        await wait_until(
+            have_arrived, deadline_s=ARRIVAL_S, interval_s=0.5, what="the archiving of the pending WAL files"
+        )
     return last
 
 

@@ -55,7 +55,11 @@ class Switch:
 
 def make_switchover_refusal(instance: Instance, why: str) -> SwitchoverRefused:
     """Return the error for a switchover without a fit standby; ``why`` gives the reason for each standby."""
-    return SwitchoverRefused(f"no standby is fit to take over: {why}", where=instance.name, hint="correct that first")
+    return SwitchoverRefused(
+        f"no standby can be promoted: {why}",
+        where=instance.name,
+        hint="correct this problem, then repeat the command",
+    )
 
 
 class Reconfigurer(Protocol):

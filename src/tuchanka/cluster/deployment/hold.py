@@ -275,7 +275,9 @@ class Hold:
             await wait_until(is_ours, deadline_s=LET_GO_S, interval_s=0.5, what="the lock")
         except DeadlineExceeded as error:
             if not holder:
-                raise MachineError("did not answer the lock request", where=machine.name, hint="try again") from error
+                raise MachineError(
+                    "did not answer the lock request", where=machine.name, hint="repeat the command"
+                ) from error
             what = f"{printable(holder)} is working on this cluster"
             raise DeploymentBusy(what, where=machine.name, hint="wait for that command to finish") from error
         shown = await show_version(machine, self._scope(machine.name))

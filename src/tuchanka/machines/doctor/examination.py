@@ -56,7 +56,9 @@ def parse_packages(text: str) -> tuple[Requirement, ...]:
             continue
         columns = line.split(maxsplit=3)
         if len(columns) != 4 or columns[0] not in WHEN:
-            raise ValueError(f"packages.txt, line {number}: expected when, package, what, what for")
+            raise ValueError(
+                f"packages.txt, line {number}: expected four fields: condition, package, requirement and purpose"
+            )
         when, package, what, needed_for = columns
         found.append(Requirement(when, package, tuple(what.split("|")), needed_for.strip()))
     return tuple(found)

@@ -119,7 +119,7 @@ class BridgeTraffic:
     async def block(self, name: str, cuts: Sequence[Cut]) -> float:
         """Put the cuts in force, all at the same moment."""
         if not TABLE_NAME.fullmatch(name):
-            raise ValueError(f"{name!r} can't be the name of a table")
+            raise ValueError(f"{name!r} is not a valid name for an nftables table")
         await self._do("nft", "--file", "-", stdin=render_cuts(name, cuts))
         return time.monotonic()
 

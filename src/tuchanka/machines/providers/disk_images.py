@@ -111,7 +111,9 @@ def kernel_of(root: Path) -> Path:
 def _only(root: Path, pattern: str) -> Path:
     found = sorted(root.glob(pattern))
     if len(found) != 1:
-        raise ImageError(f"the image has {len(found)} files {pattern!r}, not one", where=str(root))
+        raise ImageError(
+            f"the image has {len(found)} files that match {pattern!r}, but needs exactly one", where=str(root)
+        )
     return found[0]
 
 

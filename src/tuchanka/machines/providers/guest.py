@@ -104,7 +104,7 @@ dmsetup resume --noflush --nolockfs {DATA_DEVICE}
 """
 HANG = f"dmsetup suspend --noflush --nolockfs {DATA_DEVICE}"
 TIME_SERVICE = "chrony.service"
-NO_SLOWING = "only the data disk of a virtual machine can be slow: see the fault disk-slow"
+NO_SLOWING = "only the data disk of a virtual machine can be slowed down: use the fault disk-slow"
 
 
 class Guest(Runner, Ready, Power, Protocol):

@@ -83,7 +83,7 @@ CONTROLLERS_WANTED = ("memory", "pids")
 
 def of_kernel(feature: str, complaint: str, needed_for: str, module: str = "") -> HostCheck:
     """A kernel feature that was tried; ``complaint`` is what the attempt said, empty where it worked."""
-    remedy = f"modprobe {module}" if module else "use a kernel (or a container) that allows it"
+    remedy = f"modprobe {module}" if module else "use a kernel or a container that provides this feature"
     return HostCheck(feature, not complaint, complaint or "works", needed_for, remedy if complaint else "")
 
 

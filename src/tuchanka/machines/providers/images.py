@@ -273,7 +273,7 @@ async def look_into(recipes: Sequence[Recipe], file: Path) -> tuple[str, About]:
         raise InputError(
             f"contains {', '.join(about.images)}, but this topology needs {', '.join(one.name for one in recipes)}",
             where=str(file),
-            hint="save it with this version of tuchanka, for the same --topology",
+            hint="save the image with this version of tuchanka, for the same --topology",
         )
     return program, about
 
@@ -373,7 +373,9 @@ async def _about(file: Path, program: str) -> About:
         raise _foreign(file) from error
     if about.format != FORMAT:
         raise InputError(
-            f"is of format {about.format}, not {FORMAT}", where=str(file), hint="save it with this version"
+            f"has format version {about.format}, but this tuchanka needs {FORMAT}",
+            where=str(file),
+            hint="save the image with this version of tuchanka",
         )
     if about.architecture != platform.machine():
         what = f"is for {about.architecture}, and this host is {platform.machine()}"

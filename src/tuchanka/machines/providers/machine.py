@@ -131,7 +131,9 @@ class LabMachine(ABC):
 
     def off(self) -> MachineError:
         """Return the error for what needs it on."""
-        return MachineError("is off", where=self.name, hint=f"switch it on with 'tuchanka power-on {self.name}'")
+        return MachineError(
+            "is off", where=self.name, hint=f"power the machine on with 'tuchanka power-on {self.name}'"
+        )
 
     @asynccontextmanager
     async def starting(self) -> AsyncIterator[None]:
@@ -171,7 +173,9 @@ class LabMachine(ABC):
             DeploymentError: it is.
         """
         if await self.power_state() == "on":
-            raise DeploymentError("is on, so its disk can't be changed", where=self.name, hint="switch it off first")
+            raise DeploymentError(
+                "is on, so its disk can't be changed", where=self.name, hint="power the machine off first"
+            )
 
     def snapshots(self) -> tuple[str, ...]:
         """The snapshots' names, oldest first."""

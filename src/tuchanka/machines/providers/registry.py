@@ -140,7 +140,7 @@ def too_fast(topology: Topology, pace: float) -> tuple[Finding, ...]:
         "node would be treated as failed, and a cut-off primary might still be running when the new primary "
         "starts"
     )
-    return (Finding("error", topology.source, "profile", what, "use 'steady', or a host with KVM"),)
+    return (Finding("error", topology.source, "profile", what, "use the profile 'steady', or a host with KVM"),)
 
 
 def refuse_impossible(topology: Topology) -> None:

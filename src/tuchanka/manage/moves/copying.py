@@ -39,8 +39,8 @@ from tuchanka.waiting import together
 # --- What a database gets so that another can follow it, and how that is taken back while clients go on
 #
 # Each table needs an identity that its rows are known by: one without is refused every update once it is published.
-# Setting one takes a lock that everybody queues behind, so it is asked for only for a moment, again and again. What
-# was before is written down in the database itself.
+# Setting one takes a lock that blocks all other sessions, so the lock is requested briefly and repeatedly. The
+# previous identity is recorded in the database itself.
 #
 # Source: PostgreSQL, "Logical Replication" (Publication, Restrictions), "ALTER TABLE" and "CREATE PUBLICATION".
 
@@ -423,11 +423,14 @@ async def remove_followers(side: Side, databases: Collection[str]) -> None:
             side lacks. Nothing is removed.
     """
     if fed := (await psql(side.machine, side.port, sql.fed_by(databases))).stdout.splitlines():
-        hint = "let those subscribers follow the other side, or drop their subscriptions"
+        hint = "point those subscribers at the active instance, or drop their subscriptions"
         raise DeploymentError(f"still has subscribers on the slots {', '.join(fed)}", where=side.name, hint=hint)
     if served := (await psql(side.machine, side.port, not_following(databases))).stdout.splitlines():
-        what = f"lets clients into {', '.join(served)}, and what they wrote would be lost"
-        hint = f"save that; then, in psql: alter database … connection limit 0; alter database … set {FOLLOWS} = on"
+        what = f"accepts clients in {', '.join(served)}, whose writes would be lost"
+        hint = (
+            "save those writes, then run in psql: alter database … connection limit 0; "
+            f"alter database … set {FOLLOWS} = on"
+        )
         raise DeploymentError(what, where=side.name, hint=hint)
     await remove(side, databases)
 
@@ -505,9 +508,9 @@ async def wait_copied(
             note(f"{total - left} of {total} tables, waits for {others}")
         if time.monotonic() - since > STILL_S:
             raise DeadlineExceeded(
-                f"nothing was copied for {STILL_S:g} s, {left} of {total} tables are left",
+                f"nothing was copied for {STILL_S:g} s, and {left} of {total} tables are left",
                 where=subscriber.name,
-                hint=f"'tuchanka logs {subscriber.machine.name}' says why",
+                hint=f"run 'tuchanka logs {subscriber.machine.name}' for the cause",
             )
         await asyncio.sleep(LOOK_S)
     for database in databases:

@@ -80,7 +80,11 @@ async def broken(move: Move, publisher: Side, subscriber: Side) -> str:
     """
     for side in (publisher, subscriber):
         if side.timeline != move.timelines.get(side.name):
-            return f"{side.name} has had another primary since" if side.name in move.timelines else "not begun yet"
+            return (
+                f"{side.name} has changed its primary since the copy began"
+                if side.name in move.timelines
+                else "not begun yet"
+            )
     wanted = {sql.slot(database, subscriber.name) for database in move.databases}
     lines = (await psql(publisher.machine, publisher.port, SLOTS)).stdout.splitlines()
     return (
@@ -259,7 +263,9 @@ async def ready(deployment: Deployment, move: Move) -> tuple[Side, Side]:
         if move.state == "copying" or not copied.whole:
             why = f"{copied.left} tables are not copied yet" if copied.left else "the copy isn't complete yet"
     if why:
-        raise DeploymentError(why, where=move.name, hint=f"'tuchanka move start {move.name}' copies what is missing")
+        raise DeploymentError(
+            why, where=move.name, hint=f"run 'tuchanka move start {move.name}' to copy the missing data"
+        )
     return old, new
 
 
@@ -272,7 +278,9 @@ async def prepare(deployment: Deployment, move: Move, old: Side, new: Side, prog
     with progress.step("prepare", new.name) as note:
         limits = await databases_of(old)
         if gone := sorted({*move.databases} - limits.keys()):
-            raise DeploymentError(f"{old.name} no longer has it, or allows no connections", where=gone[0])
+            raise DeploymentError(
+                f"{old.name} no longer has the database, or the database allows no connections", where=gone[0]
+            )
         if move.upgrades:
             async with session(old.machine, old.port, "postgres") as admin:
                 await must_have_no_more(admin, move)
@@ -395,4 +403,7 @@ async def end_revived(deployment: Deployment, instance: str) -> tuple[str, ...]:
     for database in databases:
         await psql(side.machine, side.port, sql.OURS + sql.UNSUBSCRIBE, database=database)
         await strip_database(side, database, lambda _: None)
-    return tuple(f"{name} was only a move's copy at that time: it is closed, and may lack rows" for name in copies)
+    return tuple(
+        f"{name} was the inactive copy of a move at that time, so it rejects connections and may lack rows"
+        for name in copies
+    )

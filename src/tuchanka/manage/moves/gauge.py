@@ -36,4 +36,8 @@ class Gauge:
         return self._last
 
     async def _ask_size(self, side: Side) -> int:
-        return int((await psql_long(side.machine, side.port, self._question, what="the size of the copy")).stdout)
+        return int(
+            (
+                await psql_long(side.machine, side.port, self._question, what="the measurement of the copy's size")
+            ).stdout
+        )

@@ -279,8 +279,8 @@ def _renamed(serving: Globals, following: Globals, known: Known) -> dict[str, st
     found = {old: new for old, new in gone.items() if old in following.roles}
     for old, new in found.items():
         if old not in known.made:
-            what = f"is called {new!r} now, and the other side has a role {old!r} of its own"
-            raise DeploymentError(what, where=f"role {old}", hint="rename it there, too")
+            what = f"was renamed to {new!r}, but the other instance has its own role {old!r}"
+            raise DeploymentError(what, where=f"role {old}", hint="rename the role in the other instance, too")
     return found
 
 
@@ -515,7 +515,7 @@ def let_follow(databases: Iterable[str]) -> str:
 
 
 def let_replicate(database: str) -> str:
-    """Return the statement that lets the other side read a database where not everybody may connect to it."""
+    """Return the statement that lets the other side read a database to which PUBLIC may not connect."""
     name = literal(database)
     return (
         f"select format('grant connect on database %I to replicator',{name})\n"

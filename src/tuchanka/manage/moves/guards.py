@@ -39,12 +39,15 @@ def must_not_undo_hand_over(moves: Iterable[Move], instance: str, at: datetime |
         if instance not in move.instances:
             continue
         if move.state in {"handing over", "swapping"}:
-            hint = f"'tuchanka move start {move.name}' completes the cutover"
+            hint = f"run 'tuchanka move start {move.name}' to complete the cutover"
             raise DeploymentError(f"a cutover of {move.name} was interrupted", where=instance, hint=hint)
         if move.handed_at is not None and (at is None or at.timestamp() < move.handed_at):
             since = f"{datetime.fromtimestamp(move.handed_at + 1, UTC):%Y-%m-%d %H:%M:%S} UTC"
             raise DeploymentError(
-                f"{move.serving} has served {move.name} since {since}: before that, both sides would serve, or none",
+                (
+                    f"{move.serving} has served {move.name} since {since}: after a recovery to an earlier time, "
+                    "both instances or neither would accept writes"
+                ),
                 where=instance,
                 hint=f"pass a later time with --at, use --aside, or run 'tuchanka move finish {move.name}' first",
             )
@@ -56,13 +59,15 @@ async def must_serve(serving: Side, move: Move) -> None:
     Raises:
         DeploymentError: one was dropped, renamed, or set back to when it was a copy.
     """
-    only = f"and {move.following} may have its only rows"
+    only = f"and {move.following} may have the only copy of its rows"
     if gone := sorted({*move.databases} - {*await _lines(serving, DATABASES)}):
-        hint = "restore the database, or create an empty database of that name to give it up"
+        hint = "restore the database, or create an empty database of that name to abandon the data"
         raise DeploymentError(f"no longer has {gone[0]}, {only}", where=serving.name, hint=hint)
     if copies := await _lines(serving, following(move.databases)):
-        hint = "restore it to a time after the cutover"
-        raise DeploymentError(f"has {copies[0]} as it was before it served, {only}", where=serving.name, hint=hint)
+        hint = "restore the instance to a time after the cutover"
+        raise DeploymentError(
+            f"has {copies[0]} in its state from before the cutover, {only}", where=serving.name, hint=hint
+        )
 
 
 async def must_have_no_more(admin: Session, move: Move) -> None:
@@ -75,7 +80,7 @@ async def must_have_no_more(admin: Session, move: Move) -> None:
     more = [f"the database {name}" for name in others]
     more += [f"the table {name} in postgres" for name in await admin.ask(f"{TABLES_OF_USERS};\n")]
     if more:
-        hint = f"dump and drop these, or stay on this version with 'tuchanka move finish {move.name}'"
+        hint = f"dump and drop these objects, or stay on this version with 'tuchanka move finish {move.name}'"
         raise DeploymentError(f"has {', '.join(more)}, which the other version lacks", where=move.serving, hint=hint)
 
 

@@ -292,7 +292,7 @@ async def take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Ali
         taken = True
     except TimeoutError as error:
         raise DeadlineExceeded(
-            f"the hand-over would have taken longer than {budget_s:g} s, so {old.side.name} serves on",
+            f"the cutover would have taken longer than {budget_s:g} s, so {old.side.name} stays in service",
             where=", ".join(move.limits),
             hint="try again under a lower write load, or with a larger --budget",
         ) from error
@@ -314,8 +314,10 @@ async def _take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Al
     left = await together(*(one.ask(sql.LEFT_BEHIND) for one in old.databases.values()))
     for name, found in zip(old.databases, left, strict=True):
         if found:
-            what = f"has {', '.join(found)}, which would be lost: {old.side.name} serves on"
-            raise DeploymentError(what, where=name, hint="see 'What can't move' in the manual, and try again")
+            what = f"has {', '.join(found)}, which would be lost, so {old.side.name} stays in service"
+            raise DeploymentError(
+                what, where=name, hint="see the restrictions in docs/how-to/moves.md, then repeat the command"
+            )
     if move.upgrades:
         await must_have_no_more(old.admin, move)
     done = await _alike(old, new, move)

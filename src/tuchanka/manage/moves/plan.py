@@ -125,7 +125,7 @@ async def ask_server(side: Side, databases: tuple[str, ...]) -> Facts:
     """Ask the server of one side."""
     room = ["df", "--output=avail", "--block-size=1", side.paths.data]
     free, server = await together(
-        side.machine.run(room), psql_long(side.machine, side.port, OF_SERVER, what="the look at the server")
+        side.machine.run(room), psql_long(side.machine, side.port, OF_SERVER, what="the inspection of the server")
     )
     beside = await read_globals(side)
     said = json.loads(server.stdout)
@@ -133,7 +133,7 @@ async def ask_server(side: Side, databases: tuple[str, ...]) -> Facts:
     asked = [name for name in databases if name not in shelved]
     found = await together(
         *(
-            psql_long(side.machine, side.port, OF_DATABASE, database=one, what="the look at a database")
+            psql_long(side.machine, side.port, OF_DATABASE, database=one, what="the inspection of a database")
             for one in asked
         )
     )
@@ -189,7 +189,7 @@ async def _rate(side: Side, database: str, table: str, size: int) -> float:
 # The copy, its indexes, and the log that both leave.
 ROOM = 1.5
 LONG_S = 60
-KEY = "give them a primary key, or a unique index of columns that are never null"
+KEY = "add a primary key, or a unique index on NOT NULL columns, to these tables"
 SHOWN = 5
 OWNER_SINCE = 16
 """From this version on a subscriber writes with the rights of a table's owner."""
@@ -222,32 +222,39 @@ def _servers(source: Facts, target: Facts) -> Iterator[Point]:
     count, content = len(source.databases), sum(one["bytes"] for one in source.databases.values())
     for facts in (source, target):
         if facts.server["wal_level"] != "logical":
-            yield Point("no", facts.name, "wal_level isn't logical", "take it out of the instance's settings")
+            yield Point("no", facts.name, "wal_level isn't logical", "remove wal_level from the instance's settings")
         yield from _room(facts, count)
     if content * ROOM > target.free:
-        what = f"has {size(target.free)} free, and the copy takes up to {size(round(content * ROOM))}"
-        yield Point("no", target.name, what, "make room")
+        what = f"has {size(target.free)} free, but the copy needs up to {size(round(content * ROOM))}"
+        yield Point("no", target.name, what, "free disk space")
     if source.server["cron"] and target.server["cron"]:
-        yield Point("note", source.name, "has pg_cron: jobs go along, and rest during the cut")
+        yield Point("note", source.name, "has pg_cron: its jobs are moved too, and are paused during the cutover")
     elif source.server["cron"]:
         yield Point(
-            "mind", source.name, "has pg_cron, and the target hasn't", "install it there, or jobs end with the cut"
+            "mind",
+            source.name,
+            "has pg_cron, but the target does not",
+            "install pg_cron on the target, or the jobs stop at the cutover",
         )
     for name in source.shelved:
-        todo = "alter database … allow_connections true, or drop it"
+        todo = "run 'alter database … allow_connections true', or drop the database"
         yield Point("no", name, "allows no connections, so it cannot be copied", todo)
     yield from _roles(source, target)
     if target.version < source.version:
-        what = f"is of version {target.version}, older than {source.version}"
-        yield Point("mind", target.name, what, "what only the newer one can do doesn't come along, and is refused")
+        what = f"runs PostgreSQL {target.version}, which is older than the source's {source.version}"
+        yield Point("mind", target.name, what, "the move fails if the schema uses features of the newer version")
     if UPGRADE in target.name:
         yield from _left_behind(source)
-    yield Point("note", target.name, f"copies {size(content)}; clients go on meanwhile, but can't change tables")
+    yield Point(
+        "note", target.name, f"receives {size(content)}; clients can read and write meanwhile, but can't alter tables"
+    )
     if source.rates:
         seconds = sum(source.databases[name]["bytes"] / rate for name, rate in source.rates.items())
         rate = size(round(min(source.rates.values())))
-        what = f"can be read in {seconds:.0f} s ({rate}/s): the copy takes that or more"
-        yield Point("note", source.name, what, "'tuchanka move status' says then how long a cut would take")
+        what = f"can be read in {seconds:.0f} s ({rate}/s), so the copy takes at least that long"
+        yield Point(
+            "note", source.name, what, "after the copy, 'tuchanka move status' estimates the duration of the cutover"
+        )
 
 
 def _roles(source: Facts, target: Facts) -> Iterator[Point]:
@@ -255,20 +262,27 @@ def _roles(source: Facts, target: Facts) -> Iterator[Point]:
     if done.known.made:
         yield Point("note", target.name, f"gets the roles {_some(done.known.made)}, with their passwords")
     if given := [key for key in done.given if source.beside.grants[key].role not in done.known.made]:
-        yield Point("mind", target.name, f"has roles that get more there: {_some(given)}", "see whether they may")
+        yield Point(
+            "mind",
+            target.name,
+            f"has roles that the move grants additional privileges: {_some(given)}",
+            "check that these privileges are acceptable",
+        )
     if done.kept:
-        what = f"has roles of the same name: {_some(done.kept)}"
-        yield Point("mind", target.name, what, "see whether clients can log in there")
+        what = f"already has roles with the same names as the source's: {_some(done.kept)}"
+        yield Point("mind", target.name, what, "check that clients can log in to the target with these roles")
 
 
 def _left_behind(source: Facts) -> Iterator[Point]:
     """Say what is in an instance beside the databases that go along, and would go with its old version."""
     if source.server["left_behind"]:
-        what = f"has tables in the database postgres, which stays behind: {_some(source.server['left_behind'])}"
-        yield Point("no", source.name, what, "put them into a database of their own, or upgrade with --method link")
+        what = f"has tables in the database postgres, which is not copied: {_some(source.server['left_behind'])}"
+        yield Point("no", source.name, what, "move the tables to another database, or upgrade with --method link")
     if source.server["templates"]:
-        what = f"has templates, which stay behind: {_some(source.server['templates'])}"
-        yield Point("no", source.name, what, "alter database … is_template false, or upgrade with --method link")
+        what = f"has template databases, which are not copied: {_some(source.server['templates'])}"
+        yield Point(
+            "no", source.name, what, "run 'alter database … is_template false', or upgrade with --method link"
+        )
 
 
 def _room(facts: Facts, count: int) -> Iterator[Point]:
@@ -282,37 +296,44 @@ def _room(facts: Facts, count: int) -> Iterator[Point]:
     ):
         if facts.server[key] <= count:
             have = f"has {max(0, facts.server[key])} {what} left"
-            yield Point("no", facts.name, f"{have}, and the move takes {count + 1}", f"raise {setting}")
+            yield Point("no", facts.name, f"{have}, but the move needs {count + 1}", f"raise {setting}")
 
 
 def _database(name: str, facts: Mapping[str, Any], source: Facts, target: Facts) -> Iterator[Point]:
     if facts["large_objects"]:
-        todo = "keep them in bytea columns, or upgrade with --method link"
+        todo = "store the large objects in bytea columns, or upgrade with --method link"
         yield Point("no", name, f"has {facts['large_objects']} large objects, which aren't replicated", todo)
     if facts["unlogged"]:
         what = f"has unlogged tables with rows, which aren't replicated: {_some(facts['unlogged'])}"
-        yield Point("no", name, what, "alter table … set logged, or empty them")
+        yield Point("no", name, what, "run 'alter table … set logged', or truncate the tables")
     if facts["subscriptions"]:
-        yield Point("no", name, "follows another server itself", "drop its subscriptions")
+        yield Point("no", name, "subscribes to another server", "drop its subscriptions")
     if facts["login"]:
-        what = f"has event triggers for logins, which would fire for the move: {_some(facts['login'])}"
-        yield Point("no", name, what, "alter event trigger … disable, until the move is finished")
+        what = f"has login event triggers, which would fire for the move: {_some(facts['login'])}"
+        yield Point(
+            "no",
+            name,
+            what,
+            "run 'alter event trigger … disable', and leave the triggers disabled until the move is finished",
+        )
     if facts["orphans"]:
-        what = f"has rows without parents, which its foreign keys forbid: {_some(facts['orphans'])}"
-        yield Point("no", name, what, "correct the rows, or make the foreign keys anew as NOT VALID")
+        what = f"has rows that violate foreign keys: {_some(facts['orphans'])}"
+        yield Point("no", name, what, "correct the rows, or recreate the foreign keys as NOT VALID")
     if facts["prepared"]:
-        yield Point("no", name, "has prepared transactions", "commit them, or roll them back")
+        yield Point("no", name, "has prepared transactions", "commit or roll back the prepared transactions")
     if _plain(facts["locale"]) not in map(_plain, (*target.server["locales"], "C", "POSIX")):
-        yield Point("no", name, f"has the locale {facts['locale']}", f"{target.name} lacks it: generate it there")
+        yield Point(
+            "no", name, f"has the locale {facts['locale']}", f"generate the locale on the nodes of {target.name}"
+        )
     for extension, version in facts["extensions"].items():
         there = target.server["extensions"].get(extension)
         if there is None:
-            todo = f"install it on the nodes of {target.name}"
-            yield Point("no", name, f"has the extension {extension}, which isn't there", todo)
+            todo = f"install the extension on the nodes of {target.name}"
+            yield Point("no", name, f"has the extension {extension}, which the target lacks", todo)
         elif there != version:
             yield Point("note", name, f"gets {extension} {there} instead of {version}")
     if lacking := sorted({*facts["tablespaces"]} - {*target.server["tablespaces"]}):
-        todo = "upgrade with --method link" if UPGRADE in target.name else f"make them on {target.name}"
+        todo = "upgrade with --method link" if UPGRADE in target.name else f"create the tablespaces on {target.name}"
         yield Point("no", name, f"uses the tablespaces {_some(lacking)}", todo)
     yield from _tables(name, facts, max(source.version, target.version))
     yield from _to_mind(name, facts)
@@ -320,38 +341,66 @@ def _database(name: str, facts: Mapping[str, Any], source: Facts, target: Facts)
 
 def _tables(name: str, facts: Mapping[str, Any], newest: int) -> Iterator[Point]:
     if facts["incomparable"]:
-        what = f"has tables without a key whose rows can't be told apart: {_some(facts['incomparable'])}"
+        what = (
+            "has tables without a key that have a column without an equality operator: "
+            f"{_some(facts['incomparable'])}"
+        )
         yield Point("no", name, what, KEY)
     if facts["generated"] and newest >= GENERATED_SINCE:
         what = f"has tables without a key, but with a generated column: {_some(facts['generated'])}"
         yield Point("no", name, f"{what}; PostgreSQL {GENERATED_SINCE} refuses their updates", KEY)
     if facts["readonly"] and newest >= OWNER_SINCE:
         what = f"has tables that their owner may not write to: {_some(facts['readonly'])}"
-        yield Point("no", name, what, "grant all on them to their owner: what is replicated is written in that name")
+        yield Point(
+            "no",
+            name,
+            what,
+            "grant all privileges on these tables to their owner, because replicated rows are written as the owner",
+        )
     if facts["enum_hashes"]:
-        what = f"has partitions by the hash of an enum, which is another one there: {_some(facts['enum_hashes'])}"
+        what = (
+            "has tables that are hash-partitioned on an enum, whose hash values differ on the target: "
+            f"{_some(facts['enum_hashes'])}"
+        )
         yield Point("no", name, what, "upgrade with --method link")
 
 
 def _to_mind(name: str, facts: Mapping[str, Any]) -> Iterator[Point]:
     if facts["keyless"]:
         what = f"has {counted(len(facts['keyless']), 'table')} without a key: {_some(facts['keyless'])}"
-        todo = "until the move is finished they log whole rows, and each change reads the whole table there: add keys"
+        todo = "add keys to these tables; without a key, each replicated change scans the whole table on the target"
         yield Point("mind", name, what, todo)
     if facts["superusers"]:
         what = f"has clients that are superusers: {_some(facts['superusers'])}"
-        yield Point("mind", name, what, "they can connect in spite of the cut: end them before")
+        yield Point("mind", name, what, "superusers can still connect after the cutover, so stop these clients first")
     if facts["slots"]:
-        yield Point("mind", name, f"feeds others: {_some(facts['slots'])}", "they have to start again after the cut")
+        yield Point(
+            "mind",
+            name,
+            f"has the logical replication slots {_some(facts['slots'])}",
+            "reinitialise the slots' consumers after the cutover",
+        )
     if facts["publications"]:
-        yield Point("mind", name, f"publishes {_some(facts['publications'])}", "its subscribers have to follow")
+        yield Point(
+            "mind",
+            name,
+            f"publishes {_some(facts['publications'])}",
+            "point the subscribers at the target after the cutover",
+        )
     if facts["foreign_servers"]:
-        yield Point("mind", name, f"uses {_some(facts['foreign_servers'])}", "they must be reached from there, too")
+        yield Point(
+            "mind",
+            name,
+            f"uses the foreign servers {_some(facts['foreign_servers'])}",
+            "check that the target can reach these servers",
+        )
     if facts["oldest_s"] > LONG_S:
-        what = f"has a transaction that is open for {facts['oldest_s']} s"
-        yield Point("mind", name, what, "the copy begins when it ends")
+        what = f"has a transaction that has been open for {facts['oldest_s']} s"
+        yield Point("mind", name, what, "the copy begins when that transaction ends")
     if facts["views"]:
-        yield Point("note", name, f"has materialized views, refreshed before the cut: {_some(facts['views'])}")
+        yield Point(
+            "note", name, f"has materialized views, which are refreshed before the cutover: {_some(facts['views'])}"
+        )
     parts = ", ".join(counted(facts[f"{noun}s"], noun) for noun in ("table", "sequence", "setting")) + " of its own"
     yield Point("note", name, f"{size(facts['bytes'])}: {parts}, {facts['encoding']}, {facts['locale']}")
 
@@ -393,7 +442,7 @@ async def find_request(deployment: Deployment, what: str, to: str) -> Request:
     """
     name, _, wanted = what.partition(".")
     if name == to:
-        raise InputError("is there already", where=what, hint="name another instance with --to")
+        raise InputError("is already on that instance", where=what, hint="name another instance with --to")
     source, target = await together(side_of(deployment, name), side_of(deployment, to))
     limits, there = await together(databases_of(source), databases_of(target))
     if wanted and wanted not in limits:
@@ -402,7 +451,7 @@ async def find_request(deployment: Deployment, what: str, to: str) -> Request:
     if not chosen:
         raise InputError("has no user database", where=what, hint="create a database first")
     if taken := sorted({*chosen} & there.keys()):
-        raise InputError(f"{to} has a database {taken[0]!r} already", where=what, hint="remove or rename it")
+        raise InputError(f"{to} already has a database {taken[0]!r}", where=what, hint="drop or rename that database")
     request = Request(what, source, target, {one: limits[one] for one in chosen})
     _must_have_no_rival(deployment, request)
     return request

@@ -113,4 +113,4 @@ def find(lab: Path, name: str) -> Move:
     """
     if move := known(lab, name):
         return move
-    raise DeploymentError("is not being moved", where=name, hint="begin with 'tuchanka move plan'")
+    raise DeploymentError("is not being moved", where=name, hint="run 'tuchanka move plan' to begin a move")

@@ -80,7 +80,7 @@ async def side_of(deployment: Deployment, name: str) -> Side:
     else:
         node = primary_of(await deployment.stack_of(cluster).read_roles(deployment, cluster, instance))
     if node is None:
-        raise DeploymentError("has no primary", where=name, hint="'tuchanka status' shows why")
+        raise DeploymentError("has no primary", where=name, hint="run 'tuchanka status' for the cause")
     machine = deployment.machine(node)
     timeline = await psql(machine, instance.port, TIMELINE)
     return Side(

@@ -129,7 +129,10 @@ class RecoveryPlan:
     @property
     def discards(self) -> str:
         """A description of the data that the recovery discards."""
-        return "; ".join(copy.discards for copy in self.refills if copy.discards) or "what the archive does not have"
+        return (
+            "; ".join(copy.discards for copy in self.refills if copy.discards)
+            or "all changes that are not in the archive"
+        )
 
 
 async def plan_total_loss(
@@ -189,7 +192,9 @@ def _list_steps(deployment: Deployment, cluster: Cluster, refills: Sequence[Refi
     return (
         PlannedStep("stop-cluster", "", f"stop {stopped} on every node"),
         *filled,
-        PlannedStep("start-cluster", "", "start the cluster with it, and restore the other copies from it"),
+        PlannedStep(
+            "start-cluster", "", "start the cluster with the restored node, and rebuild the standbys from that node"
+        ),
     )
 
 

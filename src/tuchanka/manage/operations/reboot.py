@@ -61,7 +61,7 @@ async def wait_for_boot(machine: Node, old_boot: str, note: Note, *, then: str) 
         interval_s=2,
         what=f"the boot of {machine.name}",
         why_not=lambda: why,
-        hint=f"check its console; when it is up, {then}",
+        hint=f"check the machine's console; when the machine is up, {then}",
     )
     await machine.wait_ready()
 
@@ -77,7 +77,9 @@ async def refuse_without_spare_vote(deployment: Deployment, witness: str) -> Non
     for cluster in list_dependent_clusters(deployment, witness):
         if wrong := problems(await deployment.stack_of(cluster).observe(deployment, cluster), cluster):
             raise DeploymentError(
-                f"{cluster.name} may need its vote: {wrong[0]}", where=witness, hint="correct that first"
+                f"{cluster.name} may need the witness's vote: {wrong[0]}",
+                where=witness,
+                hint="correct this problem, then repeat the command",
             )
 
 

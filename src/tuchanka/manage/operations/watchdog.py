@@ -82,7 +82,7 @@ async def measure_watchdog(server: Node, timeout_s: int, note: Note) -> Measurem
         if not SECONDS.search(output):
             why = printable(errors.strip().rpartition("\n")[2]) or "the connection was lost"
             raise DeploymentError(
-                f"the watchdog can't be measured: {why}", where=server.name, hint="check its driver"
+                f"the watchdog can't be measured: {why}", where=server.name, hint="check the watchdog's driver"
             )
         await wait_for_boot(server, boot, note, then="repeat the command")
         reset_s = bound_reset_time_s(output, (await server.run(["cat", REPORT], check=False)).stdout)

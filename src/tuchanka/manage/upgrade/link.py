@@ -72,13 +72,13 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
         return begun
     if to <= instance.postgresql:
         raise InputError(
-            f"has PostgreSQL {instance.postgresql} already", where=instance.name, hint="name a newer major version"
+            f"already runs PostgreSQL {instance.postgresql}", where=instance.name, hint="name a newer major version"
         )
     refuse_shared_directories(deployment.topology, replace(instance, postgresql=to))
     programs = replace(instance, postgresql=to).paths.programs
     for node in instance.nodes:
         if (await deployment.machine(node).run(["test", "-x", f"{programs}/pg_upgrade"], check=False)).status != 0:
-            hint = "a lab's machines have the version they were made with, and Debian's own"
+            hint = "a lab's machines have only the versions in its topology, and Debian's default version"
             hint = f"install postgresql-{to} there" if deployment.topology.on_servers else hint
             raise DeploymentError(f"has no PostgreSQL {to}", where=node, hint=hint)
         if deployment.topology.on_servers:  # in a lab it would be ours, of an upgrade that was killed
@@ -88,7 +88,9 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
     primary = state.instance(instance.name).primary
     missing = (*problems(state, cluster), *(() if primary else ("it has no primary",)))
     if missing or primary is None:
-        raise DeploymentError(f"is not healthy: {missing[0]}", where=cluster.name, hint="see 'tuchanka status'")
+        raise DeploymentError(
+            f"is not healthy: {missing[0]}", where=cluster.name, hint="run 'tuchanka status' for details"
+        )
     for node in instance.nodes:
         if node != primary:
             await _check_space(deployment.machine(node), deployment.machine(primary), instance, to)
@@ -98,7 +100,7 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
 async def _check_space(standby: Node, primary: Node, instance: Instance, to: int) -> None:
     """Refuse a standby whose disk can't hold the new version's copy, and the WAL that arrives during that copy."""
     argv = ["sh", "-c", ROOM, instance.paths.data, replace(instance, postgresql=to).paths.copying]
-    free, data = map(int, (await run_long(standby, argv, what="the look at the disk")).stdout.split())
+    free, data = map(int, (await run_long(standby, argv, what="the check of the disk space")).stdout.split())
     wal = 0 if instance.paths.wal else await estimate_wal(data, lambda: ask_position(primary, instance.port))
     if free < data + wal:
         what = f"the new version's copy needs {size(data + wal - free)} more disk space"

@@ -186,7 +186,7 @@ async def check_data_files(deployment: Deployment, instance: Instance, to: int) 
         DeploymentError: the new version can't read its catalogue.
     """
     if instance.postgresql < SINCE:
-        what = f"has PostgreSQL {instance.postgresql}, whose data files can't become a subscriber's"
+        what = f"has PostgreSQL {instance.postgresql}, which lacks pg_createsubscriber"
         raise InputError(what, where=instance.name, hint="use --method logical or --method link")
     old = await side_of(deployment, instance.name)
     if (await psql(old.machine, old.port, TABLESPACES)).stdout.strip():

@@ -48,12 +48,14 @@ async def vip_pairs(deployment: Deployment, move: Move) -> dict[str, str]:
         )
     for instance in (source, target):
         if not listens_everywhere(instance):
-            hint = 'apply listen_addresses = ["*"] first, or cut without --take-vip'
+            hint = 'apply listen_addresses = ["*"] first, or cut over without --take-vip'
             raise InputError("does not listen on the VIPs of the other instance", where=instance.name, hint=hint)
         there = await databases_of(await side_of(deployment, instance.name))
         if others := sorted(there.keys() - {*OWN_DATABASES, *move.databases}):
-            what = f"serves {others[0]!r} behind the same VIP, which does not move"
-            raise InputError(what, where=instance.name, hint="move the whole instance, or cut without --take-vip")
+            what = f"serves {others[0]!r} behind the same VIP, and that database is not being moved"
+            raise InputError(
+                what, where=instance.name, hint="move the whole instance, or cut over without --take-vip"
+            )
     return {vip.name: other.name for vip, other in zip(source.vips, target.vips, strict=False)}
 
 

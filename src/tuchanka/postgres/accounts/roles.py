@@ -107,7 +107,7 @@ def _lock_out(role: Role, given: set[str]) -> Iterator[Change]:
     if role.may_log_in:
         # In this order: a client that connects again at once must not be let in.
         statements = f"alter role {identifier(role.name)} nologin;\n" + END.format(literal(role.name))
-        yield Change(role.name, "may not log in any more", statements, takes="login")
+        yield Change(role.name, "can no longer log in", statements, takes="login")
     yield from _take(role.name, role.member_of & given)
 
 

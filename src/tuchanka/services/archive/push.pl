@@ -6,7 +6,7 @@
 #
 #   pgbackrest-push STANZA PATH      in the data directory, as PostgreSQL runs it
 #
-# A push holds up nobody but the next one. It ends at once when the server is stopping, or its postmaster is gone:
+# A push delays only the next push. It ends at once when the server is stopping, or its postmaster is gone:
 # PostgreSQL waits for its archiver before it stops, and before it starts again. What waits then is pushed by the next
 # primary, which has received it, or by this node when it is primary again. pgBackRest itself gives up a store that says
 # nothing.

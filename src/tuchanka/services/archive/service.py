@@ -328,12 +328,12 @@ class ArchiveService(Service):
         """Every trial promises that the archive gets over it; a limit is kept where the rest is dropped."""
         if topology.archive is None or not all(one.archive for one in cluster.instances):
             return {}
-        whole = {"archive": f"the archive of {instance.name} is whole, or its gap is known"}
+        whole = {"archive": f"the archive of {instance.name} is complete, or its gap is recorded"}
         if topology.archive.when_stuck != "drop":
             return whole
         limit = topology.archive.limit
         words = f"{limit} of the data disk" if limit.endswith("%") else f"{int(limit) >> 20} MiB"
-        return {"waiting log": f"the WAL that waits for the archive stays below {words}", **whole}
+        return {"waiting log": f"the unarchived WAL stays below {words}", **whole}
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that says what keeps the archive from being whole."""

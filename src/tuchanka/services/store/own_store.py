@@ -61,7 +61,11 @@ def problem(settings: Mapping[str, Any]) -> str:
         status = ask(settings, "HEAD")
     except (OSError, http.client.HTTPException) as error:
         return f"it doesn't answer: {str(error) or type(error).__name__}"
-    words = {200: "", 403: "it refuses the lab's key", 404: f"there is no bucket {settings['bucket']}"}
+    words = {
+        200: "",
+        403: "the S3 store rejects the lab's access key",
+        404: f"there is no bucket {settings['bucket']}",
+    }
     return words.get(status, f"it answers with status {status}")
 
 
@@ -90,7 +94,7 @@ def full(folder: str) -> str:
     disk = os.statvfs(folder)
     if disk.f_bavail * 100 >= disk.f_blocks * FULL_PERCENT:
         return ""
-    return f"its disk is full, {disk.f_bavail * disk.f_frsize >> 20} MiB are left"
+    return f"the S3 store's disk is full: {disk.f_bavail * disk.f_frsize >> 20} MiB are left"
 
 
 def main() -> int:
@@ -102,7 +106,7 @@ def main() -> int:
                 print(f"the store: {line}")  # noqa: T201 - it is its output
         return 0
     if wrong := make_bucket(settings):
-        print(f"the bucket can't be made: {wrong}", file=sys.stderr)  # noqa: T201
+        print(f"the S3 bucket can't be created: {wrong}", file=sys.stderr)  # noqa: T201
     return 1 if wrong else 0
 
 

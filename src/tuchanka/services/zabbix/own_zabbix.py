@@ -20,7 +20,7 @@ ANSWER_S = 30
 READY_S = 90
 PAUSE_S = 0.5
 ADMIN = "Admin"
-FIRST_PASSWORD = "zabbix"  # noqa: S105 - what everybody knows, until it is changed here
+FIRST_PASSWORD = "zabbix"  # noqa: S105 - Zabbix's default, which is changed here
 GROUP = "tuchanka"
 DEFAULT_HOST = "Zabbix server"
 PSK = 2
@@ -163,7 +163,7 @@ def problems(settings: Mapping[str, Any]) -> list[str]:
         return [f"its frontend doesn't answer: {error}"]
     asked = ["setpriv", "--reuid=zabbix", "--regid=zabbix", "--init-groups", "psql", "-Atc", UNREAD, "zabbix"]
     said = subprocess.run(asked, stdout=subprocess.PIPE, text=True, check=False, cwd="/").stdout
-    return [f"it can't read the state of the clusters: {line}" for line in said.splitlines()]
+    return [f"Zabbix can't read the state of the clusters: {line}" for line in said.splitlines()]
 
 
 def main() -> int:
@@ -176,7 +176,7 @@ def main() -> int:
     try:
         make_hosts(settings)
     except (OSError, ValueError, Refused) as error:
-        print(f"Zabbix can't be told of the lab: {error}", file=sys.stderr)  # noqa: T201
+        print(f"Zabbix can't be configured for the lab: {error}", file=sys.stderr)  # noqa: T201
         return 1
     return 0
 

@@ -28,7 +28,7 @@ class PortClaim:
         if self.claimant.startswith("Debian's"):
             start_conf = f"{PATHS.config}/{self.claimant.rpartition(' ')[2]}/start.conf"
             return f"set 'manual' in {start_conf}, or give that cluster another port"
-        return "disable it, or give it another port"
+        return "disable that program, or give it another port"
 
 
 def claims_command(ports: Iterable[int], own_configuration: str = "-") -> str:

@@ -169,7 +169,7 @@ async def _read_anchors(node: Node, instance: Instance) -> str:
         done = await node.run(argv, stdin=script, user="postgres", check=False)
         if done.status and pair == wanted:
             what = f"standbys could not verify {pair[0]}: {' '.join(done.stderr.split())}"
-            hint = "make it readable for postgres"
+            hint = "make the file readable for postgres"
             if done.status == NO_ROOT:
                 hint = "use a valid certificate, and append its issuers up to the root to that file"
             raise DeploymentError(what, where=node.name, hint=hint)

@@ -40,7 +40,7 @@ class PatroniBlueprint:
                 rules=rules(settings),
                 predicted={fault: found for fault in faults if (found := predict(settings, faults[fault]))},
                 stock=None,
-                margins=(f"safety margin of a cut-off primary: {margin} s; one whose Patroni hangs {hangs}",),
+                margins=(f"safety margin of a cut-off primary: {margin} s; a primary whose Patroni hangs {hangs}",),
                 figures={"safety_margin_s": margin},
             )
 

@@ -38,7 +38,7 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
     source = seen.copy(seen.primary or "")
     if source is None or source.lsn is None:
         raise SwitchoverRefused(
-            "there is no primary that could hand over", where=instance.name, hint="run 'tuchanka status' for details"
+            "there is no primary to switch over from", where=instance.name, hint="run 'tuchanka status' for details"
         )
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)
@@ -138,7 +138,7 @@ async def running(deployment: Deployment, cluster: Cluster) -> PatroniState:
     """
     state = await observe(deployment, cluster)
     if not any(node.online for node in state.nodes):
-        hint = f"'tuchanka cluster start {cluster.name}'"
+        hint = f"run 'tuchanka cluster start {cluster.name}'"
         raise DeploymentError("the cluster is not running on any node", where=cluster.name, hint=hint)
     return state
 
@@ -216,7 +216,7 @@ async def restart(deployment: Deployment, cluster: Cluster, instance: Instance, 
     for name in there:
         if await _start_time(deployment, instance, name) in {"", before[name]}:
             what = f"the server on {name} was not restarted"
-            raise DeploymentError(what, where=instance.name, hint=f"'tuchanka logs {name}' may say why")
+            raise DeploymentError(what, where=instance.name, hint=f"run 'tuchanka logs {name}' for the cause")
 
 
 async def _start_time(deployment: Deployment, instance: Instance, node: str) -> str:

@@ -29,7 +29,9 @@ def add_to(app: typer.Typer) -> None:
 def apply(
     context: typer.Context,
     yes: Agreed = None,
-    take_over: Annotated[bool, typer.Option("--take-over", help="Also overwrite manual changes (drift).")] = False,
+    take_over: Annotated[
+        bool, typer.Option("--take-over", help="Also overwrite manual changes to the configuration (drift).")
+    ] = False,
     prune: Annotated[
         bool, typer.Option("--prune", help="Remove nodes, instances and VIPs that the topology no longer has.")
     ] = False,
@@ -106,6 +108,6 @@ def _report(context: typer.Context, done: ApplyResult) -> None:
             )
             show(Text(f"left as it is: {difference.where}: {difference.subject} ({how})"))
         if outcome and not left:
-            show("applied: nothing differs any more")
+            show("applied: the deployment now matches the topology")
     if left or any(gap.lost for gap in gaps.values()):
         raise typer.Exit(1)

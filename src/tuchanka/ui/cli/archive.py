@@ -31,7 +31,7 @@ from tuchanka.waiting import apart
 archive_app = typer.Typer(no_args_is_help=True, help="Manage the WAL archive, backups and point-in-time recovery.")
 OneInstance = Annotated[str, typer.Argument(help="The name of an instance.")]
 AnyInstance = Annotated[str | None, typer.Argument(help="The name of an instance.", show_default="all")]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would be done.")]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show the steps; change nothing.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 
 

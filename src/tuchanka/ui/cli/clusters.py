@@ -25,11 +25,10 @@ def restore(
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the steps and their reasons.")] = False,
     force: Annotated[bool, typer.Option("--force", help="Overwrite data even if it may be the only copy.")] = False,
-    yes: Annotated[
-        bool, typer.Option("--yes", help="Accept the choice of a new primary without a question.")
-    ] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Accept the proposed new primary without confirmation.")] = False,
     from_archive: Annotated[
-        bool, typer.Option("--from-archive", help="Restore a cluster that has lost all copies from its archive.")
+        bool,
+        typer.Option("--from-archive", help="Recover a cluster that has lost all its data from the WAL archive."),
     ] = False,
     _max_rate: MaxRate = None,
 ) -> None:
@@ -58,7 +57,7 @@ def _print_steps(context: typer.Context, name: str, steps: Sequence[PlannedStep]
     if settings(context).json:
         show_json([asdict(step) for step in steps])
     elif not steps:
-        show(f"{name}: nothing to do, all its copies stream")
+        show(f"{name}: nothing to do, all its standbys are streaming")
     elif dry_run:
         for number, step in enumerate(steps, 1):
             show(f"{number}. {step.text}")
@@ -77,7 +76,9 @@ def add_to(app: typer.Typer) -> None:
 def cluster_start(
     context: typer.Context,
     cluster: Annotated[str, typer.Argument(help="The name of a cluster.")],
-    yes: Annotated[bool, typer.Option("--yes", help="Start without a question even if commits may be lost.")] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Start without confirmation, even if commits may be lost.")
+    ] = False,
 ) -> None:
     """Start a cluster on every node, and wait until it is healthy; a lab's machines are powered on."""
     with lock_deployment(call_of(context)) as deployment:

@@ -169,6 +169,6 @@ def _show(told: Story) -> None:
         for problem in told.problems:
             show(f"  {problem}")
     if told.look_at:
-        show(Text("\nWhat to look at first", "bold"))
+        show(Text("\nWhat to investigate first", "bold"))
         for one in told.look_at:
             show(Text(f"  {one.at:.2f} s  {one.who}  {one.line}"))

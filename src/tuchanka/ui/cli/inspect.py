@@ -212,7 +212,7 @@ def _differ(context: typer.Context, read: Topology) -> None:
         for line in lines:
             show(line)
         if not lines:
-            show(f"{read.source}: nothing differs from what the lab was built from")
+            show(f"{read.source}: the file matches the lab's applied topology")
     if lines:
         raise typer.Exit(1)
 

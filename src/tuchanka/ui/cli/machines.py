@@ -74,11 +74,11 @@ def image(
     Example: [bold]sudo tuchanka image save FILE[/]
     """
     if (file is None) != (do == "build"):
-        hint = "add the name of the file" if file is None else "run 'tuchanka image' to build the image"
+        hint = "pass the name of the image file" if file is None else "run 'tuchanka image' to build the image"
         raise InputError(f"'image {do}' takes {'a file' if file is None else 'no file'}", hint=hint)
     topology, _ = load_topology(call_of(context))
     if do != "build" and os.geteuid() != 0:
-        raise HostError("saving or loading an image needs root", hint="run it with sudo")
+        raise HostError("saving or loading an image needs root", hint="repeat the command with sudo")
     provider = registry.make(locate_lab(call_of(context)), topology, watchdog_s=watchdog_s(topology))
     if do == "load" and file is not None:
         run(images.look_into(provider.recipes, file))
@@ -93,7 +93,7 @@ def image(
             run(provider.make_image(note))  # virtual machines have disks made of it
     show(f"{', '.join(loaded)} {'saved in' if do == 'save' else 'loaded from'} {file}")
     if lacking:
-        show(f"{', '.join(lacking)} isn't in the file: 'tuchanka up' builds the missing image")
+        show(f"{', '.join(lacking)} is not in the file: run 'tuchanka up' to build the missing image")
 
 
 def create(context: typer.Context, clusters: Clusters = None) -> None:
@@ -125,7 +125,12 @@ def snapshots(context: typer.Context) -> None:
 def snapshot(
     context: typer.Context,
     name: Annotated[str, typer.Argument(help="A name for the new snapshot.")],
-    as_it_runs: Annotated[bool, typer.Option("--running", help="Include memory; don't shut down (libvirt).")] = False,
+    as_it_runs: Annotated[
+        bool,
+        typer.Option(
+            "--running", help="Also save the machines' memory instead of shutting them down (libvirt only)."
+        ),
+    ] = False,
 ) -> None:
     """Take a snapshot of all machines of a lab; they are shut down for it, and then returned to their state."""
     if not name.replace("-", "").replace("_", "").isalnum() or len(name) > 40:

@@ -79,7 +79,10 @@ def options(
     as_json: Annotated[bool, typer.Option("--json", help="Print the result as JSON.")] = False,
     debug: Annotated[bool, typer.Option("--debug", help="Show each program that is run, and its output.")] = False,
     without_majority: Annotated[
-        bool, typer.Option("--without-majority", help="Change servers even if no majority of them can be locked.")
+        bool,
+        typer.Option(
+            "--without-majority", help="Change servers even if most of them are unreachable and can't be locked."
+        ),
     ] = False,
     version: Annotated[
         bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the version.")
@@ -289,6 +292,6 @@ def _say(error: TuchankaError, arguments: list[str]) -> int:
     if files and isinstance(error, InputError):  # a topology where something else is expected
         error.hint = f"pass a topology file as --topology {files[0]}"
     log = logbook.place() if logbook.may_explain(error) else None
-    more = f"; everything that was run is in {log}" if log else ""
+    more = f"; the command's log is in {log}" if log else ""
     sys.stderr.write(f"tuchanka: error: {error}{more}\n")
     return error.exit_status

@@ -171,7 +171,10 @@ def new_folder(out: Path | None, what: str) -> Path:
 Agreed = Annotated[
     list[str] | None,
     typer.Option(
-        "--yes", metavar="CLUSTER", help="Confirm this cluster in advance; may be repeated.", show_default=False
+        "--yes",
+        metavar="CLUSTER",
+        help="Don't ask for confirmation for this cluster; may be repeated.",
+        show_default=False,
     ),
 ]
 
@@ -188,7 +191,7 @@ def confirm(clusters: Sequence[str], agreed: Collection[str], verb: str) -> bool
         raise InputError(f"this would {verb} {' and '.join(missing)}", hint=f"pass {options} to proceed")
     for name in missing:
         if typer.prompt(f"Type {name} to {verb} it", default="", show_default=False, err=True).strip() != name:
-            raise InputError(f"the answer isn't {name!r}", hint="nothing was changed")
+            raise InputError(f"the typed name is not {name!r}", hint="nothing was changed")
     return bool(missing)
 
 

@@ -29,7 +29,7 @@ MaxRate = Annotated[
     typer.Option(
         "--max-rate",
         metavar="RATE",
-        help="Limit each copy of data to this rate in bytes per second, such as 50MB.",
+        help="Limit each base backup, rewind or restore to this rate in bytes per second, such as 50MB.",
         callback=_limit_rate,
         show_default=False,
     ),

@@ -106,7 +106,11 @@ def reboot(
             else:
                 gaps = run(rolling_update.reboot_node(deployment, cluster, node, progress))
         elif topology.machine(node) != topology.witness:
-            raise InputError("is neither a node nor the witness", where=node, hint="use 'shut-down' and 'power-on'")
+            raise InputError(
+                "is neither a node nor the witness",
+                where=node,
+                hint="run 'tuchanka shut-down' and 'tuchanka power-on' instead",
+            )
         elif dry_run:
             run(refuse_without_spare_vote(deployment, node))
         else:

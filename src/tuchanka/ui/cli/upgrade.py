@@ -58,9 +58,9 @@ def upgrade(
         if not settings(context).json:
             by_hand = run(upgrading.find_set_by_hand(deployment, request))
             for line in by_hand.kept:
-                show(f"set by hand, and kept: {line}")
+                show(f"this manual setting is kept: {line}")
             for line in by_hand.left:
-                show(Text(f"set by hand, and not migrated: {line}", "yellow"))
+                show(Text(f"this manual setting is not migrated: {line}", "yellow"))
         if method == "link":
             _by_link(context, deployment, request, dry_run=dry_run, yes=yes)
         elif dry_run:

@@ -33,7 +33,10 @@ def show_watchdogs(
     measure: Annotated[
         str | None,
         typer.Option(
-            "--measure", metavar="NODE", help="Reset this standby's node, and time its watchdog.", show_default="none"
+            "--measure",
+            metavar="NODE",
+            help="Let the watchdog reset this standby's node, and measure the delay.",
+            show_default="none",
         ),
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that --measure is safe now.")] = False,

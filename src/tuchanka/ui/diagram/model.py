@@ -10,8 +10,8 @@ Kind = Literal["sync", "quorum", "potential", "async", "broken"]
 
 MEANING: dict[Kind, str] = {
     "sync": "sync: a commit waits for this standby",
-    "quorum": "quorum: a commit waits for enough of these",
-    "potential": "potential: the next to be waited for",
+    "quorum": "quorum: a commit waits for enough of these standbys",
+    "potential": "potential: becomes synchronous if a synchronous standby fails",
     "async": "async: commits do not wait for a standby",
     "broken": "not streaming",
 }

@@ -77,7 +77,7 @@ def parsed_state(text: str, machines: Collection[str]) -> State:
     except TypeError as error:
         raise ValueError(f"no state of a BMC: {text}") from error
     if not known:
-        raise ValueError(f"an unknown machine or behaviour: {text}")
+        raise ValueError(f"the request to the BMC daemon names an unknown machine or behaviour: {text}")
     return state
 
 

@@ -28,7 +28,7 @@ from tuchanka.waiting import wait_until
 
 CUT_S = 10.0
 MEMORY_S = 120.0
-NO_STALL = "QEMU stops a machine's watchdog with it; the fault kernel-panic shows what it does"
+NO_STALL = "QEMU pauses the watchdog together with its machine; use the fault kernel-panic to test the watchdog"
 
 
 class LibvirtMachine(GuestMachine):
@@ -235,7 +235,7 @@ class LibvirtMachine(GuestMachine):
             await self.must_be_off()
             memory = layers.frozen(self.paths.disk)[-1] / domain.MEMORY
             if not memory.exists():
-                raise MachineError("its latest snapshot has no memory state", where=self.name)
+                raise MachineError("the machine's latest snapshot does not include its memory", where=self.name)
             # The description that was kept with the memory has the layers of that time.
             described = ("--xml", str(self._prepare()))
             await virsh(self.libvirt.socket, "restore", str(memory), *described, "--paused", seconds=MEMORY_S)

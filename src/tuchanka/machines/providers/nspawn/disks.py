@@ -156,7 +156,7 @@ def device_of(file: Path, loops: Path = LOOPS) -> str:
     for name in in_use(file.parent, loops):
         if (loops / name / "loop/backing_file").read_text().strip() == str(file.resolve()):
             return (loops / name / "dev").read_text().strip()
-    raise HostError("is not the disk of a running machine", where=str(file), hint="switch the machine on")
+    raise HostError("is not the disk of a running machine", where=str(file), hint="power the machine on")
 
 
 async def released(folder: Path) -> None:

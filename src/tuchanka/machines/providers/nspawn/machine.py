@@ -262,7 +262,7 @@ class NspawnMachine(LabMachine, Executor):
 
     def _moment(self, answer: dict[str, Any] | None, done: str) -> float:
         if answer is None:
-            raise MachineError(f"is off, so it can't be {done}", where=self.name, hint="switch it on first")
+            raise MachineError(f"is off, so it can't be {done}", where=self.name, hint="power the machine on first")
         if "error" in answer:
             raise MachineError(answer["error"], where=self.name)
         return float(answer["t"])

@@ -17,7 +17,7 @@ from tuchanka.topology.types import Topology
 NEVER: Missing = {
     Panic: "containers share the host's kernel",
     OwnClock: "containers share the host's clock",
-    DiskFaults: "the host's kernel has the containers' disks, and none of them can fail alone",
+    DiskFaults: "the host's kernel provides the containers' disks, so a single disk can't be made to fail",
 }
 """On no host."""
 
@@ -62,7 +62,7 @@ def findings(topology: Topology) -> tuple[Finding, ...]:
     ]
     what, instead = (
         f"this host has no {watchdog.FUSE}, so its machines have no watchdog",
-        "run 'modprobe fuse', or set 'automatic'",
+        "run 'modprobe fuse', or set watchdog = 'automatic'",
     )
     lacking = () if watchdog.FUSE.exists() else needing
     return (

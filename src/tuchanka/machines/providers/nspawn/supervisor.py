@@ -366,7 +366,7 @@ class Supervisor:
     async def do_freeze(self, request: dict[str, Any]) -> dict[str, Any]:
         """Freeze the machine, and its watchdog with it unless that one is to run on."""
         if self.leader is None:
-            return {"error": "is only about to boot, so it can't be frozen"}
+            return {"error": "has not booted yet, so it can't be frozen"}
         if not self.freezer.groups:
             return {"error": "can't be frozen: this host has no cgroup v2, nor its hybrid mount"}
         if not request["watchdog_runs"]:
@@ -393,7 +393,7 @@ class Supervisor:
     async def do_hang_disk(self, _: dict[str, Any]) -> dict[str, Any]:
         """Let everything that is written to the data disk from now on wait."""
         if self.leader is None:
-            return {"error": "is only about to boot, so its disk can't hang"}
+            return {"error": "has not booted yet, so its disk can't hang"}
         if self.hung is None:
             disk = disks.written(Path(self.spec.mounts), "data", self.spec.disks["data"])
             # What was written so far goes to the disk first; meanwhile the watchdog has to be served.

@@ -285,7 +285,7 @@ class WatchdogDevice(Watchdog):
                 self._set_timeout(*SECONDS.unpack_from(said, IOCTL_IN.size))
             out = SECONDS.pack(int(self.timeout_s))
         else:
-            raise OSError(errno.ENOTTY, "is no ioctl of a watchdog")
+            raise OSError(errno.ENOTTY, "is not a watchdog ioctl")
         return IOCTL_OUT.pack(0, 0, 0, 0) + out[:room]
 
     def _set_timeout(self, seconds: int) -> None:

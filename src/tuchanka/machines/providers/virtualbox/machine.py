@@ -163,8 +163,8 @@ OFF = ("poweroff", "aborted", "saved")
 PAUSED = "paused"
 NEW = "new"
 """The snapshot that every machine begins with."""
-NO_STALL = "VirtualBox has no watchdog that would go on; the fault kernel-panic shows what a reset does"
-NO_BREAKING = "it is a part of the machine's own kernel"
+NO_STALL = "VirtualBox has no watchdog that keeps running in a paused machine; use the fault kernel-panic instead"
+NO_BREAKING = "the watchdog of a VirtualBox machine is a part of the machine's kernel"
 
 
 class VirtualBoxMachine(GuestMachine):

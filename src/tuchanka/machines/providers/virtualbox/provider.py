@@ -33,8 +33,8 @@ from tuchanka.machines.providers.virtualbox.manage import PROGRAM, adapters, ask
 from tuchanka.machines.systems.debian_image import Recipe, with_kernel
 from tuchanka.topology.types import Topology
 
-NO_NETWORK = "VirtualBox's network loses and delays nothing on purpose"
-NO_BMC = "the network of these machines has no place for one"
+NO_NETWORK = "VirtualBox's network can't simulate packet loss or latency"
+NO_BMC = "VirtualBox labs have no BMCs"
 
 
 def missing() -> Missing:
@@ -51,8 +51,14 @@ def missing() -> Missing:
 
 def experimental(topology: Topology) -> Finding:
     """Return what is said against every topology for VirtualBox."""
-    what = "'virtualbox' is experimental: no test has started a machine of it yet"
-    return Finding("warning", topology.source, "provider", what, "see docs/how-to/vms.md, and tell us how it went")
+    what = "'virtualbox' is experimental: no test has booted a VirtualBox machine yet"
+    return Finding(
+        "warning",
+        topology.source,
+        "provider",
+        what,
+        "see docs/how-to/vms.md, which describes how to report your results",
+    )
 
 
 # --- A network that is left alone
@@ -63,7 +69,7 @@ class Unbreakable:
 
     async def block(self, name: str, cuts: Sequence[Cut]) -> float:
         """Refuse it."""
-        raise HostError(f"{name!r}, with {len(cuts)} cuts, isn't possible: {NO_NETWORK}")
+        raise HostError(f"the network fault {name!r} ({len(cuts)} cuts) is not possible: {NO_NETWORK}")
 
     async def unblock(self, name: str | None = None) -> None:
         """Do nothing."""
@@ -198,7 +204,7 @@ class VirtualBoxProvider(LabProvider):
             return
         if os.geteuid() != 0:
             raise HostError(
-                "the machines' image isn't built yet, and that needs root",
+                "the machines' image has not been built yet, and building it needs root",
                 hint="run 'sudo tuchanka image' once, with the same --topology",
             )
         await super().make_image(note)
@@ -250,7 +256,9 @@ def created(answer: str) -> str:
     """
     found = re.search(r"Interface '(\S+)' was successfully created", answer)
     if found is None:
-        raise HostError(f"VirtualBox made no host-only adapter: {answer.strip()}", hint="see 'tuchanka doctor'")
+        raise HostError(
+            f"VirtualBox could not create a host-only adapter: {answer.strip()}", hint="see 'tuchanka doctor'"
+        )
     return found[1]
 
 
