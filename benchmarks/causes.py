@@ -157,9 +157,7 @@ def provoke(lab: Path, failure: Failure) -> tuple[str, str]:
         done = subprocess.run(command, capture_output=True, text=True, timeout=600, check=False)
     finally:
         run_on(lab, failure.node, UNDO)
-    message, _, log = (
-        done.stderr.partition("tuchanka: error: ")[2].strip().partition("; the command's log is in ")
-    )
+    message, _, log = done.stderr.partition("tuchanka: error: ")[2].strip().partition("; the command's log is in ")
     if re.search(failure.words, message):
         return "message", message
     return "log" if log and re.search(failure.words, Path(log).read_text()) else "nowhere", message

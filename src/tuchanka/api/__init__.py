@@ -1,7 +1,7 @@
 """tuchanka's Python interface; docs/reference/api.md describes it.
 
-Only the names in ``__all__`` are kept from release to release. The modules of this package are internal: the commands
-share them with ``Deployment``. A name is imported at its first use, so that a command loads only what it needs.
+Only the names in ``__all__`` are kept from release to release. The modules of this package are internal. A name is
+imported at its first use, so that a command loads only what it needs.
 """
 
 from importlib import import_module
@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING
 from tuchanka.errors import DeploymentBusy, InputError, NotConfirmed, TuchankaError
 
 if TYPE_CHECKING:
-    from tuchanka.api.deployment import Deployment, measure_outages, open_deployment
+    from tuchanka.api.deployment import Deployment, open_deployment
     from tuchanka.api.events import Event
+    from tuchanka.api.outages import measure_outages
     from tuchanka.api.results import (
         Applied,
         ClusterStatus,
@@ -53,7 +54,10 @@ if not TYPE_CHECKING:
     def __getattr__(name: str) -> object:
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        modules = (import_module(f"{__name__}.{module}") for module in ("results", "events", "workers", "deployment"))
+        modules = (
+            import_module(f"{__name__}.{module}")
+            for module in ("results", "events", "workers", "deployment", "outages")
+        )
         return next(getattr(module, name) for module in modules if hasattr(module, name))
 
     def __dir__() -> list[str]:

@@ -1,44 +1,73 @@
-"""The public functions and ``Deployment``: they run the work of the commands, and convert its results."""
+"""``Deployment``, whose methods both Python programs and the commands call, and the conversion of their results.
 
-import asyncio
-import uuid
+Each method imports its own work, so that a command loads only what it needs.
+"""
+
+# ruff: noqa: PLC0415
+from __future__ import annotations
+
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from os import PathLike
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import TYPE_CHECKING, Literal, TypeVar
 
 from tuchanka import logbook
 from tuchanka.api import results
-from tuchanka.api.applying import ApplyOptions, apply_changes
 from tuchanka.api.call import Call
-from tuchanka.api.events import EventFrontend, Listener
-from tuchanka.api.injecting import heal_faults, inject_fault
-from tuchanka.api.labs import bring_up_clusters, destroy_lab
-from tuchanka.api.measuring import record_session
 from tuchanka.api.opening import load_topology, open_as_deployed
-from tuchanka.api.operating import restore_target, switch_primary
-from tuchanka.api.planning import Proposal, plan_changes
 from tuchanka.api.running import run
-from tuchanka.api.watching import watch_clusters
-from tuchanka.api.workers import run_async, run_in_worker
-from tuchanka.cluster.state import InstanceState
-from tuchanka.errors import InputError, NotConfirmed, UnknownName
-from tuchanka.manage.apply import words
-from tuchanka.manage.apply.model import Difference
-from tuchanka.manage.install.renewal import Renewable
-from tuchanka.manage.operations.outage import Gap, watch_outage
-from tuchanka.measure.analysis.verdict import judge
-from tuchanka.measure.client.target import Target
-from tuchanka.measure.events.kinds import Event as Recorded
-from tuchanka.measure.session.rounds import Rounds
-from tuchanka.measure.session.session import MeasureOptions, Session
+from tuchanka.errors import NotConfirmed, UnknownName
 from tuchanka.postgres.prewarm import PREWARM_S
-from tuchanka.postgres.work_unit import limit_rate, parse_rate
-from tuchanka.ranges import length
+
+if TYPE_CHECKING:
+    from tuchanka.api.applying import ApplyResult, Reviewer
+    from tuchanka.api.events import Listener
+    from tuchanka.api.operating import RestoreResult
+    from tuchanka.api.planning import Proposal
+    from tuchanka.api.watching import Seen
+    from tuchanka.cluster.contract.operate import Switch
+    from tuchanka.cluster.contract.restore import PlannedStep
+    from tuchanka.cluster.state import InstanceState
+    from tuchanka.manage.apply.model import Difference
+    from tuchanka.manage.operations.outage import Gap, Watched
 
 T = TypeVar("T")
+
+
+class Output:
+    """Gets the details that a command prints and the public results omit. This base class ignores them."""
+
+    reviewer: Reviewer | None = None
+    """Shows the plans of ``apply`` and asks for confirmation, instead of the argument ``confirm``."""
+
+    def reword(self, problem: str) -> str:
+        """Return a problem of a cluster as the reader should see it."""
+        return problem
+
+    def show_status(self, seen: Seen) -> None:
+        """Show the observed clusters."""
+
+    def show_plan(self, proposal: Proposal) -> None:
+        """Show the result of ``plan``."""
+
+    def show_applied(self, done: ApplyResult) -> None:
+        """Show the result of ``apply``."""
+
+    def show_switchover(self, done: Watched[Switch]) -> None:
+        """Show a switchover, before the wait for the former primary."""
+
+    def announce_restore(self, steps: tuple[PlannedStep, ...]) -> None:
+        """Show the steps of a node's restore, if they are known before it starts."""
+
+    def show_restored(self, done: RestoreResult) -> None:
+        """Show the result of ``restore``."""
+
+
+def open_for_command(call: Call, output: Output) -> Deployment:
+    """Return the deployment of a command: its methods run in the calling thread, with the command's frontend."""
+    return Deployment(call.topology, call.lab, None, call.without_majority, call, output)
 
 
 def open_deployment(
@@ -47,7 +76,7 @@ def open_deployment(
     lab: str | PathLike[str] | None = None,
     on_event: Listener | None = None,
     without_majority: bool = False,
-) -> "Deployment":
+) -> Deployment:
     """Return the deployment that a topology file describes, or the lab in a state directory.
 
     The arguments are the command line's ``--topology``, ``--lab`` and ``--without-majority``. The deployment need not
@@ -74,6 +103,8 @@ class Deployment:
     _lab: Path | None
     _on_event: Listener | None
     _without_majority: bool
+    _command: Call | None = None
+    _output: Output = field(default_factory=Output, compare=False)
 
     def _call(
         self,
@@ -83,6 +114,12 @@ class Deployment:
         confirm: bool | Callable[[str], bool] = False,
         max_rate: str | None = None,
     ) -> T:
+        if self._command is not None:
+            return work(self._command)
+        from tuchanka.api.events import EventFrontend
+        from tuchanka.api.workers import run_in_worker
+        from tuchanka.postgres.work_unit import limit_rate, parse_rate
+
         frontend = EventFrontend(self._on_event, confirm)
         call = Call(self._lab, self._topology, command, command, self._without_majority, frontend=frontend)
 
@@ -96,12 +133,18 @@ class Deployment:
 
     def up(self, *clusters: str) -> results.Status:
         """Make the named clusters, or all clusters, healthy and return their status; a lab is created if needed."""
+        from tuchanka.api.labs import bring_up_clusters
+
         self._call("up", lambda call: bring_up_clusters(call, clusters))
         return self.status(*clusters)
 
     def status(self, *clusters: str) -> results.Status:
         """Return the roles and the problems of the named clusters, or of all clusters that have been created."""
-        seen = self._call("status", lambda call: run(watch_clusters(call, clusters).look_twice()))
+        from tuchanka.api.watching import watch_clusters
+
+        reword = self._output.reword
+        seen = self._call("status", lambda call: run(watch_clusters(call, clusters, reword).look_twice()))
+        self._output.show_status(seen)
         return results.Status(
             {
                 state.name: results.ClusterStatus(
@@ -114,7 +157,11 @@ class Deployment:
 
     def plan(self) -> results.Plan:
         """Compare the topology with the deployment, without changing anything."""
-        return _convert_plan(self._call("plan", plan_changes))
+        from tuchanka.api.planning import plan_changes
+
+        proposal = self._call("plan", plan_changes)
+        self._output.show_plan(proposal)
+        return _convert_plan(proposal)
 
     def apply(
         self,
@@ -135,6 +182,9 @@ class Deployment:
         Raises:
             NotConfirmed: the plan changes a cluster that wasn't confirmed.
         """
+        from tuchanka.api.applying import ApplyOptions, apply_changes
+        from tuchanka.manage.install.renewal import Renewable
+
         renewable = [str(kind.value) for kind in Renewable]
         for unknown in sorted({*_as_tuple(renew)} - {*renewable}):
             raise UnknownName("value of renew", unknown, renewable)
@@ -146,8 +196,9 @@ class Deployment:
             measure_watchdogs=measure_watchdogs,
             dry_run=dry_run,
         )
-        reviewer = _FunctionReviewer(confirm if callable(confirm) else None)
+        reviewer = self._output.reviewer or _FunctionReviewer(confirm if callable(confirm) else None)
         done = self._call("apply", lambda call: apply_changes(call, options, reviewer), max_rate=max_rate)
+        self._output.show_applied(done)
         return results.Applied(
             plan=_convert_plan(done.proposal),
             changed=done.outcome is not None,
@@ -160,7 +211,10 @@ class Deployment:
 
         The standby first reads the blocks that the primary has cached, for at most ``prewarm_s`` seconds.
         """
-        done = self._call("switchover", lambda call: switch_primary(call, instance, to, prewarm_s=prewarm_s))
+        from tuchanka.api.operating import switch_primary
+
+        report = self._output.show_switchover
+        done = self._call("switchover", lambda call: switch_primary(call, instance, to, report, prewarm_s=prewarm_s))
         downtime = _convert_gap(done.gap) if done.gap else None
         return results.Switchover(done.result.source, done.result.target, downtime)
 
@@ -183,19 +237,28 @@ class Deployment:
         Raises:
             NotConfirmed: the restore may lose commits and wasn't confirmed.
         """
+        from tuchanka.api.operating import restore_target
 
-        def restore(call: Call) -> results.Restored:
-            done = restore_target(call, target, instance, force=force, from_archive=from_archive, dry_run=dry_run)
-            return results.Restored(tuple(step.text for step in done.steps))
+        def restore(call: Call) -> RestoreResult:
+            announce = self._output.announce_restore
+            return restore_target(
+                call, target, instance, force=force, from_archive=from_archive, dry_run=dry_run, announce=announce
+            )
 
-        return self._call("restore", restore, confirm=confirm, max_rate=max_rate)
+        done = self._call("restore", restore, confirm=confirm, max_rate=max_rate)
+        self._output.show_restored(done)
+        return results.Restored(tuple(step.text for step in done.steps))
 
     def inject(self, fault: str, target: str) -> None:
         """Inject a fault into a node, a site, a cluster or the witness of a lab; return when it has taken effect."""
+        from tuchanka.api.injecting import inject_fault
+
         self._call("inject", lambda call: inject_fault(call, fault, target))
 
     def heal(self, target: str | None = None) -> None:
         """Undo all faults on a target, or in the whole lab. A node that has failed still needs ``restore``."""
+        from tuchanka.api.injecting import heal_faults
+
         self._call("heal", lambda call: heal_faults(call, target))
 
     def measure(self, instance: str, action: Callable[[], object]) -> results.Downtime:
@@ -206,6 +269,8 @@ class Deployment:
         Raises:
             TuchankaError: the instance didn't serve before the action, or not within a minute after it.
         """
+        from tuchanka.api.workers import run_async
+        from tuchanka.manage.operations.outage import watch_outage
 
         def measure(call: Call) -> results.Downtime:
             deployment = open_as_deployed(call)
@@ -224,6 +289,7 @@ class Deployment:
 
     def destroy(self) -> None:
         """Delete a lab with all its data, without a question. Servers are refused, and a missing lab is ignored."""
+        from tuchanka.api.labs import destroy_lab
 
         def destroy(call: Call) -> None:
             if call.topology:
@@ -231,66 +297,6 @@ class Deployment:
             destroy_lab(call)
 
         self._call("destroy", destroy, confirm=True)
-
-
-def measure_outages(
-    conninfo: str,
-    action: Callable[[], object] | None = None,
-    *,
-    duration_s: float | None = None,
-    rate: float = 10.0,
-    table: str | None = None,
-    on_event: Listener | None = None,
-) -> results.Measurement:
-    """Measure the write outages and the lost commits of any PostgreSQL service, given a libpq connection string.
-
-    The measurement lasts for ``duration_s``, or until writes are steady again after ``action``, which is called in a
-    worker thread. It writes ``rate`` rows a second into a table that it creates and drops, or into ``table``.
-    """
-    if (action is None) == (duration_s is None):
-        raise InputError("the end of the measurement is undefined", hint="pass either action or duration_s")
-    if not 1 <= rate <= 100 or (duration_s is not None and duration_s <= 0):
-        raise InputError(
-            "rate or duration_s is out of range", hint="pass a rate of 1 to 100, and a positive duration"
-        )
-    target = Target.of(conninfo)
-    options = MeasureOptions(
-        target,
-        name=target.place,
-        run=uuid.uuid4().hex[:8],
-        rate=rate,
-        duration_s=duration_s,
-        table=table,
-        nodes=target.each(),
-        command="action" if action else "",
-    )
-    history: list[Recorded] = []
-    session = Session(options, history.append, EventFrontend(on_event))
-    failures: list[BaseException] = []
-
-    async def call_action(_: str) -> None:
-        assert action is not None  # noqa: S101 - rounds run only with a command
-        try:
-            await run_async(action)
-        except asyncio.CancelledError:
-            raise
-        except BaseException as error:  # noqa: BLE001 - raised below, when the table has been dropped
-            failures.append(error)
-            session.stop.set()
-
-    async def measure() -> None:
-        await record_session(session, Rounds(session, call_action), await session.visit.open())
-
-    run_in_worker(lambda: run(measure()))
-    if failures:
-        raise failures[0]
-    return results.Measurement(
-        outages_s=tuple(outage.away_s for outage in session.over),
-        acknowledged=session.commits.outcomes["acknowledged"],
-        lost=length(session.commits.lost) if session.counted else None,
-        indeterminate=session.commits.outcomes["indeterminate"],
-        problems=tuple(problem for verdict in judge(history) for problem in verdict.problems),
-    )
 
 
 @contextmanager
@@ -345,6 +351,8 @@ def _convert_difference(found: Difference) -> results.Difference:
 
 
 def _convert_plan(proposal: Proposal) -> results.Plan:
+    from tuchanka.manage.apply import words
+
     plan, topology = proposal.plan, proposal.topology
     return results.Plan(
         empty=plan.empty,

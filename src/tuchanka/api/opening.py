@@ -11,7 +11,7 @@ from pathlib import Path
 from tuchanka import logbook
 from tuchanka.api.call import Call
 from tuchanka.api.running import HOLD, run
-from tuchanka.cluster.contract.blueprint import profile_timeouts, read_timeouts, watchdog_s
+from tuchanka.cluster.contract.blueprint import profile_timeouts, read_timeouts, require_usable, watchdog_s
 from tuchanka.cluster.deployment.causes import log_causes
 from tuchanka.cluster.deployment.folder import StateFolder, labs_root
 from tuchanka.cluster.deployment.hold import Hold
@@ -32,13 +32,11 @@ from tuchanka.errors import (
 )
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.paths import folders_of
-from tuchanka.manage.install.borrowed_files import borrow_missing
 from tuchanka.manage.install.own_files import missing_files
-from tuchanka.manage.lint.instances import outdated
-from tuchanka.manage.lint.topology import usable
 from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.load import default_text, load, parse, read
 from tuchanka.topology.types import Cluster, Topology
+from tuchanka.topology.values import controlled
 from tuchanka.waiting import at_pace
 
 ADOPTED = frozenset(
@@ -85,7 +83,7 @@ def load_topology(call: Call) -> tuple[Topology, str]:
         topology = _load_copy(folder)
         _warn_outdated(call, topology)
         return topology, folder.topology_file.read_text(encoding="utf-8")
-    return usable(load(None)), default_text()
+    return require_usable(load(None)), default_text()
 
 
 def _load_given(call: Call) -> Topology:
@@ -103,10 +101,10 @@ def _load_given(call: Call) -> Topology:
 def _parse_file(call: Call, *, existing: bool = False) -> Topology:
     """Parse the call's topology file, or the built-in topology if it names none."""
     if call.topology is None:
-        return usable(load(None))
+        return require_usable(load(None))
     if call.text is None:
         call.text = read(call.topology)
-    topology = usable(parse(call.text, str(call.topology), call.topology_folder, existing=existing))
+    topology = require_usable(parse(call.text, str(call.topology), call.topology_folder, existing=existing))
     call.adopted = topology.adopted
     if call.command not in (ADOPTED if topology.adopted else DEPLOYED):
         refuse_servers(call, topology)
@@ -114,7 +112,9 @@ def _parse_file(call: Call, *, existing: bool = False) -> Topology:
 
 
 def _warn_outdated(call: Call, topology: Topology) -> None:
-    settings = outdated(topology)
+    """Warn of the settings that a lab got before tuchanka began to manage them."""
+    names = (name for cluster in topology.clusters for instance in cluster.instances for name in instance.settings)
+    settings = dict.fromkeys(filter(controlled, names))
     if settings and not call.warned:
         call.warned = True
         call.frontend.warn(
@@ -140,7 +140,7 @@ def load_applied(folder: StateFolder) -> Topology:
 
 
 def _load_copy(folder: StateFolder) -> Topology:
-    return as_applied(folder, usable(load(folder.topology_file, folder.topology_folder, existing=True)))
+    return as_applied(folder, require_usable(load(folder.topology_file, folder.topology_folder, existing=True)))
 
 
 def select_clusters(topology: Topology, names: Sequence[str] | None) -> tuple[Cluster, ...]:
@@ -226,6 +226,8 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
         raise DeploymentError(what, where=f"{wanted.source}: name", hint=hint)
     servers = servers.at(reach_like(applied, wanted))
     if missing_files(servers.topology):
+        from tuchanka.manage.install.borrowed_files import borrow_missing  # noqa: PLC0415 - status starts sooner
+
         run(borrow_missing(replace(servers, hold=None)))
     return servers
 

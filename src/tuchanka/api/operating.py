@@ -23,7 +23,7 @@ def switch_primary(
     call: Call,
     instance: str,
     to: str | None,
-    report: Callable[[Watched[Switch]], object] = lambda _: None,
+    report: Callable[[Watched[Switch]], object],
     *,
     prewarm_s: float = PREWARM_S,
 ) -> Watched[Switch]:

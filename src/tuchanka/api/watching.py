@@ -5,7 +5,6 @@ import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 
 from tuchanka.api.call import Call, by_hand
 from tuchanka.api.opening import open_as_described, select_clusters
@@ -14,7 +13,6 @@ from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.service_health import MachineHealth
 from tuchanka.cluster.health import problems, with_findings_of
 from tuchanka.cluster.state import ClusterState
-from tuchanka.manage.operations.losses import add_loss_findings
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import both, together
 
@@ -59,7 +57,7 @@ class ClusterWatch:
         if thorough:
             names = [name for cluster in self.chosen for name in service_health.around(self.deployment, cluster)]
             states, self._problems = await both(looks, service_health.problems(self.deployment, names))
-            states = await together(*map(partial(add_loss_findings, self.deployment), self.chosen, states))
+            states = await together(*map(self._add_losses, self.chosen, states))
             self._services = await service_health.machines(self.deployment, self._problems)
             self._states = {state.name: state for state in states}
             self._looked = time.monotonic()
@@ -73,6 +71,13 @@ class ClusterWatch:
             for cluster, state in zip(self.chosen, states, strict=True)
         }
         return Seen(states, self.reasons, self._services, self._problems)
+
+    async def _add_losses(self, cluster: Cluster, state: ClusterState) -> ClusterState:
+        if not any(copy.role == "stopped" for instance in state.instances for copy in instance.copies):
+            return state
+        from tuchanka.manage.operations.losses import add_loss_findings  # noqa: PLC0415 - status starts sooner
+
+        return await add_loss_findings(self.deployment, cluster, state)
 
     async def look_twice(self) -> Seen:
         """Observe the clusters; repeat that once if a problem may only be the late answer of a busy node."""

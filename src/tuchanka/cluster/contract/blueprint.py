@@ -18,6 +18,7 @@ from tuchanka.errors import TopologyError
 from tuchanka.files import File
 from tuchanka.machines.providers import registry
 from tuchanka.prediction import Reaction, TimingSheet
+from tuchanka.services.registry import must_be_provided
 from tuchanka.topology.remarks import Remark
 from tuchanka.topology.traits import NAMES, StackName
 from tuchanka.topology.types import Cluster, Topology
@@ -99,6 +100,17 @@ def timeouts_of(topology: Topology) -> dict[str, int]:
         TopologyError: file, key (``profile`` or ``timing.KEY``), what and hint.
     """
     return {key: value for name in NAMES for key, value in blueprint_of(name).timeouts(topology).items()}
+
+
+def require_usable(topology: Topology) -> Topology:
+    """Return the topology if this version knows its profile, timeouts and services. Every command begins with this.
+
+    Raises:
+        TopologyError: a name is unknown.
+    """
+    timeouts_of(topology)
+    must_be_provided(topology)
+    return topology
 
 
 def profile_timeouts(topology: Topology) -> dict[str, int]:

@@ -9,7 +9,8 @@ from typing import Annotated
 import typer
 from rich.text import Text
 
-from tuchanka.api.applying import ApplyOptions, ApplyResult, apply_changes
+from tuchanka.api.applying import ApplyResult
+from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.planning import Proposal
 from tuchanka.manage.apply.steps import is_taken
 from tuchanka.manage.install.renewal import Renewable
@@ -56,9 +57,17 @@ def apply(
 
     Example: [bold]tuchanka --topology my.toml apply[/]
     """
-    options = ApplyOptions(tuple(yes or ()), take_over, prune, tuple(renew or ()), measure_watchdogs, dry_run)
-    reviewer = TerminalReviewer(as_json=settings(context).json, is_unattended=bool(yes))
-    _report(context, apply_changes(call_of(context), options, reviewer))
+    output = _ApplyOutput(as_json=settings(context).json, is_unattended=bool(yes))
+    applied = open_for_command(call_of(context), output).apply(
+        confirm=yes or (),
+        take_over=take_over,
+        prune=prune,
+        renew=[kind.value for kind in renew or ()],
+        measure_watchdogs=measure_watchdogs,
+        dry_run=dry_run,
+    )
+    if applied.left or any(downtime.lost for downtime in applied.downtime.values()):
+        raise typer.Exit(1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,16 +96,21 @@ class TerminalReviewer:
         return typer.confirm(question, err=True)
 
 
-def _report(context: typer.Context, done: ApplyResult) -> None:
-    left, gaps, outcome = done.left, done.gaps, done.outcome
-    if settings(context).json:
-        after = {
-            "applied": outcome is not None,
-            "left": differences_data(left),
-            "instances": {name: asdict(gap) for name, gap in gaps.items()},
-        }
-        show_json(plan_data(done.proposal) | after)
-    else:
+class _ApplyOutput(Output):
+    def __init__(self, *, as_json: bool, is_unattended: bool) -> None:
+        self.as_json = as_json
+        self.reviewer = TerminalReviewer(as_json, is_unattended)
+
+    def show_applied(self, done: ApplyResult) -> None:
+        left, gaps, outcome = done.left, done.gaps, done.outcome
+        if self.as_json:
+            after = {
+                "applied": outcome is not None,
+                "left": differences_data(left),
+                "instances": {name: asdict(gap) for name, gap in gaps.items()},
+            }
+            show_json(plan_data(done.proposal) | after)
+            return
         for name, gap in gaps.items():
             was, now = done.proposal.plan.primaries.get(name), outcome and outcome.plan.primaries.get(name)
             show(f"{name}: {'' if was in {now, None} else f'{was} → {now}, '}{words(gap)}")
@@ -109,5 +123,3 @@ def _report(context: typer.Context, done: ApplyResult) -> None:
             show(Text(f"left as it is: {difference.where}: {difference.subject} ({how})"))
         if outcome and not left:
             show("applied: the deployment now matches the topology")
-    if left or any(gap.lost for gap in gaps.values()):
-        raise typer.Exit(1)

@@ -1,13 +1,14 @@
 """Commands that start and stop a live cluster, and restore its nodes or all of it."""
 
 from collections.abc import Sequence
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from typing import Annotated
 
 import typer
 
+from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.opening import lock_deployment
-from tuchanka.api.operating import confirm_cold_start, report_absent_nodes, restore_target
+from tuchanka.api.operating import RestoreResult, confirm_cold_start, report_absent_nodes
 from tuchanka.api.running import run
 from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.manage.operations import up
@@ -38,29 +39,35 @@ def restore(
 
     Example: [bold]tuchanka restore tuchanka2a --dry-run[/]
     """
-    announced: list[PlannedStep] = []
-
-    def announce(steps: Sequence[PlannedStep]) -> None:
-        announced.extend(steps)
-        _print_steps(context, node, steps, dry_run=False)
-
-    call = call_of(context, yes=yes)
-    done = restore_target(
-        call, node, instance, force=force, from_archive=from_archive, dry_run=dry_run, announce=announce
-    )
-    if not announced and (done.is_complete or settings(context).json):
-        _print_steps(context, node, done.steps, dry_run=dry_run)
+    deployment = open_for_command(call_of(context, yes=yes), _RestoreOutput(node, settings(context).json, dry_run))
+    deployment.restore(node, instance, force=force, from_archive=from_archive, dry_run=dry_run)
 
 
-def _print_steps(context: typer.Context, name: str, steps: Sequence[PlannedStep], *, dry_run: bool) -> None:
-    """Print the steps; beside the progress they would only say the same again."""
-    if settings(context).json:
-        show_json([asdict(step) for step in steps])
-    elif not steps:
-        show(f"{name}: nothing to do, all its standbys are streaming")
-    elif dry_run:
-        for number, step in enumerate(steps, 1):
-            show(f"{number}. {step.text}")
+@dataclass
+class _RestoreOutput(Output):
+    """Prints the steps once. A real restore lists them only with ``--json``, because its progress shows them."""
+
+    target: str
+    as_json: bool
+    dry_run: bool
+    is_announced: bool = False
+
+    def announce_restore(self, steps: Sequence[PlannedStep]) -> None:
+        self.is_announced = True
+        self._print_steps(steps)
+
+    def show_restored(self, done: RestoreResult) -> None:
+        if not self.is_announced and (done.is_complete or self.as_json):
+            self._print_steps(done.steps)
+
+    def _print_steps(self, steps: Sequence[PlannedStep]) -> None:
+        if self.as_json:
+            show_json([asdict(step) for step in steps])
+        elif not steps:
+            show(f"{self.target}: nothing to do, all its standbys are streaming")
+        elif self.dry_run:
+            for number, step in enumerate(steps, 1):
+                show(f"{number}. {step.text}")
 
 
 cluster_app = typer.Typer(no_args_is_help=True, help="Start and stop whole clusters.")

@@ -7,7 +7,8 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
-from tuchanka.api.injecting import explain_unavailable, heal_faults, inject_fault
+from tuchanka.api.deployment import Output, open_for_command
+from tuchanka.api.injecting import explain_unavailable
 from tuchanka.api.opening import load_topology
 from tuchanka.machines.providers import registry
 from tuchanka.trials.faults.catalogue import CATALOGUE
@@ -67,7 +68,7 @@ def fault_inject(
 
     Example: [bold]tuchanka fault inject power-off tuchanka2a[/]
     """
-    inject_fault(call_of(context), name, target)
+    open_for_command(call_of(context), Output()).inject(name, target)
 
 
 @fault_app.command("heal")
@@ -78,4 +79,4 @@ def fault_heal(
     ] = None,
 ) -> None:
     """Undo the injected faults; a node that has failed still needs [bold]tuchanka restore[/]."""
-    heal_faults(call_of(context), target)
+    open_for_command(call_of(context), Output()).heal(target)

@@ -1,12 +1,12 @@
 """Commands for the administrator's day: planned moves of primaries, nodes and whole clusters."""
 
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from typing import Annotated, Literal
 
 import typer
 
+from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.opening import lock_deployment
-from tuchanka.api.operating import switch_primary
 from tuchanka.api.running import run
 from tuchanka.cluster.contract.operate import Switch
 from tuchanka.manage.operations.outage import Gap, Watched
@@ -41,10 +41,20 @@ def switchover(
 
     Example: [bold]tuchanka switchover krogan2[/]
     """
+    deployment = open_for_command(call_of(context), _SwitchoverOutput(instance, settings(context).json))
+    downtime = deployment.switchover(instance, to=to, prewarm_s=prewarm).downtime
+    if downtime is not None and downtime.lost:
+        raise typer.Exit(1)
 
-    def report(done: Watched[Switch]) -> None:
-        switch, gap = done.result, done.gap
-        if settings(context).json:
+
+@dataclass
+class _SwitchoverOutput(Output):
+    instance: str
+    as_json: bool
+
+    def show_switchover(self, done: Watched[Switch]) -> None:
+        instance, switch, gap = self.instance, done.result, done.gap
+        if self.as_json:
             show_json(
                 {
                     "instance": instance,
@@ -58,10 +68,6 @@ def switchover(
             show(f"{instance}: nothing to do, {switch.target} is the primary")
         else:
             show(f"{instance}: {switch.source} → {switch.target}, {words(gap) if gap else 'not measured'}")
-
-    gap = switch_primary(call_of(context), instance, to, report, prewarm_s=prewarm).gap
-    if gap is not None and gap.lost:
-        raise typer.Exit(1)
 
 
 def words(gap: Gap) -> str:

@@ -1,24 +1,25 @@
 """``tuchanka plan``: what differs between a topology and its machines."""
 
 from collections.abc import Iterable
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from typing import Annotated, Any
 
 import typer
 from rich.text import Text
 
+from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.opening import (
     load_topology,
     locate_lab,
     open_servers,
 )
-from tuchanka.api.planning import Proposal, plan_changes
+from tuchanka.api.planning import Proposal
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.manage.apply import words
 from tuchanka.manage.apply.changes import read_changes
 from tuchanka.manage.apply.model import Difference
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import settings, worded
+from tuchanka.ui.cli.options import Globals, settings, worded
 from tuchanka.ui.cli.output import show, show_json
 
 STYLES = {"    ---": "dim", "    +++": "dim", "    @@": "dim", "    -": "red", "    +": "green", " ": "", "": "bold"}
@@ -43,18 +44,24 @@ def plan(
     if log:
         _show_log(context)
         return
-    proposal = plan_changes(call_of(context))
-    found = proposal.plan
-    if settings(context).json:
-        show_json(plan_data(proposal) | {"refusal": proposal.refusal or None})
-    else:
-        show_plan(proposal)
-        if proposal.refusal and not found.obstacles:
-            show(Text(worded(settings(context), f"apply would refuse: {proposal.refusal}")))
+    found = open_for_command(call_of(context), _PlanOutput(settings(context))).plan()
     if not found.empty:
         raise typer.Exit(1)
-    if found.silent or found.unseen:
+    if found.not_compared:
         raise typer.Exit(3)
+
+
+@dataclass
+class _PlanOutput(Output):
+    options: Globals
+
+    def show_plan(self, proposal: Proposal) -> None:
+        if self.options.json:
+            show_json(plan_data(proposal) | {"refusal": proposal.refusal or None})
+            return
+        show_plan(proposal)
+        if proposal.refusal and not proposal.plan.obstacles:
+            show(Text(worded(self.options, f"apply would refuse: {proposal.refusal}")))
 
 
 def plan_data(proposal: Proposal) -> dict[str, Any]:

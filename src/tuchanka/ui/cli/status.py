@@ -1,15 +1,17 @@
 """``tuchanka status``: the roles and the health of the clusters."""
 
 from dataclasses import asdict, replace
-from functools import partial
+from typing import Any
 
 import typer
 
-from tuchanka.api.running import run
-from tuchanka.api.watching import watch_clusters
+from tuchanka.api.call import by_hand
+from tuchanka.api.deployment import Output, open_for_command
+from tuchanka.api.watching import Seen
 from tuchanka.cluster.health import against
+from tuchanka.cluster.state import ClusterState
 from tuchanka.ui.cli.context import Clusters, call_of
-from tuchanka.ui.cli.options import settings, worded
+from tuchanka.ui.cli.options import Globals, settings, worded
 from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.tui.cluster_state import service_table, state_view
 
@@ -24,38 +26,40 @@ def status(context: typer.Context, clusters: Clusters = None) -> None:
 
     The exit status is 1 if a cluster isn't healthy.
     """
-    ours = settings(context)
-    watching = watch_clusters(call_of(context), clusters, str if ours.json else partial(worded, ours))
-    seen = run(watching.look_twice())
-    if ours.json:
-        services = [asdict(machine) for machine in seen.services]
-        show_json(
-            [
-                {
-                    **asdict(state),
-                    "healthy": not seen.reasons[state.name],
-                    "problems": seen.reasons[state.name],
-                    "readiness": [
-                        {"instance": one.name, "node": copy.node, "ready": not reasons, "reasons": reasons}
-                        for one in state.instances
-                        for copy in one.copies
-                        if copy.role != "primary"
-                        for reasons in [
-                            [
-                                asdict(replace(reason, todo=watching.here(reason.todo)))
-                                for reason in against(state, one.name, copy)
-                            ]
-                        ]
-                    ],
-                    "services": services,
-                }
-                for state in seen.states
-            ]
-        )
-    else:
+    if not open_for_command(call_of(context), _StatusOutput(settings(context))).status(*clusters or ()).healthy:
+        raise typer.Exit(1)
+
+
+class _StatusOutput(Output):
+    def __init__(self, options: Globals) -> None:
+        self.options = options
+
+    def reword(self, problem: str) -> str:
+        return problem if self.options.json else worded(self.options, problem)
+
+    def show_status(self, seen: Seen) -> None:
+        if self.options.json:
+            show_json([self._describe_cluster(state, seen) for state in seen.states])
+            return
         for state in seen.states:
             show(state_view(state, seen.reasons[state.name]))
         if seen.services:
             show(service_table(seen.services))
-    if any(seen.reasons.values()):
-        raise typer.Exit(1)
+
+    def _describe_cluster(self, state: ClusterState, seen: Seen) -> dict[str, Any]:
+        adapt = by_hand if self.options.adopted else str
+        readiness = []
+        for instance in state.instances:
+            for copy in (copy for copy in instance.copies if copy.role != "primary"):
+                found = against(state, instance.name, copy)
+                reasons = [asdict(replace(reason, todo=adapt(reason.todo))) for reason in found]
+                readiness.append(
+                    {"instance": instance.name, "node": copy.node, "ready": not reasons, "reasons": reasons}
+                )
+        return {
+            **asdict(state),
+            "healthy": not seen.reasons[state.name],
+            "problems": seen.reasons[state.name],
+            "readiness": readiness,
+            "services": [asdict(machine) for machine in seen.services],
+        }

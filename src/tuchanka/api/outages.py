@@ -1,0 +1,78 @@
+"""``measure_outages``: measures any PostgreSQL service from Python."""
+
+import asyncio
+import uuid
+from collections.abc import Callable
+
+from tuchanka.api import results
+from tuchanka.api.events import EventFrontend, Listener
+from tuchanka.api.measuring import record_session
+from tuchanka.api.running import run
+from tuchanka.api.workers import run_async, run_in_worker
+from tuchanka.errors import InputError
+from tuchanka.measure.analysis.verdict import judge
+from tuchanka.measure.client.target import Target
+from tuchanka.measure.events.kinds import Event as Recorded
+from tuchanka.measure.session.rounds import Rounds
+from tuchanka.measure.session.session import MeasureOptions, Session
+from tuchanka.ranges import length
+
+
+def measure_outages(
+    conninfo: str,
+    action: Callable[[], object] | None = None,
+    *,
+    duration_s: float | None = None,
+    rate: float = 10.0,
+    table: str | None = None,
+    on_event: Listener | None = None,
+) -> results.Measurement:
+    """Measure the write outages and the lost commits of any PostgreSQL service, given a libpq connection string.
+
+    The measurement lasts for ``duration_s``, or until writes are steady again after ``action``, which is called in a
+    worker thread. It writes ``rate`` rows a second into a table that it creates and drops, or into ``table``.
+    """
+    if (action is None) == (duration_s is None):
+        raise InputError("the end of the measurement is undefined", hint="pass either action or duration_s")
+    if not 1 <= rate <= 100 or (duration_s is not None and duration_s <= 0):
+        raise InputError(
+            "rate or duration_s is out of range", hint="pass a rate of 1 to 100, and a positive duration"
+        )
+    target = Target.of(conninfo)
+    options = MeasureOptions(
+        target,
+        name=target.place,
+        run=uuid.uuid4().hex[:8],
+        rate=rate,
+        duration_s=duration_s,
+        table=table,
+        nodes=target.each(),
+        command="action" if action else "",
+    )
+    history: list[Recorded] = []
+    session = Session(options, history.append, EventFrontend(on_event))
+    failures: list[BaseException] = []
+
+    async def call_action(_: str) -> None:
+        assert action is not None  # noqa: S101 - rounds run only with a command
+        try:
+            await run_async(action)
+        except asyncio.CancelledError:
+            raise
+        except BaseException as error:  # noqa: BLE001 - raised below, when the table has been dropped
+            failures.append(error)
+            session.stop.set()
+
+    async def measure() -> None:
+        await record_session(session, Rounds(session, call_action), await session.visit.open())
+
+    run_in_worker(lambda: run(measure()))
+    if failures:
+        raise failures[0]
+    return results.Measurement(
+        outages_s=tuple(outage.away_s for outage in session.over),
+        acknowledged=session.commits.outcomes["acknowledged"],
+        lost=length(session.commits.lost) if session.counted else None,
+        indeterminate=session.commits.outcomes["indeterminate"],
+        problems=tuple(problem for verdict in judge(history) for problem in verdict.problems),
+    )
