@@ -40,6 +40,11 @@ class InstancePaths:
     found: Mapping[str, str] = field(default_factory=dict, hash=False, kw_only=True)
 
     @property
+    def user(self) -> str:
+        """The system account that owns the folders."""
+        return self.found.get("user", "postgres")
+
+    @property
     def sockets(self) -> str:
         """Where its server has its socket."""
         return self.found.get("sockets", PG_SOCKETS)

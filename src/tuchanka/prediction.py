@@ -77,7 +77,8 @@ class TimingSheet:
     ``shown`` has the values for people, under the stack's ``word`` for one of them; ``values`` has them for programs.
     ``predicted`` maps faults to reactions, ``stock`` does so without our helpers, where the stack has any.
     ``margins`` says in sentences what ``figures`` has in seconds. ``no_failover`` maps a node to why no node takes
-    over after its loss; the predictions are for the others.
+    over after its loss; the predictions are for the others. ``unknown`` has what affects a failover and is not
+    understood; there are no predictions then.
     """
 
     clusters: tuple[str, ...]
@@ -91,3 +92,4 @@ class TimingSheet:
     margins: tuple[str, ...]
     figures: Mapping[str, float]
     no_failover: Mapping[str, str] = field(default_factory=dict)
+    unknown: tuple[str, ...] = ()

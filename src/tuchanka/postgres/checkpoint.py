@@ -12,4 +12,12 @@ async def checkpoint(machine: Runner, paths: InstancePaths, port: int) -> None:
         DeadlineExceeded: the checkpointer has written nothing for ``SERVER_STILL_S``.
     """
     what = "the checkpoint"
-    await psql_long(machine, port, "checkpoint;\n", what=what, programs=paths.programs, still_s=SERVER_STILL_S)
+    await psql_long(
+        machine,
+        port,
+        "checkpoint;\n",
+        what=what,
+        programs=paths.programs,
+        sockets=paths.sockets,
+        still_s=SERVER_STILL_S,
+    )

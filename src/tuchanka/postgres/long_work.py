@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from tuchanka.errors import DeadlineExceeded, MachineError
+from tuchanka.instance_paths import PG_SOCKETS
 from tuchanka.machines.base import Completed, Runner
 from tuchanka.postgres.psql import command, psql
 from tuchanka.waiting import UNLIMITED_S, paced, while_progressing
@@ -48,11 +49,12 @@ class Meter:
         commands: Iterable[str] = (),
         servers: Iterable[str] = (),
         backends: tuple[int, str] | None = None,
+        sockets: str = PG_SOCKETS,
     ) -> None:
         self.machine = machine
         self._selection = [f"mark={mark}"] if mark else []
         self._selection += [f"command={pattern}" for pattern in commands] + [f"server={data}" for data in servers]
-        self._backends = backends
+        self._backends, self._sockets = backends, sockets
         self._steps: dict[str, int] = {}
         self._measured = time.monotonic()
 
@@ -82,7 +84,9 @@ class Meter:
         if self._backends is None:
             return []
         port, condition = self._backends
-        answer = await psql(self.machine, port, BACKENDS.format(condition=condition), check=False)
+        answer = await psql(
+            self.machine, port, BACKENDS.format(condition=condition), sockets=self._sockets, check=False
+        )
         return [f"pid={pid}" for pid in answer.stdout.split()]
 
     async def watch(self, work: Coroutine[Any, Any, T], *, what: str, still_s: float = STILL_S) -> T:
@@ -103,6 +107,7 @@ async def run_long(
     user: str | None = None,
     check: bool = True,
     port: int | None = None,
+    sockets: str = PG_SOCKETS,
     still_s: float = STILL_S,
 ) -> Completed:
     """Run a command like ``Runner.run``; the work of its sessions at the server on ``port`` is progress, too.
@@ -112,7 +117,9 @@ async def run_long(
     """
     mark = f"tuchanka-{hashlib.sha256(repr((list(argv), stdin)).encode()).hexdigest()[:16]}"
     variables = [f"{MARK}={mark}", *([f"PGAPPNAME={mark}"] if port else [])]
-    meter = Meter(machine, mark=mark, backends=(port, f"application_name = '{mark}'") if port else None)
+    meter = Meter(
+        machine, mark=mark, backends=(port, f"application_name = '{mark}'") if port else None, sockets=sockets
+    )
     work = machine.run(["env", *variables, *argv], stdin=stdin, user=user, timeout=UNLIMITED_S, check=check)
     return await meter.watch(work, what=what, still_s=still_s)
 
@@ -125,12 +132,15 @@ async def psql_long(
     what: str,
     database: str = "postgres",
     programs: str = "",
+    sockets: str = PG_SOCKETS,
     still_s: float = STILL_S,
 ) -> Completed:
     """Run statements like ``psql``, for as long as the server works on them; see ``run_long``."""
-    argv = command(port, database, programs=programs)
+    argv = command(port, database, programs=programs, sockets=sockets)
     stdin = statements.encode()
-    return await run_long(machine, argv, what=what, stdin=stdin, user="postgres", port=port, still_s=still_s)
+    return await run_long(
+        machine, argv, what=what, stdin=stdin, user="postgres", port=port, sockets=sockets, still_s=still_s
+    )
 
 
 async def wait_for_servers(

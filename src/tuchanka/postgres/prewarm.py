@@ -33,7 +33,7 @@ async def prewarm(primary: Runner, standby: Runner, paths: InstancePaths, port: 
     Raises:
         DeadlineExceeded, MachineError: see ``Runner.run``.
     """
-    pipeline = f'{shlex.join(command(port, programs=paths.programs))} | "$@"'
+    pipeline = f'{shlex.join(command(port, programs=paths.programs, sockets=paths.sockets))} | "$@"'
     argv = ["sh", "-c", pipeline, "prewarm", *PROGRAM, "list", paths.data]
     listed = await primary.run(argv, stdin=BUFFERS.encode(), user="postgres", timeout=ANSWER_S)
     argv = [*PROGRAM, "read", paths.data, str(seconds)]

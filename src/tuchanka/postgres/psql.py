@@ -1,6 +1,8 @@
 """SQL as PostgreSQL's superuser, through the socket of a machine's own server."""
 
-from tuchanka.instance_paths import PG_SOCKETS
+import shlex
+
+from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.machines.base import Completed, Runner
 
 # What runs a command as PostgreSQL's user, in a script that root runs.
@@ -10,6 +12,16 @@ NOT_CONNECTED = 2
 """Status of psql when it had no connection."""
 # A limit for the clients' statements isn't meant for what looks after the server, which has deadlines of its own.
 PATIENT = "set statement_timeout = 0; set client_encoding = 'UTF8'"
+
+
+def as_account(user: str) -> str:
+    """Return what runs a command as any account; ``user`` is a word of the shell. An old ``setpriv`` can do this."""
+    return f'setpriv --reuid="$(id -u {user})" --regid="$(id -g {user})" --groups="$(id -G {user} | tr " " ,)"'
+
+
+def as_owner(paths: InstancePaths) -> str:
+    """Return what runs a command as the account of an instance, which may be any account in an adopted cluster."""
+    return as_account(shlex.quote(paths.user)) if "user" in paths.found else AS_POSTGRES
 
 
 def dbname(database: str) -> str:
@@ -37,6 +49,7 @@ async def psql(
     *,
     database: str = "postgres",
     programs: str = "",
+    sockets: str = PG_SOCKETS,
     timeout: float = ANSWER_S,
     check: bool = True,
 ) -> Completed:
@@ -48,5 +61,5 @@ async def psql(
         CommandFailed: a statement failed, or there is no server, and ``check`` is true.
         DeadlineExceeded, MachineError: see ``Runner.run``.
     """
-    argv = command(port, database, programs=programs)
+    argv = command(port, database, programs=programs, sockets=sockets)
     return await machine.run(argv, stdin=statements.encode(), user="postgres", timeout=timeout, check=check)

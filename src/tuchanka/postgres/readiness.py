@@ -52,6 +52,7 @@ Kind = Literal[
     "memory",
     "address",
     "lost",
+    "unknown",
 ]
 # Replay that is so late makes a promotion wait, and readers see old data: long after any busy minute.
 LATE_S = 15.0

@@ -12,7 +12,7 @@ from tuchanka.errors import DeadlineExceeded
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Runner
 from tuchanka.postgres.complaints import last_complaint
-from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.postgres.psql import as_owner
 from tuchanka.sizes import size
 
 TRIAL_S = 60.0
@@ -33,14 +33,16 @@ exit 1
 # The server reads its settings, the libraries and the certificates, says how much memory it wants, and ends before it
 # opens anything. It is started as the last time, so Patroni's options count, too. It gets the files beside the data,
 # and locks a folder of its own, so it is harmless. Arguments: PostgreSQL's programs and the data directory.
+# Before PostgreSQL 15 there is no shared_memory_size, and the server reads only its settings.
 # Source: PostgreSQL, "postgres", the option -C; "Linux Huge Pages", of shared_memory_size.
 GLANCE = """\
 umask 077; folder=$(mktemp -d) || exit 0
 trap 'rm -r "$folder"' EXIT; trap exit TERM
 mkdir "$folder/global" && cp "$2/global/pg_control" "$folder/global" || exit 0
 find "$2" -maxdepth 1 -type f ! -name "postmaster.*" -exec ln -s -t "$folder" {} +
+asked=shared_memory_size; [ "$(cat "$2/PG_VERSION")" -ge 15 ] || asked=wal_level
 sed "s/^[^ ]* //" "$2/postmaster.opts" | xargs --no-run-if-empty \\
-  "$1/postgres" -c data_directory="$folder" -c log_destination=stderr -C shared_memory_size 2>&1
+  "$1/postgres" -c data_directory="$folder" -c log_destination=stderr -C $asked 2>&1
 awk "/^(MemTotal|SwapTotal):/ { kib += \\$2 } END { print int(kib / 1024) }" /proc/meminfo
 """
 # A certificate beside the data comes with the copy.
@@ -53,7 +55,7 @@ NOT_THE_DATA = re.compile(
 
 def glance(paths: InstancePaths) -> str:
     """Return the shell command for root that shows whether the instance's server would start; it takes no second."""
-    return f"{AS_POSTGRES} {shlex.join(['sh', '-c', GLANCE, 'trial', paths.programs, paths.data])}"
+    return f"{as_owner(paths)} {shlex.join(['sh', '-c', GLANCE, 'trial', paths.programs, paths.data])}"
 
 
 def read_glance(text: str) -> str:

@@ -1,6 +1,6 @@
 """The interface for reading clusters that tuchanka did not create: a stack's optional module ``reader``."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Protocol
@@ -12,9 +12,16 @@ from tuchanka.topology.types import Instance
 
 
 class Reader(Protocol):
-    """Pure. ``NEEDS`` says in words by what its clusters are known."""
+    """Pure. ``NEEDS`` says in words by what its clusters are known.
+
+    ``LOCAL`` are the sections that need no node, and so can be run for files.
+    """
 
     NEEDS: str
+    LOCAL: Sequence[str]
+
+    def read_files(self, files: Mapping[str, str]) -> list[Host]:
+        """Return hosts with the first sections, made from file name → text; none if no file is of this stack."""
 
     def first_sections(self) -> dict[str, str]:
         """Return section → the shell command, of what shows whether a server has a cluster."""

@@ -1,7 +1,8 @@
 """What only servers have: names and paths of a cluster that tuchanka did not create, and drills. No I/O."""
 
-from dataclasses import dataclass
-from typing import Annotated
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Annotated, Literal
 
 from tuchanka.topology.key import Key
 
@@ -24,11 +25,33 @@ class FoundInstance:
         tuple[str, ...], Key("the systemd units of Patroni and of vip-manager, in this order", "OwnName", default=[])
     ] = ()
     api: Annotated[str | None, Key("the URL of Patroni's REST API; `{}` stands for a node's address", "Url")] = None
+    user: Annotated[str, Key("the system account that runs PostgreSQL", "OwnName")] = "postgres"
+    log: Annotated[str | None, Key("Patroni's log file, if Patroni doesn't log to the journal", "ServerPath")] = None
+    agent: Annotated[Literal["pgsqlms", "pgsql"], Key("Pacemaker's resource agent")] = "pgsqlms"
+    replication: Annotated[
+        Literal["fixed", "switched", "unknown"],
+        Key(
+            "`fixed`: as `synchronous` says; `switched`: the agent `pgsql` makes it asynchronous while no standby "
+            "streams; `unknown`: `adopt` has not seen PostgreSQL's settings"
+        ),
+    ] = "fixed"
+    restarts_in_place: Annotated[
+        bool, Key("whether a failed primary is restarted on its node; if not, `timing` omits faults of processes")
+    ] = True
+    followers: Annotated[
+        tuple[str, ...],
+        Key("further Pacemaker resources that must run on the primary's node for clients", "OwnName", default=[]),
+    ] = ()
+    routed_vips: Annotated[bool, Key("whether the VIPs may be outside the nodes' networks, as in a cloud")] = False
+    never_promoted: Annotated[
+        tuple[str, ...], Key("the nodes that Patroni's tags exclude from a failover", "HostName", default=[])
+    ] = ()
 
     @property
     def folders(self) -> dict[str, str]:
         """Those that are named, as ``InstancePaths`` takes them."""
-        return {key: path for key in ("data", "config", "programs", "sockets") if (path := getattr(self, key))}
+        keys = ("data", "config", "programs", "sockets", "user")
+        return {key: path for key in keys if (path := getattr(self, key))}
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +70,23 @@ class FoundCluster:
             "Url",
             default=[],
         ),
+    ] = ()
+    fencing_wait_s: Annotated[
+        int, Key("the seconds that each fencing waits for sbd's `msgwait` or for `fence_kdump`", least=0)
+    ] = 0
+    no_failover: Annotated[
+        Mapping[str, str], Key("for each node whose loss ends the service, the reason", names="HostName", default={})
+    ] = field(default_factory=dict)
+    unknown: Annotated[
+        tuple[str, ...],
+        Key(
+            "whatever affects a failover and is not understood; `timing` predicts nothing until the list is empty",
+            default=[],
+        ),
+    ] = ()
+    files: Annotated[
+        tuple[str, ...],
+        Key("the files that `adopt --files` has read; the servers are then never contacted", "FilePath", default=[]),
     ] = ()
 
 

@@ -62,7 +62,7 @@ def test_corosyncs_file_says_what_the_daemon_says(cluster: str) -> None:
         ("pair", "members.2.status (str) = joined", "members.2.status (str) = left", "can't communicate"),
         ("pair", "SBD_WATCHDOG_TIMEOUT=5", "SBD_WATCHDOG_TIMEOUT=15", "fencing outlasts the watchdog"),
         ("pair", "@@sbd", "@@none", "srv1 has no sbd"),
-        ("pair", 'name="stonith-watchdog-timeout"', 'name="other"', "no fencing"),
+        ("pair", 'name="stonith-watchdog-timeout"', 'name="other"', "no device can fence srv1"),
         ("pair", '["srv2"]', '["15/main"]', "no standby of pgsqld streams as srv2"),
         ("pair", ' role="Promoted"', "", "no monitor for the role Promoted"),
         ("pair", 'name="notify" value="true"', 'name="notify" value="0"', "has no notifications"),

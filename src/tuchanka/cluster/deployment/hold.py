@@ -377,7 +377,8 @@ class Hold:
 
 
 def _witnesses_of(topology: Topology) -> set[str]:
-    return {name for name in _voters_of(topology) if not topology.is_node(name)}
+    """Return the witness, unless the cluster is adopted: tuchanka then has no login there."""
+    return {name for name in _voters_of(topology) if not (topology.is_node(name) or topology.adopted)}
 
 
 def _voters_of(topology: Topology) -> set[str]:

@@ -12,8 +12,9 @@ from typing import Any
 from pydantic import ValidationError
 
 from tuchanka.files import printable
-from tuchanka.stacks.common.survey import UNSEEN, Account, Risk, Table, plain_name
-from tuchanka.topology.found import SERVERS
+from tuchanka.manage.adopt.verdicts import find_doubts
+from tuchanka.stacks.common.survey import FILES, UNSEEN, Account, Risk, Table, plain_name
+from tuchanka.topology.found import SERVERS, FoundCluster
 from tuchanka.topology.load import parse
 from tuchanka.topology.model import TopologyInput
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -45,6 +46,12 @@ class Adoption:
         """Whether every node has shown everything."""
         return self.reached and not self.unseen
 
+    @property
+    def warnings(self) -> list[str]:
+        """All that the user has to know, besides the topology."""
+        doubts = (f"{doubt.what}; {doubt.instead}" for doubt in find_doubts(self.topology))
+        return [*(f"{risk.what}; {risk.todo}" for risk in self.risks), *doubts, *self.unseen]
+
 
 def adoption_of(known_as: str, account: Account, config: str | None, *, reached: bool) -> Adoption:
     """Return the topology of a cluster; ``config`` is the ssh_config by which it was reached.
@@ -53,17 +60,24 @@ def adoption_of(known_as: str, account: Account, config: str | None, *, reached:
         TopologyError: no topology can say it.
     """
     document = _without_gaps(_document(known_as, account, config))
-    unread = [f"{UNSEEN}: the node {member.known_as} itself" for member in account.members if not member.host]
-    notes = tuple(dict.fromkeys((*unread, *account.notes, *_take_out_refused(document))))
+    unread = [member.known_as for member in account.members if not (member.host or account.files)]
+    refused = [*_take_out_refused(document)]
+    notes = tuple(
+        dict.fromkeys((*(f"{UNSEEN}: the node {node} itself" for node in unread), *account.notes, *refused))
+    )
+    risks = tuple(dict.fromkeys(account.risks))
+    (cluster,) = document["clusters"].values()
+    if unknown := [*dict.fromkeys(map(printable, (*account.unknown, *refused)))]:
+        cluster["found"]["unknown"] = unknown
     lines = [
         *_comment(f"The cluster {known_as}, as found by 'tuchanka adopt'. {SITES}"),
-        *_list("Problems on the servers:", (f"{risk.what}; {risk.todo}" for risk in account.risks)),
+        *_list("Problems on the servers:", (f"{risk.what}; {risk.todo}" for risk in risks)),
         *_list("Not represented in this topology:", notes),
         "",
         *as_toml(document),
     ]
     text = "\n".join(lines) + "\n"
-    return Adoption(text, parse(text, f"the cluster {known_as}"), notes, tuple(account.risks), reached)
+    return Adoption(text, parse(text, f"the cluster {known_as}"), notes, risks, reached)
 
 
 def _document(known_as: str, account: Account, config: str | None) -> Table:
@@ -80,14 +94,21 @@ def _document(known_as: str, account: Account, config: str | None) -> Table:
         }
         for member in account.members
     }
+    found = account.cluster["found"] | {
+        "files": account.files[FILES].splitlines() if account.files else None,
+        "no_failover": {node: printable(why) for node, why in account.no_failover.items()} or None,
+    }
     return {
         "name": name,
         "provider": SERVERS,
-        "ssh": {"config": config, "hosts": {node: host for node, host in hosts.items() if node != host} or None},
+        "ssh": {
+            "config": config,
+            "hosts": {node: host for node, host in hosts.items() if node != host and not account.files} or None,
+        },
         "sites": {site: {} for site in sites.values()},
         **account.top,
         "witness": witness and witness | {"site": sites[witness["name"]]},
-        "clusters": {name: {"nodes": nodes} | account.cluster},
+        "clusters": {name: {"nodes": nodes} | account.cluster | {"found": found}},
     }
 
 
@@ -143,6 +164,8 @@ def _value(value: object) -> str:
         return (
             f"{{ {', '.join(f'{_key(key)} = {_value(inner)}' for key, inner in value.items())} }}" if value else "{}"
         )
+    if isinstance(value, list) and any(isinstance(inner, str) and " " in inner for inner in value):
+        return "[\n" + "".join(f"    {_value(inner)},\n" for inner in value) + "]"
     if isinstance(value, list):
         return f"[{', '.join(map(_value, value))}]"
     return json.dumps(value, ensure_ascii=False).replace("\x7f", r"\u007f")
@@ -169,10 +192,12 @@ def with_choices_of(file: Topology, found: Sequence[Topology]) -> Topology:
 
 def _with_choices(mine: Cluster, now: Cluster) -> Cluster:
     sites = {node.name: node.site for node in mine.nodes}
+    found = replace(now.found or FoundCluster(), unknown=mine.found.unknown if mine.found else ())
     chosen = {instance.resource: instance for instance in mine.instances}
     return replace(
         now,
         name=mine.name,
+        found=mine.found if found == (mine.found or FoundCluster()) else found,
         nodes=tuple(replace(node, site=sites.get(node.name, node.site)) for node in now.nodes),
         instances=tuple(_as_chosen(chosen.get(instance.resource, instance), instance) for instance in now.instances),
     )
@@ -180,6 +205,6 @@ def _with_choices(mine: Cluster, now: Cluster) -> Cluster:
 
 def _as_chosen(mine: Instance, now: Instance) -> Instance:
     if not now.settings and now.found and mine.found:  # no server has answered, which is no difference
-        found = replace(now.found, sockets=mine.found.sockets)
+        found = replace(now.found, sockets=mine.found.sockets, replication=mine.found.replication)
         now = replace(now, settings=mine.settings, synchronous=mine.synchronous, found=found)
     return replace(now, name=mine.name, home=mine.home, accept=mine.accept)

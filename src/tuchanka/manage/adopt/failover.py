@@ -4,9 +4,11 @@ import json
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from datetime import datetime
+from pathlib import Path
 
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import CommandFailed, InputError, TuchankaError
+from tuchanka.errors import CommandFailed, DeploymentError, InputError, TuchankaError
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import plain
 from tuchanka.measure.events.journal import JOURNAL_POINTS, MONITOR, PROMOTION_DONE, TOKEN_LOST, VIP_UP, JournalRule
@@ -70,6 +72,24 @@ async def _read_journal(node: Node, since: str, rules: Iterable[JournalRule]) ->
     return [read_entry(node.name, line) for line in done.stdout.split("\n") if line]
 
 
+async def _read_log_file(node: Node, file: str, since: float, rules: Iterable[JournalRule]) -> list[Entry]:
+    """Read Patroni's own log file and its rotated copies; the file is named after the program."""
+    script = 'date +%z; [ ! -e "$1" ] || grep -hP -e "$(cat)" "$1"* | sort | tail -n 5000'
+    wanted = "|".join(dict.fromkeys(rule.message for rule in rules))
+    zone, *lines = (await node.run(["sh", "-c", script, "log", file], stdin=wanted.encode())).stdout.splitlines()
+    entries = []
+    for line in lines:
+        if not (stamp := re.search(r"(\d{4}-\d\d-\d\d)[ T](\d\d:\d\d:\d\d(?:[.,]\d+)?)", line)):
+            what = f"the times in {file} have an unknown format"
+            raise DeploymentError(what, where=node.name, hint="look for 'promoted self to leader' in that file")
+        entries.append(
+            Entry(
+                datetime.fromisoformat(f"{stamp[1]}T{stamp[2]}{zone}").timestamp(), node.name, Path(file).stem, line
+            )
+        )
+    return [entry for entry in entries if entry.t >= since]
+
+
 def read_entry(node: str, line: str) -> Entry:
     """Read a line of journalctl's JSON, which has a message in colours as bytes, and a very long one not at all."""
     fields = json.loads(line)
@@ -94,4 +114,12 @@ async def read_failovers(
     if not journals:
         raise failed[0]
     entries = [entry for journal in journals for entry in journal]
-    return {name: last_failover(entries, own) for name, own in rules.items()}, failed
+    failovers = {}
+    for instance in cluster.instances:
+        file, own = instance.found and instance.found.log, rules[instance.name]
+        logs, missing = await apart(
+            *(_read_log_file(deployment.machine(node), file, since, own) for node in instance.nodes if file)
+        )
+        failed += missing
+        failovers[instance.name] = last_failover([*entries, *(entry for log in logs for entry in log)], own)
+    return failovers, failed

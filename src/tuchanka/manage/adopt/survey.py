@@ -2,13 +2,16 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 
 from tuchanka.errors import DeploymentError, Finding, InputError, NoRoot, TuchankaError
 from tuchanka.machines.base import Node
 from tuchanka.machines.servers import server
 from tuchanka.manage.adopt.document import Adoption, adoption_of, with_choices_of
+from tuchanka.manage.adopt.files import survey_files
+from tuchanka.manage.adopt.verdicts import find_doubts
 from tuchanka.sections import read_sections, side_by_side
-from tuchanka.stacks.common.survey import ASK_S, SECTIONS, Host, Risk
+from tuchanka.stacks.common.survey import ASK_S, SECTIONS, UNSEEN, Host, Risk
 from tuchanka.stacks.reader import readers
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.waiting import apart, together
@@ -60,12 +63,16 @@ async def survey(names: Sequence[str], config: str | None) -> Adoption:
         if not hosts:
             raise failed[0]
     account = reader.account_of(sorted(hosts, key=lambda host: host.ssh))
-    account.notes += (f"{host.ssh} hasn't {reader.NEEDS}" for host in answers if not reader.cluster_name(host))
+    witness = account.top.get("witness", {}).get("address", "")
+    outside = (host.ssh for host in answers if not (reader.cluster_name(host) or host.has(witness)))
+    account.notes += (f"{UNSEEN}: {ssh} as a member of {name}; it doesn't have {reader.NEEDS}" for ssh in outside)
     account.risks += (Risk(f"{error.where}: {error.what}", error.hint or "try again") for error in troubles)
     return adoption_of(name, account, config, reached=not troubles)
 
 
 async def _survey_again(topology: Topology, cluster: Cluster) -> Adoption:
+    if cluster.found and cluster.found.files:
+        return await survey_files([Path(topology.source).parent / name for name in cluster.found.files])
     return await survey([topology.ssh.hosts.get(node.name, node.name) for node in cluster.nodes], topology.ssh.config)
 
 
@@ -79,15 +86,23 @@ async def topology_now(topology: Topology) -> Topology:
     return with_choices_of(topology, [adoption.topology for adoption in adoptions])
 
 
-async def findings(topology: Topology) -> list[Finding]:
-    """Return what is wrong on the servers of a topology that none of its keys says."""
+async def findings(topology: Topology, *, offline: bool = False) -> list[Finding]:
+    """Return what the tables ``found`` say against a topology, and what is wrong on its servers or in its files."""
+    recorded = [*find_doubts(topology)]
 
-    async def of_cluster(cluster: Cluster) -> list[Finding]:
+    async def of_cluster(cluster: Cluster) -> list[Risk]:
         try:
-            risks = (await _survey_again(topology, cluster)).risks
+            now = await _survey_again(topology, cluster)
         except TuchankaError as error:
-            risks = (Risk(str(error), "use --offline to check only the file"),)
-        key = f"clusters.{cluster.name}"
-        return [Finding(risk.severity, topology.source, key, risk.what, risk.todo) for risk in risks]
+            return [Risk(str(error), "use --offline to check only the file")]
+        new = (doubt for doubt in find_doubts(now.topology) if doubt.what not in {old.what for old in recorded})
+        return [*now.risks, *(Risk(doubt.what, doubt.instead, doubt.severity) for doubt in new)]
 
-    return [finding for found in await together(*map(of_cluster, topology.clusters)) for finding in found]
+    found = [Finding(doubt.severity, topology.source, doubt.key, doubt.what, doubt.instead) for doubt in recorded]
+    clusters = () if offline else topology.clusters
+    for cluster, risks in zip(clusters, await together(*map(of_cluster, clusters)), strict=True):
+        found += (
+            Finding(risk.severity, topology.source, f"clusters.{cluster.name}", risk.what, risk.todo)
+            for risk in risks
+        )
+    return found

@@ -12,7 +12,7 @@ from tuchanka.files import LARGEST_BYTES, File
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply.server import QUERY, SYSTEM, Server, read_server
 from tuchanka.manage.apply.wanted import PROGRAMS, Wanted
-from tuchanka.postgres.psql import AS_POSTGRES, command
+from tuchanka.postgres.psql import as_owner, command
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.topology.types import Instance
 
@@ -101,7 +101,7 @@ def _server_sections(instances: Iterable[Instance], hidden: str) -> dict[str, st
     sections, query = {}, QUERY.format(hidden=hidden)
     for instance in instances:
         psql = shlex.join(command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets))
-        sections[f"server {instance.name}"] = limited(SQL_S, f"{AS_POSTGRES} {psql} <<'END'{query}END")
+        sections[f"server {instance.name}"] = limited(SQL_S, f"{as_owner(instance.paths)} {psql} <<'END'{query}END")
         # ALTER SYSTEM puts every value in quotes, first aid none.
         system = shlex.quote(f"{instance.paths.data}/{SYSTEM}")
         sections[f"raised {instance.name}"] = limited(SQL_S, rf"sed -n 's/^\(max_[a-z_]*\) = [0-9]*$/\1/p' {system}")

@@ -10,6 +10,7 @@ from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeploymentError, NoWay
+from tuchanka.instance_paths import PG_SOCKETS
 from tuchanka.machines.base import Node
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.measure.analysis.beats import STABLE_S, OpenBeats, find_lost
@@ -220,11 +221,13 @@ async def count_commits(
 ) -> CommitsCounted:
     """Ask the primary which beats of a heartbeat run it has."""
     machine = deployment.machine(cluster.node(primary).name)
-    ranges = await query_ranges(machine, instance.port, ranges_query(run) + ";\n", DATABASE)
+    ranges = await query_ranges(machine, instance.port, ranges_query(run) + ";\n", DATABASE, instance.paths.sockets)
     return CommitsCounted(time.monotonic(), trial, instance.name, primary, up_to, ranges)
 
 
-async def query_ranges(machine: Node, port: int, query: str, database: str) -> list[list[int]]:
+async def query_ranges(
+    machine: Node, port: int, query: str, database: str, sockets: str = PG_SOCKETS
+) -> list[list[int]]:
     """Run a query that returns one closed range of numbers in each row, and return the ranges."""
-    found = await psql(machine, port, query, database=database)
+    found = await psql(machine, port, query, database=database, sockets=sockets)
     return [[int(number) for number in row.split("|")] for row in found.stdout.split()]

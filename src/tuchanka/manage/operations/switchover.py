@@ -26,7 +26,8 @@ async def switch_over(
     """Move the primary to the node ``to``, or to the best standby, once that has caught up.
 
     The standby first reads what the primary has cached, for at most ``prewarm_s`` seconds. The old primary need not
-    be a standby yet at the end: ``up.wait_healthy`` waits for that.
+    be a standby yet at the end: ``up.wait_healthy`` waits for that. The outage of an adopted instance is not
+    measured, since that would need a database in it.
 
     Raises:
         UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.
@@ -53,7 +54,9 @@ async def switch_over(
             await stack.switch_over(deployment, cluster, switch, note)
         return switch
 
-    return await watch_outage(deployment, cluster, instance, act, progress, measure=measure)
+    return await watch_outage(
+        deployment, cluster, instance, act, progress, measure=measure and not deployment.topology.adopted
+    )
 
 
 async def _has_unlogged(primary: Runner, instance: Instance) -> bool:

@@ -12,7 +12,7 @@ from tuchanka.postgres.controldata import lsn, parse_history
 from tuchanka.postgres.discarded_wal import HISTORY
 from tuchanka.postgres.identity import STOP_IT, describe_other_server, other_server_command
 from tuchanka.postgres.pg_ctl import runs
-from tuchanka.postgres.psql import AS_POSTGRES, command
+from tuchanka.postgres.psql import as_owner, command
 from tuchanka.postgres.work_state import WorkState
 from tuchanka.sections import limited
 from tuchanka.sizes import size
@@ -88,7 +88,8 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
                 command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets)
             )
             by_titles = f"{replays(instance)}; {streams(instance)} && echo {STREAMS}"
-            asked = f"{AS_POSTGRES} {psql} 2>&1 <<'END' || {{ {by_titles}; }}{SQL if instance.found else OWN_SQL}END"
+            question = SQL if instance.found else OWN_SQL
+            asked = f"{as_owner(instance.paths)} {psql} 2>&1 <<'END' || {{ {by_titles}; }}{question}END"
             found[f"sql {instance.name}"] = limited(3, asked)
             found[f"other {instance.name}"] = other_server_command(instance.paths, instance.port)
             socket = f"{instance.paths.sockets}/.s.PGSQL.{instance.port}"
@@ -142,7 +143,13 @@ def copies(
     known = {node: answer for node, answer in answers.items() if "in_recovery" in answer}
     writable = (answer for answer in known.values() if not answer["in_recovery"])
     source = known.get(primary or "") or next(writable, {})
-    standbys = {cluster.node_names.get(name, name): seen for name, seen in source.get("standbys", {}).items()}
+    # In an adopted cluster a standby may stream from another standby.
+    relays = [answer for answer in known.values() if answer["in_recovery"] and instance.found and source]
+    standbys = {
+        cluster.node_names.get(name, name): seen
+        for sender in (*relays, source)
+        for name, seen in sender.get("standbys", {}).items()
+    }
     # A primary that refuses connections says nothing of its standbys, so they speak for themselves.
     refuses = not source and any("refused" in answer for answer in answers.values())
     found = {}

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from tuchanka.cluster.state import Copy
 from tuchanka.postgres.complaints import complaints
-from tuchanka.postgres.psql import AS_POSTGRES, command
+from tuchanka.postgres.psql import as_owner, command
 from tuchanka.postgres.readiness import (
     FACTS,
     FILES,
@@ -87,7 +87,7 @@ def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
     data = shlex.quote(one.paths.data)
     psql = shlex.join(command(one.port, programs=one.paths.programs, sockets=one.paths.sockets))
     return {
-        f"facts {one.name}": limited(3, f"{AS_POSTGRES} {psql} <<'END'{FACTS};{FILES}END"),
+        f"facts {one.name}": limited(3, f"{as_owner(one.paths)} {psql} <<'END'{FACTS};{FILES}END"),
         f"start {one.name}": limited(GLANCE_S, glance(one.paths)),
         f"claims {one.name}": "true" if one.found else claims_command((one.port, *stack_ports), one.paths.config),
         f"gone {one.name}": f"test -e {data}/PG_VERSION || echo {data}",
@@ -96,7 +96,7 @@ def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
         )
         + " | tail -n +2",
         f"foreign {one.name}": limited(
-            2, f"find {data} -maxdepth 2 ! -type l ! -user postgres ! -name 'pgsql_tmp*' -print -quit"
+            2, f"find {data} -maxdepth 2 ! -type l ! -user {one.paths.user} ! -name 'pgsql_tmp*' -print -quit"
         ),
         f"open {one.name}": limited(2, f"find {data} -maxdepth 0 -perm /{OTHERS} -printf %m"),
         # Of a server that is stopped, or a standby that streams nothing; without what clients were told meanwhile.

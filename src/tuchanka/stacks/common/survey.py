@@ -6,10 +6,11 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Interface
+from posixpath import join, normpath
 from typing import Any, Literal
 
 from tuchanka.errors import DeploymentError
-from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.postgres.psql import as_account
 from tuchanka.sections import knock, limited
 from tuchanka.topology.values import SECRET_NAME, is_setting
 
@@ -32,6 +33,12 @@ select json_build_object(
     where source in ('configuration file', 'command line') and reset_val is distinct from boot_val
     and name !~ '{SECRET_NAME}'))
 """  # noqa: S608 - of constants
+OLDEST, NEWEST = 13, 18
+"""The major versions of PostgreSQL that a topology can have."""
+FILES = "files"
+"""The section that only a host has which stands for files, not for a server."""
+PLACEHOLDERS = IPv4Address("192.0.2.0")
+"""The addresses after this one, which are reserved for documentation, stand for those that files don't have."""
 SYNCHRONOUS = re.compile(r"\s*(?:(first|any)\s+)?(\d+)\s*\(", re.IGNORECASE)
 
 
@@ -88,6 +95,8 @@ class Account:
     """A cluster in the words of a topology, as a stack fills it in.
 
     ``cluster`` and ``top`` are keys of the cluster's table and of the file. ``notes`` is what these can't say.
+    ``unknown`` is what affects a failover and is not understood. ``no_failover`` maps a node to why its loss ends the
+    service.
     """
 
     members: Sequence[Member]
@@ -95,6 +104,9 @@ class Account:
     top: Table = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     risks: list[Risk] = field(default_factory=list)
+    unknown: list[str] = field(default_factory=list)
+    no_failover: dict[str, str] = field(default_factory=dict)
+    files: Host | None = None
 
     @property
     def hosts(self) -> dict[str, Host]:
@@ -115,6 +127,15 @@ def plain_name(text: str, taken: Iterable[str] = (), joint: str = "-") -> str:
     return next(choice for choice in choices if choice not in used)
 
 
+def begin_account(places: Mapping[str, str], hosts: Sequence[Host]) -> Account:
+    """Return an account with its members; see ``members_of``."""
+    files = next((host for host in hosts if host[FILES]), None)
+    account = Account(members_of(places, hosts), files=files)
+    if lacking := [place for place in places.values() if files and not address_of(place, hosts)]:
+        account.notes.append(f"the files have no address of {', '.join(lacking)}; the addresses are placeholders")
+    return account
+
+
 def address_of(name: str, hosts: Iterable[Host]) -> str:
     """Return the address that a name has on the first host that knows one, but for loopback; else nothing."""
     known = filter(None, (host.resolve(name) for host in hosts))
@@ -132,6 +153,10 @@ def members_of(places: Mapping[str, str], hosts: Sequence[Host]) -> list[Member]
         address, short = address_of(place, hosts), known_as.partition(".")[0]
         named = (host for host in hosts if host["name"].partition(".")[0] == short)
         host = next((host for host in hosts if host.has(address)), None) or next(named, None)
+        if hosts[0][FILES]:
+            host, address = None, address or str(PLACEHOLDERS + len(members) + 1)
+        if short.isdecimal():  # the stack knows the node by its address
+            short = host["name"].partition(".")[0] if host else f"node-{known_as.rpartition('.')[2]}"
         if not address and host and host.interfaces:
             address = str(host.interfaces[0].ip)
         if not address:
@@ -163,11 +188,18 @@ def firewalls(account: Account, places: Mapping[str, str], ports: Iterable[int])
                 yield Risk(what, "open the port in the firewall between them")
 
 
-def postgres_sections(instance: str, data: str, programs: str) -> dict[str, str]:
+def becoming(user: str) -> str:
+    """Return what runs a command as an account if root runs it; ``user`` is a word of the shell."""
+    return f'$([ "$(id -u)" != 0 ] || echo {as_account(user)})'
+
+
+def postgres_sections(instance: str, found: Table) -> dict[str, str]:
     """Return the sections that show an instance; a server that runs has port and socket in its data directory."""
+    data, programs = found["data"], found["programs"]
     pid = shlex.quote(f"{data}/postmaster.pid")
-    psql = f'{shlex.quote(programs)}/psql -XAtqw -d postgres -p "$(sed -n 4p {pid})" -h "$(sed -n 5p {pid})"'
-    become = f'$([ "$(id -u)" != 0 ] || echo {AS_POSTGRES})'
+    sockets = f'"$(cd {shlex.quote(data)} && readlink -m "$(sed -n 5p {pid})")"'
+    psql = f'{shlex.quote(programs)}/psql -XAtqw -d postgres -p "$(sed -n 4p {pid})" -h {sockets}'
+    become = becoming(shlex.quote(found.get("user") or "postgres"))
     return {
         f"version {instance}": f"cat {shlex.quote(data)}/PG_VERSION || {shlex.quote(programs)}/pg_ctl --version",
         f"sockets {instance}": f"sed -n 5p {pid}",
@@ -185,11 +217,10 @@ def instance_table(account: Account, instance: str, nodes: Sequence[str], found:
     """Return what PostgreSQL tells of an instance as keys of its table, and add the rest to the account."""
     hosts = {name: host for name, host in account.hosts.items() if name in nodes}
     home, answer = leading(account, instance)
-    version = re.search(r"\d+", " ".join(host[f"version {instance}"] for host in hosts.values()))
     sockets = next(filter(None, (host[f"sockets {instance}"] for host in hosts.values())), found.get("sockets"))
     settings = {name: value for name, value in (answer.get("settings") or {}).items() if is_setting(name, value)}
     values = answer.get("values", {})
-    account.notes += _of_copies(instance, hosts, answer.get("settings") or {})
+    account.notes += _of_copies(instance, hosts, answer.get("settings") or {}, found.get("user") or "postgres")
     if values.get("archive_mode", "off") != "off":
         account.notes.append(f"{instance} has its own WAL archiving")
     if answer:
@@ -197,14 +228,36 @@ def instance_table(account: Account, instance: str, nodes: Sequence[str], found:
     return {
         "home": home if home in nodes else nodes[0],
         "nodes": list(nodes) if len(nodes) < len(account.members) else None,
-        "postgresql": int(version[0]) if version else None,
+        "postgresql": _read_version(account, instance, hosts.values(), found),
         "synchronous": synchronous(values.get("synchronous_standby_names", "")),
-        "found": found | {"sockets": sockets},
+        "found": found
+        | {
+            "sockets": sockets and normpath(join(found["data"], sockets)),
+            "user": None if found.get("user") == "postgres" else found.get("user"),
+            "replication": found.get("replication", None if answer else "unknown"),
+        },
         "settings": settings or None,
     }
 
 
-def _of_copies(instance: str, hosts: Mapping[str, Host], settings: Mapping[str, str]) -> Iterator[str]:
+def _read_version(account: Account, instance: str, hosts: Iterable[Host], found: Table) -> int | None:
+    """Return the major version from the servers, or else from the instance's paths.
+
+    Raises:
+        DeploymentError: tuchanka doesn't support the version.
+    """
+    shown = re.search(r"\d+", " ".join(host[f"version {instance}"] for host in hosts))
+    named = re.search(r"(?<=[/a-z-])(9(?=\.\d)|[12]\d)(?=[./-]|$)", f"{found['programs']}/ {found['data']}/")
+    if not (version := shown or named):
+        account.notes.append(f"{UNSEEN}: the PostgreSQL version of {instance}; add the key postgresql")
+        return None
+    if not OLDEST <= int(version[0]) <= NEWEST:
+        what = f"runs PostgreSQL {version[0]}, but tuchanka can adopt only versions {OLDEST} to {NEWEST}"
+        raise DeploymentError(what, where=instance, hint="'tuchanka measure' needs no topology")
+    return int(version[0])
+
+
+def _of_copies(instance: str, hosts: Mapping[str, Host], settings: Mapping[str, str], user: str) -> Iterator[str]:
     if others := [name for name, value in settings.items() if not is_setting(name, value)]:
         yield f"{instance} also sets {', '.join(others)}"
     for node, host in hosts.items():
@@ -213,11 +266,11 @@ def _of_copies(instance: str, hosts: Mapping[str, Host], settings: Mapping[str, 
             for name in sorted({*own, *settings}):
                 if own.get(name) != settings.get(name) and is_setting(name, ""):
                     yield f"{instance} on {node} has a different {name}: {own.get(name, 'the default')}"
-        elif host["user"] in {"root", "postgres"}:
+        elif host["user"] in {"root", user}:
             why = host[f"postgres {instance}"].partition("\n")[0] or "its server is not running"
             yield f"{UNSEEN}: the settings of {instance} on {node}: {why}"
         else:
-            yield f"{UNSEEN}: the settings of {instance} on {node}: use sudo, or log in as postgres"
+            yield f"{UNSEEN}: the settings of {instance} on {node}: use sudo, or log in as {user}"
 
 
 def synchronous(standby_names: str) -> Table | None:

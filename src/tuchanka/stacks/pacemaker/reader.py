@@ -2,25 +2,39 @@
 
 import math
 import re
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from xml.etree import ElementTree
 
-from tuchanka.errors import DeploymentError
+from tuchanka.errors import DeploymentError, InputError
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.sections import limited
 from tuchanka.stacks.common import survey
-from tuchanka.stacks.common.survey import ASK_S, Account, Host, Table, plain_name
-from tuchanka.stacks.pacemaker.adopt.cib import Cib, Database, is_true, pairs, seconds, targets
-from tuchanka.stacks.pacemaker.adopt.corosync import Corosync, read_corosync
-from tuchanka.stacks.pacemaker.adopt.risks import STACK, risks
+from tuchanka.stacks.common.survey import ASK_S, FILES, Account, Host, Table, plain_name
+from tuchanka.stacks.pacemaker.adopt import fencing, simulation
+from tuchanka.stacks.pacemaker.adopt.addresses import address_of, find_addresses
+from tuchanka.stacks.pacemaker.adopt.cib import (
+    AGENTS,
+    Cib,
+    Database,
+    agent_of,
+    is_promotable,
+    is_true,
+    pairs,
+    read_cib,
+    seconds,
+)
+from tuchanka.stacks.pacemaker.adopt.corosync import MEMBERS, Corosync, read_corosync
+from tuchanka.stacks.pacemaker.adopt.risks import STACK, judge_outcomes, risks
+from tuchanka.stacks.pacemaker.adopt.unknowns import find_unknowns
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.timing.derive import LONGEST_S
 from tuchanka.topology.types import Instance
-from tuchanka.topology.values import SECRET_NAME, is_agent_parameter
+from tuchanka.topology.values import SECRET_NAME
 
 NEEDS = "a corosync.conf with two nodes"
 WITHOUT_SECRETS = f"""sed -E '/name="[^"]*({SECRET_NAME})/I s/value="[^"]*"/value=""/g'"""
@@ -29,6 +43,9 @@ SAID = re.compile(
     r"|last-lrm-refresh"
 )
 """Properties that keys of the topology say, or that Pacemaker writes itself."""
+OLDEST = (2, 0, 3)
+"""The first Pacemaker whose crm_mon has ``--output-as``."""
+LOCAL = ("simulation",)
 
 
 def first_sections() -> dict[str, str]:
@@ -36,7 +53,9 @@ def first_sections() -> dict[str, str]:
     query = limited(ASK_S, "cibadmin --query --scope configuration")
     return {
         "corosync": f"cat {COROSYNC}",
-        "cmap": limited(ASK_S, "corosync-cmapctl totem. nodelist. quorum. runtime.config.totem. runtime.members."),
+        "cmap": limited(
+            ASK_S, f"corosync-cmapctl totem. nodelist. quorum. runtime.config.totem. {' '.join(MEMBERS)}"
+        ),
         "cib": f"{{ {query} || sed -n '/<configuration>/,/<.configuration>/p' {CIB}; }} | {WITHOUT_SECRETS}",
         "sbd": "{ systemctl -q is-active sbd || systemctl -q is-enabled sbd; } && echo on && "
         "grep -h ^SBD_ /etc/default/sbd /etc/sysconfig/sbd",
@@ -47,14 +66,45 @@ def _corosync(host: Host) -> Corosync:
     return read_corosync(host["corosync"], host["cmap"])
 
 
+def read_files(files: Mapping[str, str]) -> list[Host]:
+    """Return the host that a CIB, corosync.conf and sbd's settings stand for; of several CIBs the newest counts.
+
+    Raises:
+        InputError: a CIB is not well-formed, or corosync.conf is missing.
+    """
+    cibs = {}
+    for name, text in files.items():
+        if re.match(r"\s*(<\?xml[^>]*>\s*)?<(cib|configuration)[\s>]", text):
+            try:
+                cibs[name] = ElementTree.fromstring(text)  # noqa: S314 - expat limits the expansion of entities
+            except ElementTree.ParseError as error:
+                raise InputError(
+                    f"is not valid XML: {error}", where=name, hint="run 'cibadmin --query' again"
+                ) from error
+    if not cibs:
+        return []
+    name = max(cibs, key=lambda name: [seconds(cibs[name].get(key)) for key in ("admin_epoch", "epoch")])
+    corosync = next((text for text in files.values() if re.search(r"^\s*totem\s*\{", text, re.MULTILINE)), "")
+    if not corosync:
+        raise InputError("a CIB needs its corosync.conf", where=name, hint=f"add a copy of {COROSYNC}")
+    configuration = next(cibs[name].iter("configuration"), ElementTree.Element("configuration"))
+    for pair in configuration.iter("nvpair"):
+        if re.search(SECRET_NAME, pair.get("name", ""), re.IGNORECASE):
+            pair.set("value", "")
+    sbd = [line for text in files.values() for line in re.findall(r"^SBD_\w+=.*", text, re.MULTILINE)]
+    has_sbd = is_true(read_cib(configuration).properties.get("have-watchdog", ""))
+    cib = ElementTree.tostring(configuration, encoding="unicode", short_empty_elements=False).strip()
+    return [Host(name, {"corosync": corosync, "cib": cib, "sbd": "\n".join(sbd) or "on" * has_sbd})]
+
+
 def cluster_name(host: Host) -> str:
-    """Return the name of the server's cluster; Debian's package begins with one of a single node, which is none."""
+    """Return the name of the server's cluster; empty if it has none."""
     corosync = _corosync(host)
-    return corosync.keys.get("totem.cluster_name", "cluster") if len(corosync.nodes) > 1 else ""
+    return corosync.keys.get("totem.cluster_name", "cluster") if corosync.is_cluster else ""
 
 
-def _configuration(hosts: Sequence[Host]) -> tuple[Corosync, Cib]:
-    """Return that of the node which hears the most others."""
+def _configuration(hosts: Sequence[Host]) -> tuple[Host, Corosync, Cib]:
+    """Return the node which hears the most others, and its configuration."""
     readable = [host for host in hosts if host["cib"].endswith("</configuration>")]
     if not readable:
         hint = (
@@ -64,31 +114,52 @@ def _configuration(hosts: Sequence[Host]) -> tuple[Corosync, Cib]:
         )
         raise DeploymentError(f"{hosts[0]['user']} can't read the CIB", where=hosts[0].ssh, hint=hint)
     host = max(readable, key=lambda host: len(_corosync(host).joined))
-    cib = Cib(ElementTree.fromstring(host["cib"]))  # noqa: S314 - Pacemaker wrote it, on the user's own server
+    configuration = ElementTree.fromstring(host["cib"])  # noqa: S314 - Pacemaker wrote it, on the user's own server
+    if any(
+        not resource.get("id") for tag in ("primitive", "clone", "master") for resource in configuration.iter(tag)
+    ):
+        raise DeploymentError("the CIB has a resource without an id", where=host.ssh, hint="run 'crm_verify'")
+    cib = read_cib(configuration)
+    _refuse_unsupported(host, cib)
+    return host, _corosync(host).with_nodes(cib.nodes), cib
+
+
+def _refuse_unsupported(host: Host, cib: Cib) -> None:
+    version = re.match(r"(\d+)\.(\d+)\.(\d+)", cib.properties.get("dc-version", ""))
+    if version and tuple(map(int, version.groups())) < OLDEST and not host[FILES]:
+        what = f"Pacemaker {version[0]} is too old: tuchanka needs {'.'.join(map(str, OLDEST))} to read its status"
+        raise DeploymentError(
+            what, where=host.ssh, hint="use 'tuchanka adopt --files' with the CIB and corosync.conf"
+        )
     if not cib.databases:
+        clones = filter(is_promotable, cib.root.iterfind("resources/*"))
+        others = [primitive for clone in clones for primitive in clone.iter("primitive")]
+        others += [primitive for primitive in cib.primitives.values() if primitive.get("type") in AGENTS]
         what = "Pacemaker has no promotable clone of pgsqlms or pgsql"
+        what += f", only {', '.join(dict.fromkeys(map(agent_of, others)))}" if others else ""
         raise DeploymentError(
             what, where=host.ssh, hint="'tuchanka measure' and 'tuchanka ready' work with any PostgreSQL"
         )
-    return _corosync(host), cib
 
 
 def more_sections(hosts: Sequence[Host]) -> dict[str, str]:
-    """Return what shows the instances, and the ways between the machines."""
-    corosync, cib = _configuration(hosts)
+    """Return what shows the instances, the ways between the machines, and what the loss of each node would do."""
+    host, corosync, cib = _configuration(hosts)
     sections = survey.network_sections(corosync.places.values(), [database.port for database in cib.databases])
     sections["on boot"] = f"for unit in {' '.join(STACK)}; do systemctl -q is-enabled $unit && echo $unit; done"
     if corosync.witness:
         sections |= survey.network_sections([corosync.witness], [corosync.witness_port])
     for database in cib.databases:
-        sections |= survey.postgres_sections(database.name, database.found["data"], database.found["programs"])
-    return sections
+        sections |= survey.postgres_sections(database.name, database.found)
+    only_there = "" if host[FILES] else f'[ "$(uname -n)" = {shlex.quote(host["name"])} ] && '
+    sections["simulation"] = only_there + simulation.make_command(cib, [*corosync.places])
+    return sections | fencing.make_sections(cib)
 
 
 def account_of(hosts: Sequence[Host]) -> Account:
     """Return the cluster in the words of a topology."""
-    corosync, cib = _configuration(hosts)
-    account = Account(survey.members_of(corosync.places, hosts))
+    host, corosync, cib = _configuration(hosts)
+    account = survey.begin_account(corosync.places, hosts)
     taken = [member.name for member in account.members]
     account.top["helpers"] = {"stock": True}
     if corosync.witness:
@@ -96,18 +167,22 @@ def account_of(hosts: Sequence[Host]) -> Account:
         taken.append(plain_name("witness" if name.isdecimal() else name, taken))
         address = survey.address_of(corosync.witness, hosts) or "0.0.0.0"  # noqa: S104 - none, which is a risk
         account.top["witness"] = {"name": taken[-1], "address": address}
+    account.unknown += find_unknowns(corosync, cib)
+    outcomes = _read_outcomes(account, host, cib)
     instances: Table = {}
     for database in cib.databases:
-        instances[plain_name(database.name, instances, "_")] = _instance(account, cib, database, taken)
+        instances[plain_name(database.name, instances, "_")] = _instance(account, cib, database, outcomes, taken)
     watchdog = _watchdog(account, cib)
     account.top["timing"] = corosync.timeouts | watchdog | _timeouts(account, cib)
+    devices, wait_s = fencing.read_fencing(account, cib, outcomes, watchdog=bool(watchdog))
     account.cluster = {
         "witness": bool(corosync.witness),
         "found": {
             "tie_breaker": account.node(corosync.tie_breaker),
             "witness_votes": corosync.witness_votes if corosync.witness else None,
+            "fencing_wait_s": wait_s or None,
         },
-        "fencing": _fencing(account, cib, watchdog=bool(watchdog)),
+        "fencing": devices,
         "instances": instances,
     }
     account.notes += _notes(corosync, cib)
@@ -115,28 +190,62 @@ def account_of(hosts: Sequence[Host]) -> Account:
     return account
 
 
-def _instance(account: Account, cib: Cib, database: Database, taken: list[str]) -> Table:
-    barred = cib.barred(database)
-    nodes = [member.name for member in account.members if member.known_as not in barred] or [*account.hosts]
-    vips: dict[bool, list[Table]] = {True: [], False: []}
-    for primitive, primary in cib.addresses(database):
-        resource = primitive.attrib["id"]
-        taken.append(plain_name(resource, taken))
-        vips[primary].append({"name": taken[-1], "address": pairs(primitive)["ip"], "resource": resource})
-    account.notes += (f"{vip['resource']} also follows the primary of {database.name}" for vip in vips[True][1:])
-    return {
+def _read_outcomes(account: Account, host: Host, cib: Cib) -> list[simulation.Outcome]:
+    """Return what the scheduler has answered, unless it lacked a node or a constraint that may decide."""
+    if absent := [member.known_as for member in account.members if member.known_as not in cib.nodes.values()]:
+        account.unknown.append(f"the CIB doesn't have the node {absent[0]} of corosync.conf")
+        return []
+    if not (outcomes := simulation.read_outcomes(host["simulation"])):
+        where = "this computer; install Pacemaker's command-line tools" if host[FILES] else host.ssh
+        account.unknown.append(f"the constraints are not checked, because crm_simulate gave no answer on {where}")
+    is_opt_in = not is_true(cib.properties.get("symmetric-cluster", "true"))
+    return [] if is_opt_in and any(simulation.find_changing_constraints(cib)) else outcomes
+
+
+def _instance(
+    account: Account, cib: Cib, database: Database, outcomes: Sequence[simulation.Outcome], taken: list[str]
+) -> Table:
+    judge_outcomes(account, cib, database, outcomes)
+    placed = {node for outcome in outcomes for node in outcome.nodes_of(database.name)}
+    nodes = [
+        member.name
+        for member in account.members
+        if member.known_as in placed or (not placed and (not member.host or member.host[f"version {database.name}"]))
+    ]
+    if (most := cib.meta(database).get("clone-max", "")).isdecimal() and int(most) < len(nodes):
+        account.unknown.append(f"{database.name} may run on {len(nodes)} nodes, but has clone-max={most}")
+
+    def vip(primitive: ElementTree.Element) -> Table:
+        taken.append(plain_name(primitive.attrib["id"], taken))
+        return {"name": taken[-1], "address": address_of(primitive), "resource": primitive.attrib["id"]}
+
+    addresses = find_addresses(cib, database)
+    first = [primitive for primitive in addresses.primary[:1] if address_of(primitive)]
+    found = database.found | {
+        "restarts_in_place": None if cib.restarts_in_place(database) else False,
+        "followers": [primitive.attrib["id"] for primitive in addresses.primary if primitive not in first] or None,
+        "routed_vips": addresses.are_routed or None,
+    }
+    table: Table = {
         "port": database.port,
-        "primary_vip": next(iter(vips[True]), None),
-        "standby_vips": vips[False] or None,
-    } | survey.instance_table(account, database.name, nodes, database.found)
+        "primary_vip": next(map(vip, first), None),
+        "standby_vips": [*map(vip, addresses.standby)] or None,
+    } | survey.instance_table(account, database.name, nodes or [member.name for member in account.members], found)
+    if not database.is_paf:  # the agent sets synchronous_standby_names itself
+        is_switched = found.get("replication") == "switched"
+        table["synchronous"] = (table["synchronous"] or survey.synchronous("*")) if is_switched else None
+        table["found"]["replication"] = found.get("replication")
+    return table
 
 
 def _watchdog(account: Account, cib: Cib) -> dict[str, int]:
     """Return the timeouts of sbd where Pacemaker counts on it; the longest of any node. Source: sbd(8)."""
-    told = [host["sbd"] for host in account.hosts.values() if host["sbd"]]
+    told = [host["sbd"] for host in (*account.hosts.values(), account.files) if host and host["sbd"]]
     waits = seconds(cib.properties.get("stonith-watchdog-timeout"))
     if not (told and waits):
         return {}
+    if account.files and told == ["on"]:
+        account.notes.append("the files don't have sbd's settings; watchdog_s is sbd's default")
 
     def longest(pattern: str, default: int) -> int:
         return max(int((default, *re.findall(pattern, text))[-1]) for text in told)
@@ -156,9 +265,8 @@ def _timeouts(account: Account, cib: Cib) -> dict[str, int]:
         if differing := [f"{key} = {value}" for key, value in own.items() if first.get(key) != value]:
             account.notes.append(f"{database.name} has its own timeouts: {', '.join(differing)}")
     timeouts = {"dc_deadtime_s": seconds(cib.properties.get("dc-deadtime", "20"))}
-    for device in cib.devices[:1]:
-        usual = cib.properties.get("stonith-timeout", "60")
-        timeouts["device_timeout_s"] = seconds(pairs(device).get("pcmk_reboot_timeout", usual))
+    for device in fencing.find_devices(cib)[:1]:
+        timeouts["device_timeout_s"] = fencing.device_timeout_s(cib, device)
         timeouts["device_monitor_s"] = cib.operation(device, "monitor")[0]
     whole = _whole(timeouts) | first
     most = {key: LONGEST_S * (1000 if key.endswith("_ms") else 1) for key in whole}
@@ -178,30 +286,10 @@ def _of_database(account: Account, cib: Cib, database: Database) -> dict[str, fl
     own["monitor_standby_s"] = cib.operation(database.primitive, "monitor")[0]
     for action in ("start", "stop", "promote", "demote", "notify"):
         own[f"{action}_timeout_s"] = cib.operation(database.primitive, action)[1]
-    for vip, primary in cib.addresses(database):
-        if primary:
-            own["vip_monitor_s"], own["vip_timeout_s"] = cib.operation(vip, "monitor")
+    for vip in find_addresses(cib, database).primary[:1]:
+        own["vip_monitor_s"], own["vip_timeout_s"] = cib.operation(vip, "monitor")
     values = survey.leading(account, database.name)[1].get("values", {})
     return own | {f"{name}_ms": int(value) for name, value in values.items() if name.startswith("wal_")}
-
-
-def _fencing(account: Account, cib: Cib, *, watchdog: bool) -> Table:
-    if not is_true(cib.properties.get("stonith-enabled", "true")):
-        return {"levels": []}
-    devices = {}
-    for member in account.members:
-        able = [device for device in cib.devices if member.known_as in targets(device)]
-        able += [device for device in cib.devices if not targets(device)]
-        account.notes += (f"{device.get('id')} may also fence {member.name}" for device in able[1:])
-        for device in able[:1]:
-            agent = device.attrib["type"]
-            devices[member.name] = {
-                "resource": device.get("id"),
-                # Pacemaker runs the plugins of Linux-HA, like external/ipmi, through this one.
-                "agent": agent if agent.startswith("fence_") else "fence_legacy",
-                "parameters": dict(sorted(pair for pair in pairs(device).items() if is_agent_parameter(*pair))),
-            }
-    return {"levels": ["device"] * bool(devices) + ["watchdog"] * watchdog, "devices": devices or None}
 
 
 def _notes(corosync: Corosync, cib: Cib) -> Iterator[str]:
@@ -213,12 +301,12 @@ def _notes(corosync: Corosync, cib: Cib) -> Iterator[str]:
             yield f"cluster property {name} = {value}"
     for name, value in sorted(pairs(cib.root, "rsc_defaults/meta_attributes").items()):
         yield f"resource default {name} = {value}"
-    known = [*cib.devices, *(vip for database in cib.databases for vip, _ in cib.addresses(database))]
-    for primitive in cib.root.iterfind("resources//primitive"):
-        agent = ":".join(filter(None, map(primitive.get, ("class", "provider", "type"))))
-        if primitive not in known and agent != "ocf:heartbeat:pgsqlms":
-            yield f"resource {primitive.get('id')} has the agent {agent}"
-    devices = {device.get("id") for device in cib.devices}
+    addresses = [find_addresses(cib, database) for database in cib.databases]
+    devices = {device.attrib["id"]: device for device in fencing.find_devices(cib)}
+    known = [*devices.values(), *(vip for own in addresses for vip in (*own.primary, *own.standby))]
+    for name, primitive in cib.primitives.items():
+        if primitive not in known and primitive.get("type") not in AGENTS:
+            yield f"resource {name} has the agent {agent_of(primitive)}"
     for rule in cib.root.iterfind("constraints/rsc_location"):
         if rule.get("rsc") not in devices:
             yield f"location constraint {rule.get('id')}"

@@ -16,8 +16,8 @@ ASK = """
 import json, ssl, sys, urllib.request
 def get(path): return json.load(urllib.request.urlopen(sys.argv[1] + path, context=ssl._create_unverified_context()))
 view, config = get("/cluster"), get("/config")
-view["config"] = {key: value for key, value in config.items() if key == "slots" or not isinstance(value, dict)}
-view["config"]["postgresql"] = {"use_slots": (config.get("postgresql") or {}).get("use_slots", True)}
+view["config"] = {key: bool(own) if isinstance(own, dict) and key != "slots" else own for key, own in config.items()}
+view["config"]["postgresql"] = {key: bool(own) for key, own in (config.get("postgresql") or {}).items()}
 print(json.dumps(view))
 """
 

@@ -54,6 +54,14 @@ NOT_CURED = frozenset({"configuration", "library", "room", "file", "settings"})
 REFUSED = re.compile(r"^(?:Failed: |\w+ failed, details: (?:\d+, )?)(.*)", re.MULTILINE)
 # The passwords are the service's; what changes something needs the one for the REST API.
 PATRONICTL = f'set -a; . {SECRETS}; config=$1; shift; exec patronictl -c "$config" "$@"'
+# An adopted Patroni may have its passwords in its environment, and patronictl beside itself.
+# The first argument is its unit.
+ADOPTED_PATRONICTL = r"""
+pid=$(systemctl show --property=MainPID "$1" | cut -d= -f2); config=$2; shift 2
+while IFS= read -rd '' word; do case $word in PATRONI_*) export "$word";; esac; done < "/proc/$pid/environ"
+while IFS= read -rd '' word; do case $word in */patroni) PATH=${word%/*}:$PATH;; esac; done < "/proc/$pid/cmdline"
+exec patronictl -c "$config" "$@"
+"""
 # One that never started has no name yet: the last run was killed. The last line is whom the new member has to know;
 # no member can be asked for that at the end, as etcd may have no quorum until it starts.
 NEW_MEMBER = """
@@ -454,8 +462,11 @@ async def patronictl(by: Node, instance: Instance, command: str, *words: str, ti
         DeploymentError: Patroni refused; the message has its words.
     """
     names = InstanceNames(instance)
-    argv = ["sh", "-c", PATRONICTL, "patronictl", names.config, command, names.scope, *words]
-    said = (await by.run(argv, timeout=timeout)).stdout
+    shell = ["sh", "-c", PATRONICTL, "patronictl"]
+    if instance.found:
+        shell = ["bash", "-c", ADOPTED_PATRONICTL, "patronictl", names.patroni]
+    argv = [*shell, names.config, command, names.scope, *words]
+    said = (await by.run(argv, user="postgres" if instance.found else None, timeout=timeout)).stdout
     if refused := REFUSED.search(said):
         what = f"Patroni refused the {command}: {refused[1]}"
         raise DeploymentError(what, where=instance.name, hint=f"run 'tuchanka logs {by.name}' to find the cause")

@@ -106,7 +106,8 @@ async def switch_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
         DeadlineExceeded: the new primary didn't come.
     """
     instance = cluster.instance(switch.instance)
-    words = ("--leader", switch.source, "--candidate", switch.target, "--force")
+    leader, candidate = (cluster.node(name).known_as or name for name in (switch.source, switch.target))
+    words = ("--leader", leader, "--candidate", candidate, "--force")
     try:
         await _ask_patroni(deployment, switch.target, instance, "switchover", *words)
     except DeploymentError as error:
@@ -175,7 +176,7 @@ async def set_maintenance(
     deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"], state: PatroniState, note: Note
 ) -> PatroniState:
     """Pause Patroni, or have it resume, for every instance of the cluster, and wait until all nodes know."""
-    by = {node.name for node in state.nodes if node.online}
+    by = {node.name for node in state.nodes if node.online and not (node.standby and cluster.found)}
     for instance in cluster.instances:
         if (instance.name in state.paused) != (wanted == "on"):
             chosen = next(name for name in instance.nodes if name in by)

@@ -53,8 +53,7 @@ class Race:
 
     def against(self, node: str, received: str | None) -> Iterator[Reason]:
         """Yield what keeps the standby there from being promoted, however healthy it is."""
-        tags = self.members.get(node, {}).get("tags", {})
-        if tag := barring(tags):
+        if (tag := self._barring(node)) and not self._is_meant(node):
             todo = f"remove the tag from {self.names.config}, then run 'systemctl reload {self.names.patroni}'"
             yield Reason("score", f"is never promoted: its Patroni has the tag {tag}", todo)
         most = int(self.config.get("maximum_lag_on_failover", MOST_LAG))
@@ -68,8 +67,18 @@ class Race:
                 "wait for the standby; if the primary is lost, 'patronictl failover' gives up that WAL",
             )
 
+    def _barring(self, node: str) -> str:
+        return barring(self.members.get(node, {}).get("tags", {}))
+
+    def _is_meant(self, node: str) -> bool:
+        """Say whether the topology has it that the node is never promoted."""
+        found = self.names.instance.found
+        return found is not None and node in found.never_promoted
+
     def passes_over(self, node: str) -> Reason | None:
         """Return why Patroni would promote another standby, as it should."""
+        if (tag := self._barring(node)) and self._is_meant(node):
+            return Reason("score", f"is never promoted: its Patroni has the tag {tag}", "switch over to another node")
         if not self.awaits or node in self.awaits:
             return None
         others = " or ".join(self.awaits)

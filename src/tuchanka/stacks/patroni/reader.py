@@ -3,46 +3,26 @@
 import json
 import re
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from tuchanka.errors import DeploymentError
 from tuchanka.measure.events.journal import PROMOTION_DONE, TOKEN_LOST, VIP_UP, VOTED, JournalRule
-from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.sections import limited
 from tuchanka.stacks.common import survey
 from tuchanka.stacks.common.survey import ASK_S, Account, Host, Risk, Table, plain_name
+from tuchanka.stacks.patroni.adopt import judging, summary
 from tuchanka.stacks.patroni.api import ask_api, read_api
 from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.settings import KEYS, Settings
 from tuchanka.topology.types import Instance
 
-NEEDS = "a Patroni that runs as postgres"
-# Patroni itself reads its files and its environment, in its own Python and as its own user. No secret is printed.
-CONFIG = """
-import importlib, json, os, re, shutil, sys
-def words(name): return open("/proc/%s/%s" % (sys.argv[1], name)).read().rstrip("\\0").split("\\0")
-os.environ.update(word.split("=", 1) for word in words("environ") if "=" in word)
-os.chdir("/proc/%s/cwd" % sys.argv[1])
-file = words("cmdline")[-1]
-file = "" if file.endswith("bin/patroni") else os.path.abspath(file)
-config = importlib.import_module("patroni.config").Config(file, validator=None)
-server = config["postgresql"]
-dcs = list(filter(config.get, ("etcd3", "etcd", "consul", "zookeeper", "exhibitor", "kubernetes", "raft")))
-store = config[dcs[0]]
-hosts = store.get("hosts") or store.get("host") or []
-print(json.dumps({
-    "scope": config["scope"], "namespace": config.get("namespace", "/service"), "name": config["name"],
-    "patroni_config": file or None, "units": re.findall(r"[^/]+[.]service", words("cgroup")[0])[-1:],
-    "data": os.path.abspath(server["data_dir"]),
-    "config": os.path.abspath(server.get("config_dir") or server["data_dir"]),
-    "programs": server.get("bin_dir") or os.path.dirname(shutil.which("pg_ctl") or "/usr/bin/"),
-    "api": ("https://" if config["restapi"].get("certfile") else "http://")
-        + (config["restapi"].get("connect_address") or config["restapi"]["listen"]),
-    "watchdog": (config.get("watchdog") or {}).get("mode", "automatic"), "dcs": dcs[0],
-    "hosts": [host.strip().rpartition("@")[2] for host in (hosts.split(",") if isinstance(hosts, str) else hosts)],
-}))
-"""
+NEEDS = "a running Patroni"
+LOCAL = ()
+RUNNING = "pgrep -f '^[^ ]*[pP]ython[^ ]* (-[^ ]+ )*([^ ]*bin/patroni|-m patroni)( |$)'"
+# What a process says decides which programs its account then runs on all nodes, so no login session's process counts.
+IS_SERVICE = r"""{ [ "$user" = postgres ] || grep -q '/system.slice/.*[.]service$' /proc/$pid/cgroup; }"""
 # Each is a line. Its settings are options, variables or lines of a file.
 VIP_MANAGERS = r"""for pid in $(pgrep -x -u root,postgres vip-manager); do
     file=$(tr '\0' ' ' < /proc/$pid/cmdline | sed -n 's/.*-config[= ]\([^ ]*\).*/\1/p')
@@ -56,10 +36,19 @@ PATHS = ("data", "config", "programs", "patroni_config")
 
 def first_sections() -> dict[str, str]:
     """Return what shows whether a server has a cluster, and which."""
-    python = f"""$([ "$(id -u)" != 0 ] || echo {AS_POSTGRES}) "$(tr '\\0' '\\n' < /proc/$pid/cmdline | head -n 1)" """
-    each = limited(ASK_S, f"{python} -B -c {shlex.quote(CONFIG)} $pid")
-    running = "pgrep -u postgres -f '^[^ ]*python[^ ]* (-[^ ]+ )*[^ ]*bin/patroni( |$)'"
-    return {"patroni": f"for pid in $({running}); do {each}; done", "vip-manager": VIP_MANAGERS}
+    program = shlex.quote(Path(summary.__file__).read_text(encoding="utf-8"))
+    python = f"""{survey.becoming('"$user"')} "$(tr '\\0' '\\n' < /proc/$pid/cmdline | head -n 1)" """
+    with_user = r'''sed -n "1s/}\$/, \"user\": \"$user\"}/p"'''
+    each = f"{IS_SERVICE} && {limited(ASK_S, f'{python} -B -c {program} $pid')} | {with_user}"
+    owner = "user=$(ps -o user:64= -p $pid)"
+    return {"patroni": f"for pid in $({RUNNING}); do {owner}; {each}; done", "vip-manager": VIP_MANAGERS}
+
+
+def read_files(files: Mapping[str, str]) -> list[Host]:
+    """Return the hosts that copies of patroni.yml stand for."""
+    from tuchanka.stacks.patroni.adopt import files as of_files  # noqa: PLC0415 - only this needs YAML
+
+    return of_files.read_files(files)
 
 
 def _patronis(host: Host) -> dict[str, Table]:
@@ -94,11 +83,10 @@ def more_sections(hosts: Sequence[Host]) -> dict[str, str]:
     places, ports = _places(hosts)
     sections = survey.network_sections(places.values(), ports)
     for scope, patroni in _scopes(hosts).items():
-        sections |= survey.postgres_sections(scope, patroni["data"], patroni["programs"])
+        sections |= survey.postgres_sections(scope, patroni)
         sections[f"api {scope}"] = limited(ASK_S, ask_api(patroni["api"]))
         if patroni["dcs"].startswith("etcd") and patroni["hosts"]:
-            endpoints = shlex.quote(",".join(patroni["hosts"]))
-            sections["etcd"] = limited(5, f"etcdctl --endpoints={endpoints} member list")
+            sections["etcd"] = judging.list_etcd_members(patroni)
     return sections
 
 
@@ -115,8 +103,9 @@ def account_of(hosts: Sequence[Host]) -> Account:
             raise DeploymentError(
                 what, where=scope, hint="check that the DCS answers, and that the API needs no client certificate"
             )
+        judging.refuse_unsupported(patroni, _view(hosts, scope))
     places, ports = _places(hosts)
-    account = Account(survey.members_of(places, hosts))
+    account = survey.begin_account(places, hosts)
     instances: Table = {}
     for scope, patroni in scopes.items():
         name = plain_name(re.sub(r"^\d+-", "", scope), instances, "_")
@@ -126,10 +115,7 @@ def account_of(hosts: Sequence[Host]) -> Account:
     for other in others:
         if (own := _settings(other, _view(hosts, other["scope"]))) != told:
             account.notes.append(f"{other['scope']} has settings of its own: {json.dumps(own)}")
-    listed = max((host["etcd"] for host in hosts), key=len).splitlines()
-    etcd = sorted(filter(None, (cells[4].split(",")[0] for line in listed if len(cells := line.split(", ")) > 4)))
-    if not etcd:
-        account.notes.append(f"the members of {first['dcs']} aren't asked; Patroni tells whether it answers")
+    etcd = judging.judge_dcs(account, first, max((host["etcd"] for host in hosts), key=len))
     found = {"dcs": first["dcs"], "etcd": etcd or None}
     account.cluster = {"stack": "patroni", "found": found, "patroni": told, "instances": instances}
     account.risks += survey.firewalls(account, places, ports)
@@ -142,13 +128,7 @@ def _settings(patroni: Table, view: Table) -> Table:
     for key in KEYS:
         usual = getattr(Settings(), key)
         text = str(config.get(key, usual)).lower()
-        told[key] = (
-            text in {"true", "on", "yes", "1"}
-            if isinstance(usual, bool)
-            else int(text)
-            if text.isdecimal()
-            else usual
-        )
+        told[key] = judging.is_on(text) if isinstance(usual, bool) else int(text) if text.isdecimal() else usual
     modes = {"require": "required", "required": "required", "auto": "automatic", "automatic": "automatic"}
     return told | {"watchdog": modes.get(str(patroni["watchdog"]).lower(), "off")}
 
@@ -171,6 +151,11 @@ def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table
     found = {"resource": scope} | {key: patroni[key] for key in PATHS}
     found["units"] = patroni["units"] + [manager["unit"]] if "unit" in manager else patroni["units"]
     found["api"] = f"{api.scheme}://{{}}:{api.port or 8008}"
+    found |= {key: patroni.get(key) for key in ("user", "log")}
+    found["never_promoted"] = judging.judge_tags(account, scope, members) or None
+    found["restarts_in_place"] = None if _settings(patroni, view)["primary_start_timeout"] else False
+    account.unknown += judging.find_unknowns(patroni, view)
+    account.notes += _notes(patroni, view)
     for node, member in members.items():
         account.notes += (
             f"{scope} on {node} has the tag {tag} = {is_}" for tag, is_ in member.get("tags", {}).items()
@@ -179,10 +164,28 @@ def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table
         if own := _patronis(host).get(scope):
             account.notes += (f"{scope} on {node} has {key} = {own[key]}" for key in PATHS if own[key] != found[key])
             account.risks += _of_vip(node, own, _vip_manager(host, own), manager.get("ip"))
+            account.unknown += judging.find_unknowns(own, view)
+    table = survey.instance_table(account, scope, sorted(members), found)
+    synchronous = judging.read_synchronous(view["config"])
+    is_own = table["synchronous"] and not synchronous
+    if is_own:
+        account.unknown.append(f"{scope} sets synchronous_standby_names itself, without Patroni's synchronous_mode")
+    table["synchronous"], table["found"]["replication"] = synchronous, "unknown" if is_own else None
     return {
         "port": next(iter(members.values())).get("port", 5432),
         "primary_vip": {"name": plain_name(f"{name}-vip"), "address": manager["ip"]} if "ip" in manager else None,
-    } | survey.instance_table(account, scope, sorted(members), found)
+    } | table
+
+
+def _notes(patroni: Table, view: Table) -> Iterator[str]:
+    scope = patroni["scope"]
+    for hook in summary.HOOKS:
+        if hook != "pre_promote" and hook in (*patroni.get("hooks", ()), *view["config"].get("postgresql", ())):
+            yield f"{scope} runs scripts of its own ({hook}); an address that they move is not monitored"
+    if view.get("is_initial"):
+        yield f"the settings of {scope} are from bootstrap.dcs; add the output of 'patronictl show-config' as a file"
+    if view.get("has_placeholders"):
+        yield f"the files describe one member of {scope}; other1 and other2 stand for the other members"
 
 
 def _of_vip(node: str, patroni: Table, manager: dict[str, str], address: str | None) -> Iterator[Risk]:

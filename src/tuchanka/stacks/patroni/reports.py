@@ -13,7 +13,7 @@ from typing import Any, ClassVar
 
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, QuorumState, VipState
 from tuchanka.machines.base import PowerState
-from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.postgres.psql import as_owner
 from tuchanka.postgres.readiness import Reason
 from tuchanka.postgres.work_state import WorkState, read_running
 from tuchanka.sections import limited, read_sections, side_by_side
@@ -29,6 +29,7 @@ from tuchanka.stacks.patroni.names import (
     ETCD_CONFIG,
     NAMESPACE,
     PEER_PORT,
+    STANDBY_DROP_IN,
     InstanceNames,
     endpoints,
     instances_on,
@@ -145,8 +146,9 @@ class Store:
 class NodeReport:
     """What one node showed.
 
-    ``units`` maps a unit to ``active``, or to whether it starts on boot: ``enabled``, ``disabled``. ``keys`` is what
-    etcd has below ``NAMESPACE``, ``None`` where it doesn't answer. ``etcds`` maps the addresses of those members of
+    ``units`` maps a unit to ``active``, or to whether it starts on boot: ``enabled``, ``disabled``, or on an adopted
+    node ``standby``. ``keys`` is what etcd has below ``NAMESPACE``, ``None`` where it doesn't answer.
+    ``etcds`` maps the addresses of those members of
     etcd that answer to whether they lead, ``stores`` to their stores, none of which may be larger than ``quota``.
     ``inspected`` maps an instance to what a thorough look found, ``places`` is what that has against the node itself.
     ``unwatched`` are the instances whose Patroni requires a watchdog and can't open it. On servers ``views`` maps
@@ -175,7 +177,8 @@ def report_script(topology: Topology, cluster: Cluster, node: str, *, thorough: 
     etcdctl = f"etcdctl --dial-timeout=1s --command-timeout={paced(ETCD_S):g}s --write-out=json"
     every = endpoints(topology, cluster)
     asked = {
-        "units": f"systemctl show --property=Id,ActiveState,UnitFileState {' '.join(units(topology, node))}",
+        "units": "systemctl show --property=Id,ActiveState,UnitFileState,DropInPaths "
+        + " ".join(units(topology, node)),
         "keys": f"{etcdctl} --endpoints={every} get --prefix {NAMESPACE}",
         # Given several members, etcdctl waits for each in turn, and prints nothing before the last has answered.
         **{f"etcds {at}": f"{etcdctl} --endpoints={at} endpoint status" for at in filter(None, every.split(","))},
@@ -194,7 +197,9 @@ def report_script(topology: Topology, cluster: Cluster, node: str, *, thorough: 
         of_etcd = (CLIENT_PORT, PEER_PORT) if node in voters(topology, cluster) else ()
         found |= readiness.sections(instance, (InstanceNames(instance).api_port, *of_etcd))
         required = f"grep -qx '  mode: .required.' {InstanceNames(instance).config}"
-        found[f"watchdog {instance.name}"] = f"{required} && ! {AS_POSTGRES} test -w {WATCHDOG} && echo none"
+        found[f"watchdog {instance.name}"] = (
+            f"{required} && ! {as_owner(instance.paths)} test -w {WATCHDOG} && echo none"
+        )
     return ("" if cluster.found else AS_ETCD_CLIENT) + side_by_side(found)
 
 
@@ -223,11 +228,13 @@ def read_report(text: str, power: PowerState = "on") -> NodeReport:
 
 def _units(text: str) -> dict[str, str]:
     blocks = (dict(line.split("=", 1) for line in block.splitlines() if "=" in line) for block in text.split("\n\n"))
-    return {
-        block["Id"]: "active" if block.get("ActiveState") == "active" else block.get("UnitFileState", "")
-        for block in blocks
-        if "Id" in block
-    }
+
+    def state(block: Mapping[str, str]) -> str:
+        if block.get("ActiveState") == "active":
+            return "active"
+        return "standby" if STANDBY_DROP_IN in block.get("DropInPaths", "") else block.get("UnitFileState", "")
+
+    return {block["Id"]: state(block) for block in blocks if "Id" in block}
 
 
 def read_keys(text: str) -> dict[str, str] | None:
@@ -337,7 +344,7 @@ def _node(
     own = [value(keys, InstanceNames(instance), f"members/{name}") for instance in instances_on(cluster, name)]
     # Taken off the service by hand, while its etcd goes on voting: see ``planned_work.put_in_standby``.
     others = {state for unit, state in report.units.items() if unit != ETCD}
-    standby = report.units.get(ETCD) == "active" and others == {"disabled"}
+    standby = (report.units.get(ETCD) == "active" and others == {"disabled"}) or "standby" in others
     return NodeState(
         name=name,
         site=site,

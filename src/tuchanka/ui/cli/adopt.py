@@ -8,6 +8,7 @@ import typer
 
 from tuchanka.api.running import run
 from tuchanka.errors import InputError
+from tuchanka.manage.adopt.files import survey_files
 from tuchanka.manage.adopt.survey import survey
 from tuchanka.topology.values import SSH_HOST
 from tuchanka.ui.cli.options import settings
@@ -23,30 +24,40 @@ def add_to(app: typer.Typer) -> None:
 def adopt(
     context: typer.Context,
     hosts: Annotated[list[str], typer.Argument(metavar="HOST...", help="The nodes' host names for ssh.")],
+    files: Annotated[
+        bool,
+        typer.Option(
+            "--files",
+            help="Read the arguments as files: a crm_report bundle, a CIB with corosync.conf, or patroni.yml.",
+        ),
+    ] = False,
     ssh_config: Annotated[
         Path | None,
         typer.Option(metavar="FILE", help="The SSH configuration, as for ssh -F.", show_default="~/.ssh/config"),
     ] = None,
 ) -> None:
-    """Read an existing cluster by SSH and print its topology; nothing is changed.
+    """Read an existing cluster by SSH or from files, and print its topology; nothing is changed.
 
     The exit status is 1 if a part of the cluster could not be read.
 
     Example: [bold]tuchanka adopt pg1 pg2 > my.toml[/]
     """
-    for host in hosts:
+    if files and ssh_config:
+        raise InputError("--ssh-config can't be used with --files", hint="remove one of the two options")
+    for host in () if files else hosts:
         if not SSH_HOST.fullmatch(host):
-            raise InputError(
-                f"{host!r} is not a valid host name", hint="pass NAME or USER@NAME, and set the port in ~/.ssh/config"
-            )
+            hint = "pass NAME or USER@NAME, and set the port in ~/.ssh/config; for a file, add --files"
+            raise InputError(f"{host!r} is not a valid host name", hint=hint)
+    config = str(ssh_config.absolute()) if ssh_config else None
     with TerminalProgress().console.status(f"reading {', '.join(hosts)}"):
-        adoption = run(survey(hosts, str(ssh_config.absolute()) if ssh_config else None))
+        adoption = run(survey_files([*map(Path, hosts)]) if files else survey(hosts, config))
     if settings(context).json:
         risks = [asdict(risk) for risk in adoption.risks]
-        show_json({"topology": adoption.text, "notes": adoption.notes, "risks": risks, "whole": adoption.whole})
+        data = {"topology": adoption.text, "notes": adoption.notes, "risks": risks, "whole": adoption.whole}
+        show_json(data | {"warnings": adoption.warnings})
     else:
         typer.echo(adoption.text, nl=False)
-        for line in (*(f"{risk.what}; {risk.todo}" for risk in adoption.risks), *adoption.unseen):
+        for line in adoption.warnings:
             typer.echo(f"tuchanka: warning: {line}", err=True)
     if not adoption.whole:
         raise typer.Exit(1)

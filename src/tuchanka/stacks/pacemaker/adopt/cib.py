@@ -1,17 +1,18 @@
-"""What a CIB says of PostgreSQL, its addresses and fencing. Pure.
+"""What a CIB says of PostgreSQL and its resources. Pure.
 
 Sources: Pacemaker Explained; the meta-data of the agents pgsqlms (PAF) and pgsql (resource-agents).
 """
 
 import re
-from collections.abc import Iterator
+from copy import deepcopy
 from dataclasses import dataclass
-from posixpath import dirname
+from posixpath import dirname, normpath
 from xml.etree.ElementTree import Element
 
 PROMOTED = ("Promoted", "Master")
 UNITS = {"": 1, "s": 1, "sec": 1, "ms": 0.001, "msec": 0.001, "m": 60, "min": 60, "h": 3600, "hr": 3600}
 DATA = "/var/lib/pgsql/data"
+AGENTS = ("pgsqlms", "pgsql")
 
 
 def seconds(text: str | None) -> float:
@@ -31,6 +32,33 @@ def pairs(element: Element, sets: str = "instance_attributes") -> dict[str, str]
     return {pair.get("name", ""): pair.get("value", "") for pair in reversed(plain)}
 
 
+def agent_of(primitive: Element) -> str:
+    """Return the agent's full name, such as ``ocf:heartbeat:IPaddr2``."""
+    return ":".join(filter(None, map(primitive.get, ("class", "provider", "type"))))
+
+
+def is_promotable(resource: Element) -> bool:
+    """Say whether a resource is a promotable clone."""
+    return resource.tag == "master" or is_true(pairs(resource, "meta_attributes").get("promotable", ""))
+
+
+def resolve_references(configuration: Element) -> Element:
+    """Return a copy in which each ``id-ref`` and each template is replaced with what it stands for."""
+    root = deepcopy(configuration)
+    originals = {element.get("id"): element for element in configuration.iter() if element.get("id")}
+    for element in [*root.iter()]:
+        if (original := originals.get(element.get("id-ref", ""))) is not None:
+            del element.attrib["id-ref"]
+            element.attrib = original.attrib | element.attrib
+            element.extend(deepcopy(original))
+    templates = {template.get("id"): template for template in root.iter("template")}
+    for primitive in root.iter("primitive"):
+        if (template := templates.get(primitive.get("template"))) is not None:
+            primitive.attrib = template.attrib | primitive.attrib
+            primitive.extend(deepcopy(template))
+    return root
+
+
 @dataclass(frozen=True, slots=True)
 class Database:
     """A promotable clone of PostgreSQL."""
@@ -44,6 +72,16 @@ class Database:
         return self.primitive.attrib["id"]
 
     @property
+    def ids(self) -> set[str]:
+        """The ids by which a constraint can refer to it."""
+        return resource_ids(self.clone)
+
+    @property
+    def is_paf(self) -> bool:
+        """Whether its agent is pgsqlms, not pgsql."""
+        return self.primitive.get("type") == "pgsqlms"
+
+    @property
     def port(self) -> int:
         """Its TCP port."""
         return int(text) if (text := pairs(self.primitive).get("pgport", "")).isdecimal() else 5432
@@ -52,23 +90,36 @@ class Database:
     def found(self) -> dict[str, str]:
         """Its names and paths, by the keys of ``FoundInstance``."""
         told = pairs(self.primitive)
-        pgdata = told.get("pgdata", DATA)
-        option = re.search(r"config[_-]file=['\"]?([^\s'\"]+)", told.get("start_opts", ""))
+        pgdata = normpath(told.get("pgdata", DATA))
+        option = re.search(r"config[_-]file=['\"]?([^\s'\"]+)", told.get("start_opts") or told.get("start_opt", ""))
         host = told.get("socketdir") or told.get("pghost", "")
+        optional = {
+            "sockets": host if host.startswith("/") else "",
+            "user": told.get("system_user") or told.get("pgdba", ""),
+            "agent": "" if self.is_paf else "pgsql",
+            "replication": "switched" if not self.is_paf and told.get("rep_mode") == "sync" else "",
+        }
         return {
             "resource": self.name,
             "clone": self.clone.attrib["id"],
-            "data": told.get("datadir", pgdata),
+            "data": normpath(told.get("datadir", pgdata)),
             "config": dirname(option[1] if option else told.get("config", "")) or pgdata,
             "programs": told.get("bindir") or dirname(told.get("pgctl", "")) or "/usr/bin",
-        } | ({"sockets": host} if host.startswith("/") else {})
+        } | {key: value for key, value in optional.items() if value}
+
+
+def resource_ids(resource: Element) -> set[str]:
+    """Return the ids of a resource, of the resources in it, and of their templates."""
+    parts = [part for part in resource.iter() if part.tag in {"primitive", "group", "clone", "master", "bundle"}]
+    return {name for part in parts for name in (part.get("id"), part.get("template")) if name}
 
 
 @dataclass(frozen=True, slots=True)
 class Cib:
-    """The element ``configuration``."""
+    """The element ``configuration``: ``root`` with its references resolved, and as it was ``written``."""
 
     root: Element
+    written: Element
 
     @property
     def properties(self) -> dict[str, str]:
@@ -77,25 +128,35 @@ class Cib:
         return {re.sub(r"^fencing-", "stonith-", name): value for name, value in told.items()}
 
     @property
+    def nodes(self) -> dict[str, str]:
+        """Corosync's node ID → Pacemaker's name, of the nodes that run the whole stack."""
+        members = (node for node in self.root.iterfind("nodes/node") if node.get("type") != "remote")
+        return {node.get("id", ""): node.get("uname", "") for node in members}
+
+    def attributes(self, node: str) -> dict[str, str]:
+        """Return the permanent attributes of a node."""
+        own = (pairs(element) for element in self.root.iterfind("nodes/node") if element.get("uname") == node)
+        return next(own, {})
+
+    @property
+    def primitives(self) -> dict[str, Element]:
+        """Id → each primitive resource."""
+        return {primitive.attrib["id"]: primitive for primitive in self.root.iterfind("resources//primitive")}
+
+    @property
     def databases(self) -> list[Database]:
         """Every instance."""
         return [
             Database(clone, primitive)
-            for clone in self.root.iterfind("resources/*")
-            if clone.tag == "master" or is_true(pairs(clone, "meta_attributes").get("promotable", ""))
+            for clone in filter(is_promotable, self.root.iterfind("resources/*"))
             for primitive in clone.iter("primitive")
-            if primitive.get("type") in {"pgsqlms", "pgsql"}
+            if primitive.get("type") in AGENTS
         ]
 
-    @property
-    def devices(self) -> list[Element]:
-        """The fencing devices that may be used."""
-        return [
-            device
-            for device in self.root.iterfind("resources//primitive[@class='stonith']")
-            if device.get("type") != "fence_watchdog"
-            and pairs(device, "meta_attributes").get("target-role", "").lower() != "stopped"
-        ]
+    def meta(self, database: Database) -> dict[str, str]:
+        """Return the meta-attributes of an instance, with the defaults."""
+        defaults = pairs(self.root, "rsc_defaults/meta_attributes")
+        return defaults | pairs(database.clone, "meta_attributes") | pairs(database.primitive, "meta_attributes")
 
     def operation(self, primitive: Element, name: str, *, promoted: bool = False) -> tuple[float, float]:
         """Return the interval of an operation (0: it doesn't recur), and its timeout."""
@@ -107,38 +168,14 @@ class Cib:
                 return interval, seconds(op.get("timeout")) or usual
         return 0, usual
 
-    def addresses(self, database: Database) -> Iterator[tuple[Element, bool]]:
-        """Yield each IPv4 address that goes with an instance, alone or in a group, and whether with its primary."""
-        for resource in self.root.iterfind("resources/*"):
-            ids = {part.get("id") for part in resource.iter()}
-            ties = [primary for follower, primary in self._followers(database) if follower in ids]
-            for primitive in resource.iter("primitive") if ties else ():
-                address = re.fullmatch(r"[\d.]+", pairs(primitive).get("ip", ""))
-                if address and primitive.get("type") in {"IPaddr", "IPaddr2"}:
-                    yield primitive, any(ties)
-
-    def _followers(self, database: Database) -> Iterator[tuple[str | None, bool]]:
-        ours = {database.name, database.clone.get("id")}
-        for tie in self.root.iterfind("constraints/rsc_colocation"):
-            roles = {ref.get("id"): group.get("role") for group in tie.iter("resource_set") for ref in group}
-            roles |= {tie.get(side): tie.get(f"{side}-role") for side in ("rsc", "with-rsc") if tie.get(side)}
-            if not tie.get("score", "").startswith("-"):
-                for own in ours & roles.keys():
-                    yield from ((other, roles[own] in PROMOTED) for other in roles.keys() - ours)
-
-    def barred(self, database: Database) -> set[str]:
-        """Return the nodes that never have a copy; a ban that a command has left isn't meant to last."""
-        return {
-            rule.get("node", "")
-            for rule in self.root.iterfind("constraints/rsc_location[@score='-INFINITY']")
-            if rule.get("rsc") in {database.name, database.clone.get("id")}
-            and rule.get("role") not in PROMOTED
-            and not rule.attrib["id"].startswith("cli-")
-        }
+    def restarts_in_place(self, database: Database) -> bool:
+        """Say whether a failed primary is restarted on its node; the agent pgsql keeps it stopped by a lock file."""
+        default = pairs(self.root, "op_defaults/meta_attributes").get("on-fail", "restart")
+        monitors = database.primitive.iterfind("operations/op[@name='monitor']")
+        restarts = all(op.get("on-fail", default) == "restart" for op in monitors)
+        return database.is_paf and restarts and self.meta(database).get("migration-threshold") != "1"
 
 
-def targets(device: Element) -> list[str]:
-    """Return the nodes that a fencing device is said to switch; none: the device itself is asked."""
-    told = pairs(device)
-    mapped = re.findall(r"([^\s;:=]+)[:=][^\s;]*", told.get("pcmk_host_map", ""))
-    return [*re.findall(r"[^\s,;]+", told.get("pcmk_host_list", "")), *mapped]
+def read_cib(configuration: Element) -> Cib:
+    """Read the element ``configuration``."""
+    return Cib(resolve_references(configuration), configuration)

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 NODE = "nodelist.node"
+MEMBERS = ("runtime.members", "runtime.totem.pg.mrp.srp.members")
+"""Where Corosync 3 and Corosync 2 keep the members."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +32,24 @@ class Corosync:
                 nodes[self.number(f"{entry[1]}.nodeid", int(entry[2]) + 1)] = name, place
         return dict(sorted(nodes.items()))
 
+    def with_nodes(self, names: Mapping[str, str]) -> "Corosync":
+        """Return it with Pacemaker's names, by node ID, where the nodelist has no names or doesn't exist."""
+        keys = dict(self.keys)
+        if not self.nodes:
+            for position, (number, name) in enumerate(names.items()):
+                keys |= {f"{NODE}.{position}.nodeid": number, f"{NODE}.{position}.ring0_addr": name}
+        for key, place in [*keys.items()]:
+            entry, _, last = key.rpartition(".")
+            if last == "ring0_addr" and f"{entry}.name" not in keys:
+                keys.setdefault(f"{entry}.nodeid", _derive_id(place, names) or str(int(entry.split(".")[-1]) + 1))
+                keys[f"{entry}.name"] = names.get(keys[f"{entry}.nodeid"], place)
+        return Corosync(keys)
+
+    @property
+    def is_cluster(self) -> bool:
+        """Whether it is configured for several nodes; Debian's package begins with a single node."""
+        return len(self.nodes) > 1 or (not self.nodes and self.number("quorum.expected_votes", 0) > 1)
+
     @property
     def places(self) -> dict[str, str]:
         """Node → the name or address of its first link."""
@@ -38,8 +58,11 @@ class Corosync:
     @property
     def joined(self) -> set[str]:
         """The nodes that it hears; none where it doesn't run."""
-        status = {name: self.keys.get(f"runtime.members.{number}.status") for number, (name, _) in self.nodes.items()}
-        return {name for name in status if status[name] == "joined"}
+        return {
+            name
+            for number, (name, _) in self.nodes.items()
+            if any(self.keys.get(f"{prefix}.{number}.status") == "joined" for prefix in MEMBERS)
+        }
 
     @property
     def witness(self) -> str:
@@ -76,6 +99,15 @@ class Corosync:
             "qdevice_sync_timeout_ms": self.number("quorum.device.sync_timeout", 30000),
         }
         return {"token_ms": token, "consensus_ms": consensus} | (device if self.witness else {})
+
+
+def _derive_id(place: str, names: Mapping[str, str]) -> str:
+    """Return the ID of a node that has none in the nodelist: Corosync 2 takes its address, with or without bit 31."""
+    parts = place.split(".")
+    if len(parts) != 4 or not all(map(str.isdecimal, parts)):
+        return next((number for number, name in names.items() if name.partition(".")[0] == parts[0]), "")
+    address = sum(int(part) << shift for part, shift in zip(parts, (24, 16, 8, 0), strict=True))
+    return next((number for number in map(str, (address, address & 0x7FFFFFFF)) if number in names), "")
 
 
 def read_corosync(file: str, cmap: str = "") -> Corosync:

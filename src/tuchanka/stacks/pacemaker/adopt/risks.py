@@ -1,10 +1,13 @@
 """Mistakes in a cluster made by hand that a topology has no key for. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from tuchanka.stacks.common.survey import Account, Risk, firewalls, leading
-from tuchanka.stacks.pacemaker.adopt.cib import Cib, Database, is_true, pairs, seconds, targets
+from tuchanka.stacks.pacemaker.adopt.addresses import address_of, find_addresses
+from tuchanka.stacks.pacemaker.adopt.cib import Cib, Database, is_true, pairs, seconds
 from tuchanka.stacks.pacemaker.adopt.corosync import Corosync, read_corosync
+from tuchanka.stacks.pacemaker.adopt.fencing import find_devices, listed_targets
+from tuchanka.stacks.pacemaker.adopt.simulation import HOLDS, Outcome
 
 STACK = ("corosync", "corosync-qdevice", "pacemaker")
 """Units; each starts the first."""
@@ -13,10 +16,11 @@ STACK = ("corosync", "corosync-qdevice", "pacemaker")
 def risks(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Risk]:
     """Yield all of them."""
     yield from _of_names(account, corosync)
-    yield from _of_corosync(account, corosync)
+    yield from _of_corosync(account, corosync, cib)
     yield from _of_boot(account)
     yield from firewalls(account, corosync.places, [database.port for database in cib.databases])
     yield from _of_fencing(account, cib)
+    yield from _of_holds(cib) if account.files else ()  # on servers, status reports them
     for database in cib.databases:
         yield from _of_database(account, cib, database)
 
@@ -46,13 +50,16 @@ def _of_names(account: Account, corosync: Corosync) -> Iterator[Risk]:
             yield Risk(what, "check that corosync-qnetd is running, and open the port in the firewall")
 
 
-def _of_corosync(account: Account, corosync: Corosync) -> Iterator[Risk]:
+def _of_corosync(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Risk]:
     alone = corosync.witness or corosync.tie_breaker or corosync.number("quorum.two_node", 0)
     if len(corosync.nodes) == 2 and not alone:
         yield Risk(
             "neither of the two nodes has quorum alone", "add a quorum device, or two_node: 1 in corosync.conf"
         )
-    views = {node: read_corosync(host["corosync"], host["cmap"]) for node, host in account.hosts.items()}
+    views = {
+        node: read_corosync(host["corosync"], host["cmap"]).with_nodes(cib.nodes)
+        for node, host in account.hosts.items()
+    }
     running = {node: {*map(account.node, view.joined)} for node, view in views.items() if view.joined}
     for node, hears in running.items():
         if unheard := [other for other in running if other > node and other not in hears]:
@@ -82,8 +89,8 @@ def _of_fencing(account: Account, cib: Cib) -> Iterator[Risk]:
     if cib.properties.get("no-quorum-policy") == "ignore":
         what = "no-quorum-policy=ignore: a node that is cut off keeps or promotes a primary, and fences the others"
         yield Risk(what, "run 'pcs property set no-quorum-policy=stop'; two nodes also need two_node or a witness")
-    for device in cib.devices:
-        for name in targets(device):
+    for device in find_devices(cib):
+        for name in listed_targets(device):
             if account.node(name) is None:
                 known = ", ".join(member.known_as for member in account.members)
                 what = f"the fencing device {device.get('id')} targets {name}, which is not a node of the cluster"
@@ -103,8 +110,11 @@ def _of_database(account: Account, cib: Cib, database: Database) -> Iterator[Ris
     if not cib.operation(database.primitive, "monitor", promoted=True)[0]:
         what = f"{name} has no monitor for the role Promoted: a crash of the primary would go unnoticed"
         yield Risk(what, f"run 'pcs resource op add {name} monitor interval=15s role=Promoted'")
-    meta = pairs(cib.root, "rsc_defaults/meta_attributes") | pairs(database.clone, "meta_attributes")
-    if not is_true(meta.get("notify", "")):
+    source = pairs(database.primitive).get("master_ip")
+    if source in {member.address for member in account.members} - {*map(address_of, cib.primitives.values())}:
+        what = f"the master_ip of {name} is a node's own address {source}: no standby can follow another primary"
+        yield Risk(what, "set master_ip to a VIP that is colocated with the promoted role")
+    if not is_true(cib.meta(database).get("notify", "")):
         yield Risk(
             f"{clone} has no notifications, which its agent needs", f"run 'pcs resource meta {clone} notify=true'"
         )
@@ -116,3 +126,42 @@ def _of_database(account: Account, cib: Cib, database: Database) -> Iterator[Ris
                 continue
             what = f"no standby of {name} streams as {member.known_as}, so {member.name} is never promoted"
             yield Risk(what, f"make the standby stream with application_name={member.known_as} in primary_conninfo")
+
+
+def _of_holds(cib: Cib) -> Iterator[Risk]:
+    """Yield what an administrator has set for a while, and what the simulation leaves out."""
+    for pair in cib.root.iter("nvpair"):
+        name, value = pair.get("name", ""), pair.get("value", "")
+        if name in HOLDS and is_true(value) != (name == "is-managed"):
+            yield Risk(f"{pair.get('id')} sets {name}={value}, which can prevent a failover", "remove it", "warning")
+    for name in (constraint.get("id", "") for constraint in cib.root.iterfind("constraints/*")):
+        if name.startswith("cli-"):
+            what = f"the leftover constraint {name} can prevent a failover"
+            yield Risk(what, "run 'crm_resource --clear' for its resource", "warning")
+
+
+def judge_outcomes(account: Account, cib: Cib, database: Database, outcomes: Sequence[Outcome]) -> None:
+    """Add to the account the losses after which the scheduler leaves an instance without a primary or its address."""
+    own = [outcome for outcome in outcomes if outcome.database == database.name]
+    primaries = {outcome.wanted: outcome.primary for outcome in own if not outcome.lost}
+    if own and not any(primaries.values()):
+        what = f"Pacemaker's scheduler promotes {database.name} on no node"
+        account.risks.append(Risk(what, "run 'crm_simulate --live-check --show-scores' to find the constraint"))
+    addresses = [address.attrib["id"] for address in find_addresses(cib, database).primary]
+    for outcome in (outcome for outcome in own if primaries[outcome.wanted]):
+        astray = [name for name in addresses if outcome.primary not in outcome.nodes_of(name)]
+        if not outcome.lost:
+            account.risks += (
+                Risk(
+                    f"{name} does not follow the primary of {database.name}, according to Pacemaker's scheduler",
+                    f"run 'pcs constraint colocation add {name} with Promoted {database.clone.get('id')} INFINITY'",
+                )
+                for name in astray
+            )
+            account.unknown += (
+                f"where {name} runs after a failover depends on where it ran before" for name in astray
+            )
+        elif (node := account.node(outcome.lost)) and not outcome.primary:
+            account.no_failover[node] = f"Pacemaker's scheduler then promotes no copy of {database.name}"
+        elif node and astray:
+            account.no_failover[node] = f"Pacemaker's scheduler then doesn't run {astray[0]} on the primary's node"

@@ -1,0 +1,65 @@
+"""What the tables ``found`` of an adopted topology mean for ``check`` and ``timing``. Pure."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from tuchanka.prediction import Prediction, TimingSheet
+from tuchanka.topology.remarks import Remark
+from tuchanka.topology.types import NO_VIP, Topology
+
+OF_NODES = frozenset({"failover", "failover without device", "self-fence", "unnoticed"})
+"""The reactions that don't depend on how a failed server is restarted."""
+
+
+def find_doubts(topology: Topology) -> Iterator[Remark]:
+    """Yield each loss without a failover, and all that is not understood."""
+    for cluster, found in ((cluster, cluster.found) for cluster in topology.clusters if cluster.found):
+        key = f"clusters.{cluster.name}.found"
+        for node, why in found.no_failover.items():
+            what = f"no failover after the loss of {node}: {why}"
+            yield Remark("error", f"{key}.no_failover.{node}", what, "correct that, then run 'tuchanka adopt' again")
+        for unknown in found.unknown:
+            instead = "test a failover; if it is not affected, remove the entry from found.unknown"
+            yield Remark("warning", f"{key}.unknown", f"not understood: {unknown}", instead)
+
+
+def restrict_sheet(sheet: TimingSheet, topology: Topology) -> TimingSheet:
+    """Return a sheet without the predictions, and their phases, that depend on what isn't known."""
+    if not topology.adopted:
+        return sheet
+    clusters = [topology.cluster(name) for name in sheet.clusters]
+    tables = [cluster.found for cluster in clusters if cluster.found]
+    instances = [instance for cluster in clusters for instance in cluster.instances]
+    unknown = tuple(entry for found in tables for entry in found.unknown)
+    restarts = all(instance.found.restarts_in_place for instance in instances if instance.found)
+    without_vip = [instance.name for instance in instances if instance.primary_vip == NO_VIP]
+
+    no_failover = {**sheet.no_failover, **{node: why for found in tables for node, why in found.no_failover.items()}}
+    is_blank = bool(unknown) or all(node in no_failover for instance in instances for node in instance.nodes)
+
+    def restrict(predictions: Mapping[str, Prediction]) -> dict[str, Prediction]:
+        skipped = "VIP up" if len(without_vip) == len(instances) else None
+        return {
+            fault: replace(prediction, phases=tuple(phase for phase in prediction.phases if phase.name != skipped))
+            for fault, prediction in predictions.items()
+            if not is_blank and (restarts or prediction.reaction in OF_NODES)
+        }
+
+    uncounted = [
+        f"not counted: {name} has no VIP, so a proxy or load balancer needs more time to find the primary"
+        for name in without_vip
+    ]
+    uncounted += [
+        f"not counted: commits of {instance.name} may wait for a standby, since its replication mode is not known"
+        for instance in instances
+        if instance.found and instance.found.replication == "unknown"
+    ]
+    return replace(
+        sheet,
+        predicted=restrict(sheet.predicted),
+        stock=sheet.stock and restrict(sheet.stock),
+        margins=() if is_blank else (*sheet.margins, *uncounted),
+        figures={} if is_blank else sheet.figures,
+        no_failover=no_failover,
+        unknown=unknown,
+    )

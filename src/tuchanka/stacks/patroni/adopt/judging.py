@@ -1,0 +1,102 @@
+"""What a Patroni configuration and its DCS mean for a failover, and what is not understood. Pure.
+
+Sources: Patroni, "Dynamic Configuration Settings", "YAML Configuration Settings" and "Replication modes".
+"""
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from urllib.parse import urlsplit
+
+from tuchanka.errors import DeploymentError
+from tuchanka.sections import limited
+from tuchanka.stacks.common.survey import Account, Risk, Table
+from tuchanka.stacks.patroni.lint import LEAST_MEMBERS
+from tuchanka.stacks.patroni.promotion import barring
+from tuchanka.stacks.patroni.settings import KEYS
+from tuchanka.topology.remarks import counted
+
+UNDERSTOOD = frozenset(KEYS) | {
+    *("synchronous_mode", "synchronous_node_count", "maximum_lag_on_syncnode", "check_timeline", "pause"),
+    *("postgresql", "slots", "ignore_slots", "member_slots_ttl", "max_timelines_history", "primary_stop_timeout"),
+    *("standby_cluster", "log"),
+}
+"""The keys of the dynamic configuration that the topology has, or that don't change a failover."""
+
+
+def is_on(value: object) -> bool:
+    """Read a boolean as Patroni does."""
+    return str(value).lower() in {"true", "on", "yes", "1"}
+
+
+def refuse_unsupported(patroni: Table, view: Table) -> None:
+    """Raise ``DeploymentError`` for a cluster that doesn't consist of one primary and its standbys."""
+    members, hint = view["members"], "'tuchanka measure' and 'tuchanka ready' work with any primary"
+    if patroni.get("citus") or any("group" in member for member in members):
+        what = "is a Citus cluster, with a primary in each group, which a topology can't describe"
+        raise DeploymentError(what, where=patroni["scope"], hint=hint)
+    if view["config"].get("standby_cluster") or any(member.get("role") == "standby_leader" for member in members):
+        what = "is a standby cluster, which has no primary"
+        raise DeploymentError(what, where=patroni["scope"], hint="adopt the cluster that it replicates from")
+
+
+def find_unknowns(patroni: Table, view: Table) -> Iterator[str]:
+    """Yield what affects a failover in a node's configuration and the dynamic configuration, and isn't understood."""
+    scope, config = patroni["scope"], view["config"]
+    if "pre_promote" in (*patroni.get("hooks", ()), *config.get("postgresql", ())):
+        yield f"a promotion of {scope} waits for the script pre_promote, and is cancelled if the script fails"
+    for key in sorted(key for key in config if key.replace("master_", "primary_") not in UNDERSTOOD):
+        yield f"the dynamic configuration of {scope} has the key {key}"
+
+
+def read_synchronous(config: Table) -> Table | None:
+    """Return the table ``synchronous`` that Patroni's synchronous mode amounts to."""
+    mode, count = str(config.get("synchronous_mode")).lower(), str(config.get("synchronous_node_count", 1))
+    if not (is_on(mode) or mode == "quorum"):
+        return None
+    return {"method": "ANY" if mode == "quorum" else "FIRST", "count": int(count) if count.isdecimal() else 1}
+
+
+def judge_tags(account: Account, scope: str, members: Mapping[str, Table]) -> list[str]:
+    """Return the nodes that are never promoted; add to the account the nodes that have no successor."""
+    barred = [node for node, member in members.items() if barring(member.get("tags") or {})]
+    for node, member in members.items():
+        is_possible = node not in barred or member.get("role") == "leader"
+        if is_possible and members.keys() <= {node, *barred}:
+            account.no_failover[node] = f"the tags of all other members of {scope} forbid a promotion"
+    return barred
+
+
+def list_etcd_members(patroni: Table) -> str:
+    """Return the shell command that lists the members of etcd, with the certificate that Patroni uses."""
+    tls = patroni.get("tls", {})
+    scheme = "https://" if tls.get("protocol") == "https" else ""
+    options = [f"--endpoints={','.join(scheme + host for host in patroni['hosts'])}"]
+    options += [f"--{name}={tls[name]}" for name in ("cacert", "cert", "key") if name in tls]
+    return "ETCDCTL_API=3 " + limited(5, shlex.join(["etcdctl", *options, "member", "list"]))
+
+
+def judge_dcs(account: Account, patroni: Table, listing: str) -> list[str]:
+    """Add to the account what the DCS's members mean; return the URLs at which etcdctl needs no certificate."""
+    dcs, rows = patroni["dcs"], [cells for line in listing.splitlines() if len(cells := line.split(", ")) > 4]
+    places = [urlsplit(cells[3].split(",")[0]).hostname or "" for cells in rows if cells[-1] != "true"]  # no learner
+    if not places:
+        places = [re.sub(r":\d+$", "", host) for host in dict.fromkeys(patroni["hosts"])]
+        account.notes.append(f"the members of {dcs} aren't asked; Patroni tells whether it answers")
+        if dcs != "raft" and (len(places) < LEAST_MEMBERS or dcs not in {"etcd", "etcd3", "zookeeper"}):
+            account.unknown.append(
+                f"the members of {dcs} could not be listed, so {dcs} may not survive a node's loss"
+            )
+            return []
+    urls = [] if patroni.get("tls") else sorted(filter(None, (cells[4].split(",")[0] for cells in rows)))
+    if len(places) < LEAST_MEMBERS and not urls:  # otherwise the topology itself shows it
+        what = f"{counted(len(places), 'member')} of {dcs}: the loss of any member also stops the primary"
+        account.risks.append(Risk(what, f"run {dcs} on three machines"))
+    for member in account.members:
+        own = {member.address, member.name, member.known_as}
+        here = sum(bool(own & {place, place.partition(".")[0]}) for place in places)
+        if here and 2 * here >= len(places):
+            account.no_failover[member.name] = (
+                f"{dcs} then has no quorum, with {len(places) - here} of {len(places)} members"
+            )
+    return urls
