@@ -60,7 +60,7 @@ def test_it_comes_up_healthy_and_survives_a_power_loss_and_a_frozen_patroni(patr
 def test_a_full_etcd_is_seen_before_the_primary_is_lost_and_gets_room(patroni: RealLab) -> None:
     standby = patroni.standby
     patroni.execute(standby, "sh", "-c", FILL, status=None)
-    told = "can't be promoted: etcd takes no writes"
+    told = "can't be promoted: etcd rejects writes"
 
     def seen() -> bool:
         (standby,) = patroni.state()["readiness"]

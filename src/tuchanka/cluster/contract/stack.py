@@ -61,7 +61,9 @@ def find_standby_and_primary(cluster: Cluster, instance: Instance, roles: Mappin
     primary = primary_of(roles)
     if standby is None or primary is None:
         missing = "standby" if primary else "primary"
-        raise DeploymentError(f"{instance.name} has no {missing}", where=cluster.name, hint="see 'tuchanka status'")
+        raise DeploymentError(
+            f"{instance.name} has no {missing}", where=cluster.name, hint="run 'tuchanka status' for details"
+        )
     return standby, primary
 
 

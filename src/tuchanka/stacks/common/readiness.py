@@ -266,7 +266,7 @@ def _of_slots(here: Inspected) -> Iterator[Reason]:
         if slot["status"] == "extended" and is_limit_later and (slot["kept"] or 0) > here.wal_room:
             yield Reason(
                 "slot",
-                f"keeps {size(slot['kept'])} of WAL in the slot {slot['name']}, and its disk has space for only "
+                f"retains {size(slot['kept'])} of WAL in the slot {slot['name']}, and its disk has space for only "
                 f"{size(here.wal_room)} more",
                 "bring the slot's node or client back, or enlarge the disk",
             )

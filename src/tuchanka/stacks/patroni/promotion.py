@@ -64,7 +64,10 @@ class Race:
             yield Reason(
                 "behind",
                 f"lacks {size(lacks)} of WAL, more than Patroni's maximum_lag_on_failover of {size(most)}",
-                "wait for the standby; if the primary is lost, 'patronictl failover' gives up that WAL",
+                (
+                    "wait for the standby; if the primary is lost, "
+                    "run 'patronictl failover' to accept the loss of that WAL"
+                ),
             )
 
     def _barring(self, node: str) -> str:

@@ -131,7 +131,7 @@ class PatroniState(ClusterState):
         for instance in self.instances:
             writable = [copy.node for copy in instance.copies if copy.in_recovery is False]
             if len(writable) > 1:
-                yield f"{instance.name} takes writes on {' and '.join(writable)}: two primaries"
+                yield f"{instance.name} accepts writes on {' and '.join(writable)}: two primaries"
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,7 +277,7 @@ def read_stores(text: str) -> dict[str, Store]:
 def fullness(stores: Mapping[str, Store], quota: int) -> str:
     """Return why etcd takes no writes, or soon won't; empty where it has room."""
     if alarms := sorted({alarm for store in stores.values() for alarm in store.alarms}):
-        return f"etcd takes no writes (alarm {', '.join(alarms)}), so Patroni cannot promote a standby"
+        return f"etcd rejects writes (alarm {', '.join(alarms)}), so Patroni cannot promote a standby"
     largest = max((store.size for store in stores.values()), default=0)
     if largest > FILLING * quota:
         return f"etcd uses {size(largest)} of its quota of {size(quota)}, beyond which Patroni cannot fail over"
@@ -435,7 +435,7 @@ def _of_etcd(copy: PatroniCopy, race: Race, *, stuck: bool, whole: bool) -> Iter
     if copy.role != "standby":
         return
     if stuck:
-        yield Reason("constraint", "can't be promoted: etcd takes no writes", "run 'tuchanka restore' to free space")
+        yield Reason("constraint", "can't be promoted: etcd rejects writes", "run 'tuchanka restore' to free space")
     if race.paused and not whole:
         yield Reason("constraint", "is paused: Patroni does not fail over", "run 'tuchanka maintenance off'")
     yield from race.against(copy.node, copy.received)
