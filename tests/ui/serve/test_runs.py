@@ -8,9 +8,19 @@ import pytest
 from lxml import html
 
 from tests.measure.analysis.forged import BACK, INJECTED, STABLE, power_loss, renumber, standby_fault
+from tests.ui.report.test_drill import attempts, measurement, two_primaries
 from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.events.history import to_json
-from tuchanka.measure.events.kinds import CampaignPlanned, Event, Journal, TrialEnded, TrialStarted, Write
+from tuchanka.measure.events.kinds import (
+    CampaignPlanned,
+    CommitsCounted,
+    Event,
+    Journal,
+    TrialEnded,
+    TrialStarted,
+    Write,
+)
+from tuchanka.sizes import size
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.ui.serve import register
 from tuchanka.ui.serve.course import Course, Moment
@@ -115,3 +125,45 @@ def test_a_run_goes_on_without_a_register(
         show(WRITE)
     assert register.page_address(with_token=True) is None
     assert capsys.readouterr().err.count("warning") == 1
+
+
+def page_of_measurement(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, events: list[Event], now: float) -> str:
+    so_far = (event for event in events if event.t <= now)
+    (tmp_path / "history.jsonl").write_text("".join(f"{to_json(event)}\n" for event in so_far))
+    monkeypatch.setattr(time, "monotonic", lambda: now)
+    page, follower = Page(None, []), Follower(register.Entry(tmp_path, running=True))
+    page.runs.followers = {"": follower}
+    while follower.read() or follower.history.behind:
+        pass
+    return page.render("page", view="running", message="")
+
+
+def test_the_page_shows_two_primaries_and_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    events = measurement(*two_primaries(), away=range(0))
+    before, during, after = (
+        html.fromstring(page_of_measurement(tmp_path, monkeypatch, events, t)) for t in (4, 8, 15)
+    )
+    assert "Two primaries" not in before.text_content()
+    assert [cell.text_content() for cell in before.find_class("nodes")[0].iter("td")][4:] == [
+        "pg2",
+        "standby",
+        "1",
+        size(0),
+    ]
+    assert "Two primaries: pg1 and pg2 accept writes" in during.text_content()
+    assert not during.find_class("calm")
+    assert "Two primaries accepted writes until" in after.text_content()
+
+
+def test_the_page_shows_the_application_and_the_loss(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    count = CommitsCounted(7.5, 1, "shop", "pg2", 74, [[1, 29], [73, 74]])
+    page = html.fromstring(
+        page_of_measurement(tmp_path, monkeypatch, measurement(*attempts(range(50, 200)), count), 15)
+    )
+    for words in ("10.0 s without the application; database back after 2.3 s", "read-only", "25006", "lost: 20"):
+        assert words in page.text_content()
+    assert [part.tag for part in (*page.find_class("attempt-failed"), *page.find_class("lost"))] == [
+        "rect",
+        "path",
+        "i",
+    ]

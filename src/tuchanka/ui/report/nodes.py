@@ -7,6 +7,8 @@ from tuchanka.measure.events.kinds import RoleProbe
 from tuchanka.sizes import size
 from tuchanka.ui.report.wording import NONE, clean
 
+RECENT_S = 0.3
+"""A primary whose latest answer is so much older than another primary's may have stopped in between."""
 NODES_HEAD = ("node", "role", "timeline", "lag")
 
 
@@ -30,12 +32,14 @@ def node_rows(probes: Iterable[RoleProbe]) -> list[NodeRow]:
     """Return a row for each node of one instance, by its latest answer."""
     latest = {probe.node: probe for probe in sorted(probes, key=lambda probe: probe.due)}
     primaries = [probe for probe in latest.values() if probe.role == "primary"]
+    newest = max((probe.due for probe in primaries), default=0.0)
+    primaries = [probe for probe in primaries if newest - probe.due < RECENT_S]
     written = primaries[0].lsn if len(primaries) == 1 else None
     rows = []
     for name, probe in sorted(latest.items()):
         lag = NONE
         if probe.role == "standby" and written is not None and probe.lsn is not None:
             lag = size(max(0, written - probe.lsn))
-        rival = probe.role == "primary" and len(primaries) > 1
+        rival = probe in primaries and len(primaries) > 1
         rows.append(NodeRow(clean(name), probe.role, str(probe.timeline or NONE), lag, rival))
     return rows

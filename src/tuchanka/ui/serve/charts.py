@@ -1,8 +1,8 @@
-"""The page's two charts, which take any width: the last beats, and the last hour. Pure."""
+"""The page's charts, which take any width: the last beats, the application's attempts, and the last hour. Pure."""
 
 from collections import defaultdict
 from collections.abc import Iterable
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 from markupsafe import Markup
 
@@ -26,14 +26,27 @@ def beats(moment: Moment, now: float) -> Markup:
 
     bars: dict[str, str] = defaultdict(str)
     for write in moment.writes:
-        least = LOWEST if write.outcome == "acknowledged" else LOWEST_FAILED
+        kind = "lost" if write in moment.lost else write.outcome
+        least = LOWEST if kind == "acknowledged" else LOWEST_FAILED
         high = max(log_height(write.t - write.due, *LATENCY, HEIGHT), least)
-        bars[write.outcome] += f"M{x(write.due):.0f} {HEIGHT}v-{high:.0f}h7V{HEIGHT}"
+        bars[kind] += f"M{x(write.due):.0f} {HEIGHT}v-{high:.0f}h7V{HEIGHT}"
     parts = [element("path", d="".join(f"M0 {y}H{WIDTH}" for y in range(0, HEIGHT, HEIGHT // 3)), class_="grid")]
     parts += [element("path", d=path, class_=outcome) for outcome, path in bars.items()]
     if moment.injected is not None:
         parts.append(element("path", d=f"M{x(moment.injected):.0f} 0V{HEIGHT}", class_="fault"))
     return _chart(parts, "beats", f"{len(moment.writes)} writes of the last {WINDOW_S:g} seconds")
+
+
+def attempts(moment: Moment, now: float) -> Markup:
+    """Return a band with the outcome of each attempt of the application, on the same axis as the beats."""
+    parts = []
+    for outcome, same in groupby(moment.clients.attempts, key=lambda attempt: attempt.outcome):
+        run = list(same)
+        left, right = (WIDTH * (1 - (now - t) / WINDOW_S) for t in (run[0].due, run[-1].t))
+        if right > 0:
+            left = max(0.0, left - NARROWEST)
+            parts.append(element("rect", x=left, width=right - left, height=HEIGHT, class_=f"attempt-{outcome}"))
+    return _chart(parts, "band", f"the application's attempts of the last {WINDOW_S:g} seconds")
 
 
 def hour(levels: Iterable[tuple[float, Level]], now: float) -> Markup:

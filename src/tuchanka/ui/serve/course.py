@@ -3,32 +3,41 @@
 Only the events of trials that are under way are kept: a campaign may have millions.
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from statistics import median
 
+from tuchanka.measure.analysis.advice import find_advice
+from tuchanka.measure.analysis.application import ApplicationWatch
+from tuchanka.measure.analysis.beats import Ledger
 from tuchanka.measure.analysis.outages import away, caused, outages
 from tuchanka.measure.analysis.phases import anatomy
 from tuchanka.measure.analysis.trial_record import TrialRecord, trial_records
 from tuchanka.measure.analysis.verdict import Verdict, judge_trial
+from tuchanka.measure.events.drill import Attempt, DrillStarted
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import (
     CampaignPlanned,
+    CommitsCounted,
     Event,
     FaultInjected,
     Healthy,
     Journal,
     RestoreStarted,
+    RoleProbe,
     RunStarted,
     ServiceStable,
     TrialEnded,
     TrialStarted,
     Write,
+    WritesServed,
 )
+from tuchanka.ranges import length
 from tuchanka.trials.campaign.plan import Planned, durations, left_s, undone
 from tuchanka.trials.campaign.runner import side_by_side
+from tuchanka.ui.report.nodes import NodeRow, node_rows
 
 WINDOW_S = 30.0
 """So much is shown beat by beat."""
@@ -42,11 +51,64 @@ STEPS = {
 """An event → the step of a trial that begins with it."""
 
 
+@dataclass
+class Clients:
+    """What one heartbeat and the application beside it have seen of an instance, besides the writes.
+
+    ``probes`` has each node's latest answer; ``two_primaries_at`` is when two nodes last accepted writes at once.
+    """
+
+    ledger: Ledger = field(default_factory=Ledger)
+    probes: dict[str, RoleProbe] = field(default_factory=dict)
+    two_primaries_at: float | None = None
+    application: ApplicationWatch = field(default_factory=ApplicationWatch)
+    attempts: deque[Attempt] = field(default_factory=deque)
+
+    def feed(self, event: Write | WritesServed | RoleProbe | Attempt) -> None:
+        """Take an event; one that is known already, or is older than what is known, changes nothing."""
+        match event:
+            case Write(outcome="acknowledged"):
+                self.ledger.acknowledge(event.seq, event.seq)
+            case WritesServed():
+                self.ledger.acknowledge(event.first, event.last)
+            case RoleProbe() if event.due >= self.probes.get(event.node, event).due:
+                self.probes[event.node] = event
+                if event.role == "primary" and self.rivals:
+                    self.two_primaries_at = event.t
+            case Attempt() if not self.attempts or event.t > self.attempts[-1].t:
+                self.application.feed(event)
+                self.attempts.append(event)
+                while self.attempts[0].t < event.t - 2 * WINDOW_S:
+                    self.attempts.popleft()
+
+    @property
+    def nodes(self) -> list[NodeRow]:
+        """The nodes as they are now."""
+        return node_rows(self.probes.values())
+
+    @property
+    def rivals(self) -> list[str]:
+        """The names of the primaries, if there are several."""
+        if sum(probe.role == "primary" for probe in self.probes.values()) < 2:
+            return []
+        return [node.name for node in self.nodes if node.rival]
+
+    @property
+    def advice(self) -> tuple[str, ...]:
+        """What helps against the application's latest error."""
+        return find_advice([self.application.error]) if self.application.has_succeeded else ()
+
+    def is_lost(self, write: Write) -> bool:
+        """Whether the latest count missed this write."""
+        return any(first <= write.seq <= last for first, last in self.ledger.lost)
+
+
 @dataclass(frozen=True, slots=True)
 class Moment:
     """A trial now. ``outage_s`` is that of its outage, which grows while it ``lasts``; None where there was none.
 
     ``phases`` maps each that is predicted or reached to when it was reached, in seconds of the outage.
+    ``lost`` are the writes that were acknowledged and are gone.
     """
 
     started: TrialStarted
@@ -56,6 +118,8 @@ class Moment:
     outage_s: float | None
     lasts: bool
     phases: dict[str, float | None]
+    clients: Clients
+    lost: frozenset[Write]
 
     @property
     def latency_s(self) -> float:
@@ -74,12 +138,18 @@ class _Trial:
 
 
 class Course:
-    """Is fed a history; ``done`` maps the number of each trial that has ended to its verdict."""
+    """Is fed a history; ``done`` maps the number of each trial that has ended to its verdict.
+
+    ``lost`` maps the number of a trial to the commits that its counts missed for the first time.
+    """
 
     def __init__(self, rules: Sequence[JournalRule]) -> None:
         self.started: RunStarted | None = None
         self.plan: CampaignPlanned | None = None
+        self.drill: DrillStarted | None = None
         self.done: dict[int, Verdict] = {}
+        self.lost: Counter[int] = Counter()
+        self._clients: dict[str, Clients] = defaultdict(Clients)
         self._rules = rules
         self._open: dict[int, _Trial] = {}
         self._events: list[Event] = []
@@ -93,19 +163,27 @@ class Course:
 
     @property
     def results(self) -> list[Verdict]:
-        """The trials that are done; of a measurement those in which writes or reads were away."""
+        """The trials that are done; of a measurement those in which anything failed or was lost."""
         return [
             verdict
-            for verdict in self.done.values()
-            if not self.measures or verdict.service.outages or verdict.service.failed_reads
+            for number, verdict in self.done.items()
+            if not self.measures
+            or verdict.recovery.outage_s != 0
+            or verdict.service.failed_reads
+            or self.lost[number]
         ]
 
     def feed(self, event: Event) -> None:
         """Take the next event of the history."""
         self._events.append(event)
         match event:
-            case Write():
+            case Write() | WritesServed() | RoleProbe() | Attempt():
                 self.beat(event)
+            case CommitsCounted():
+                missed = self._clients[event.instance].ledger.compare(event.ranges, event.up_to)
+                self.lost[event.trial] += length(missed)
+            case DrillStarted():
+                self.drill = event
             case RunStarted():
                 self.started = event
                 self._open.clear()  # of a run that was killed, and goes on
@@ -115,14 +193,19 @@ class Course:
                 self._open[event.trial] = _Trial(event, {event.kind: event.t})
                 self.done.pop(event.trial, None)
                 self._bounds.append(event)
+                for instance in () if self.measures else (event.instance, *event.instances):
+                    self._clients.pop(instance, None)  # each trial of a campaign has its own heartbeat
             case FaultInjected() | ServiceStable() | RestoreStarted() | Healthy() if event.trial in self._open:
                 self._open[event.trial].steps.setdefault(event.kind, event.t)
             case TrialEnded() if event.trial in self._open:
                 self._end(event)
 
-    def beat(self, write: Write) -> None:
-        """Take a write, which the history may have as well."""
-        self._writes[write.instance][write.due] = write
+    def beat(self, event: Event) -> None:
+        """Take a write, a node's role or an attempt of the application, which the history may have as well."""
+        if isinstance(event, Write):
+            self._writes[event.instance][event.due] = event
+        if isinstance(event, Write | WritesServed | RoleProbe | Attempt):
+            self._clients[event.instance].feed(event)
 
     def thin(self, now: float) -> None:
         """Of writes that aren't shown any more, keep those with which an outage of an open trial begins and ends."""
@@ -136,7 +219,8 @@ class Course:
                     del writes[write.due]
 
     def _record(self, number: int) -> TrialRecord:
-        return next(record for record in trial_records(self._events) if record.started.trial == number)
+        record = next(record for record in trial_records(self._events) if record.started.trial == number)
+        return replace(record, drill=self.drill)
 
     def _end(self, ended: TrialEnded) -> None:
         self.done[ended.trial] = judge_trial(self._record(ended.trial), self._rules)
@@ -165,14 +249,18 @@ class Course:
             since, over = every[-1].began, every[-1].over
         elif not ours:
             since = None
+        clients = self._clients[started.instance]
+        shown = [write for write in writes if write.due >= now - WINDOW_S]
         return Moment(
             started=started,
             step=next(STEPS[kind] for kind in reversed(STEPS) if kind in trial.steps),
-            writes=[write for write in writes if write.due >= now - WINDOW_S],
+            writes=shown,
             injected=injected,
             outage_s=None if since is None else (now if over is None else over) - since,
             lasts=since is not None and over is None,
             phases=trial.phases,
+            clients=clients,
+            lost=frozenset(filter(clients.is_lost, shown if self.measures else own)),
         )
 
     def _undone(self) -> tuple[Planned, ...]:

@@ -9,10 +9,13 @@ import jinja2
 from markupsafe import Markup
 
 from tuchanka.measure.events.kinds import WORDS
+from tuchanka.ranges import length
 from tuchanka.sizes import size
 from tuchanka.trials.campaign.plan import in_words
 from tuchanka.ui.report import wording
 from tuchanka.ui.report.charts.phases import colour
+from tuchanka.ui.report.findings import application_outcome
+from tuchanka.ui.report.nodes import NODES_HEAD
 from tuchanka.ui.serve import charts
 from tuchanka.ui.serve.board import Board
 from tuchanka.ui.serve.clusters import HOUR_S
@@ -61,9 +64,12 @@ class Page:
             "colour": colour,
             "in_words": in_words,
             "size": size,
+            "length_of_ranges": length,
+            "application_outcome": application_outcome,
         }
         self._templates.globals |= {"charts": charts, "wording": wording, "page": self, "WORDS": WORDS}
         self._templates.globals |= {"HOUR_S": HOUR_S, "WINDOW_S": WINDOW_S, "STEPS": STEPS, "VIEWS": VIEWS}
+        self._templates.globals |= {"NODES_HEAD": NODES_HEAD}
 
     async def watch(self) -> None:
         """Keep the board up to date until this is cancelled."""

@@ -15,7 +15,7 @@ from tuchanka.cluster.contract.stack import journal_rules
 from tuchanka.errors import InputError
 from tuchanka.files import encoding_of
 from tuchanka.measure.events.history import FILE, read_history
-from tuchanka.measure.events.kinds import Clock, RunStarted, TrialEnded, TrialStarted, Write
+from tuchanka.measure.events.kinds import Clock, RunStarted, TrialEnded, TrialStarted
 from tuchanka.ui.serve.course import Course
 from tuchanka.ui.serve.register import Entry, read_entry, registers
 from tuchanka.ui.serve.tail import Tail, stamp
@@ -62,7 +62,7 @@ def read_listing(entry: Entry) -> Listing | None:
                 title = re.search("<title>(.*?)</title>", text.read(8192), re.DOTALL)
             failed = int(json.loads((entry.folder / SUMMARY).read_bytes())["totals"]["failed"])
             found = replace(found, headline=html.unescape(title[1]) if title else "", failed=failed)
-    except (InputError, OSError, ValueError, KeyError, TypeError) as error:
+    except (InputError, OSError, ValueError, KeyError, TypeError, RecursionError, OverflowError) as error:
         return replace(found, headline=f"can't be read: {error}")
     return found
 
@@ -84,15 +84,14 @@ class Follower:
             return False
         try:
             events = self.history.read()
-            beats = self._beats.read() if self._beats else []
+            beats = self._beats.read() if self._beats and not self.history.behind else []
         except (InputError, OSError) as error:
             self.problem, self.history.behind = str(error), False
             return True
         for event in events:
             self.course.feed(event)
         for beat in beats:
-            if isinstance(beat, Write):
-                self.course.beat(beat)
+            self.course.beat(beat)
         self.course.thin(time.monotonic())
         if not any(isinstance(event, RunStarted | TrialStarted | TrialEnded) for event in events):
             return False

@@ -1,0 +1,187 @@
+"""The application, the objectives and the worst finding, in the verdict and in each form of the report."""
+
+from collections.abc import Container, Iterable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from lxml import html
+from rich.console import Console
+
+from tests.measure.analysis.forged import INJECTED, INSTANCE, power_loss
+from tests.measure.analysis.mutations import promising
+from tuchanka.measure.analysis.objectives import Objectives
+from tuchanka.measure.events.drill import ApplicationTimedOut, Attempt, DrillStarted
+from tuchanka.measure.events.kinds import Clock, Event, Read, RoleProbe, RunStarted, Write
+from tuchanka.measure.session.course import Commits
+from tuchanka.measure.session.trials import Trials
+from tuchanka.ranges import to_ranges
+from tuchanka.ui.report.console import drill_results
+from tuchanka.ui.report.html import headline, render_html
+from tuchanka.ui.report.markdown import render_markdown
+from tuchanka.ui.report.measured import measured
+from tuchanka.ui.report.runs import Report, run_of
+from tuchanka.ui.report.summary import summary
+
+READ_ONLY = "cannot execute INSERT in a read-only transaction"
+OUTAGE = range(50, 73)
+NO_OBJECTIVES = Objectives()
+
+
+def attempts(failing: Container[int], instance: str = "shop", tenths: Iterable[int] = range(1, 200)) -> list[Attempt]:
+    return [
+        Attempt(tenth / 10, instance, tenth / 10, "failed", READ_ONLY)
+        if tenth in failing
+        else Attempt(tenth / 10, instance, tenth / 10, "ok")
+        for tenth in tenths
+    ]
+
+
+def measurement(
+    *more: Event, away: range = OUTAGE, lost: int = 0, objectives: Objectives = NO_OBJECTIVES, problem: str = ""
+) -> list[Event]:
+    """Twenty seconds of ten writes a second, of which those ``away`` fail and so many before the 50th are lost."""
+    application = "client" if any(isinstance(event, Attempt) for event in more) else ""
+    drill = replace(objectives.to_event(0.0, application), user="dba", host="desk")
+    kept: list[Event] = [Clock(0.0, 1e9), RunStarted(0.0, "shop", "", "", 2, command="tuchanka measure x"), drill]
+    nodes = sorted({event.node for event in more if isinstance(event, RoleProbe)})
+    trials = Trials("shop", "", nodes, reads=False, keep=kept.append, may_lose=objectives.limits_loss)
+    trials.begin(0.0, "pg1")
+    trials.hit(5.0, "pg1")
+    for seq in range(1, 200):
+        t = seq / 10
+        kept.append(Write(t, "shop", seq, t, t, "refused" if seq in away else "acknowledged"))
+    kept += more
+    trials.stable(12.0)
+    trials.end(20.0, problem)
+    there = {*range(1, 200)} - {*away, *range(50 - lost, 50)}
+    trials.last_count(20.0, 199, [list(pair) for pair in to_ranges(there)])
+    return kept
+
+
+def two_primaries() -> list[RoleProbe]:
+    return [
+        RoleProbe(
+            tenth / 10,
+            "shop",
+            node,
+            tenth / 10,
+            "primary" if primary else "standby",
+            9,
+            timeline=1 + (node == "pg2" and primary),
+        )
+        for tenth in range(1, 200)
+        for node, primary in (("pg1", tenth <= 110), ("pg2", tenth >= 50))
+    ]
+
+
+def report(events: Iterable[Event]) -> Report:
+    return Report(Path("out"), (run_of(events, Path("out"), ()),))
+
+
+def text_of(made: Report) -> str:
+    return " ".join(html.fromstring(render_html(made)).text_content().split())
+
+
+@pytest.mark.parametrize(
+    ("events", "passes", "told"),
+    [
+        (measurement(*attempts(range(50, 200))), False, "Database back after 2.3 s; application never; no ack"),
+        (measurement(*attempts(range(50, 80))), True, "Database back after 2.3 s; application after 3.0 s;"),
+        (measurement(*attempts(range(50, 150)), ApplicationTimedOut(14.0, 1)), False, "application never"),
+        (measurement(*attempts(range(50, 60)), away=range(0)), True, "No outages; application back after 1.0 s"),
+        (measurement(*attempts(range(200))), False, "application never worked"),
+        (measurement(*attempts(range(50, 90)), objectives=Objectives(3)), False, "RTO missed; database back"),
+        (measurement(objectives=Objectives(3)), True, "1 outage of 2.3 s"),
+        (measurement(objectives=Objectives(2)), False, "RTO missed; 1 outage"),
+        (measurement(lost=20), False, "20 acknowledged commits lost"),
+        (measurement(lost=20, objectives=Objectives(max_lost=20)), True, "20 acknowledged commits lost"),
+        (measurement(lost=20, objectives=Objectives(max_lost=19)), False, "RPO missed"),
+        (measurement(lost=20, objectives=Objectives(max_lost_s=2)), True, "1 outage"),
+        (measurement(lost=20, objectives=Objectives(max_lost_s=1.9)), False, "RPO missed"),
+        (measurement(*two_primaries(), away=range(0)), False, "Two primaries for 6.0 s; no outages"),
+        (measurement(away=range(0), problem="nothing happened; check it"), False, "Nothing happened; no outages"),
+    ],
+)
+def test_the_headline_names_the_worst_finding(events: list[Event], passes: bool, told: str):
+    made = report(events)
+    assert made.verdicts[0].recovered is passes
+    assert told in render_markdown(made).splitlines()[0]
+    assert told in text_of(made)
+
+
+def test_the_report_is_the_record_of_the_drill():
+    made = report(measurement(*attempts(range(50, 200)), lost=20, objectives=Objectives(10, max_lost_s=5)))
+    for text in (text_of(made), render_markdown(made)):
+        for words in (
+            "RTO",
+            "RPO",
+            "20 commits, 2.0 s",
+            "dba on desk",
+            "2001-09-09 01:46:40 UTC",
+            READ_ONLY,
+            "25006",
+        ):
+            assert words in text
+    (trial,) = summary(made)["trials"]
+    assert (trial["lost_s"], trial["outage_s"], trial["application"]["errors"]) == (2.0, None, [READ_ONLY])
+    assert summary(made)["drills"][0]["max_outage_s"] == 10
+    console = Console(width=200, record=True)
+    for line in drill_results(made):
+        console.print(line)
+    lines = console.export_text().splitlines()
+    assert "database back after 2.3 s; application never" in lines
+    assert (lines[0][-1], lines[1][-1]) == ("=", "x")
+    assert max(map(len, lines)) < 80
+
+
+def test_lost_commits_have_their_own_colour():
+    page = html.fromstring(render_html(report(measurement(lost=40))))
+    (chart,) = page.find_class("outage")
+    assert "test writes 10\N{EN DASH}49" in chart.find_class("lost")[0].text_content()
+    assert "lost" in page.find_class("legend")[0].text_content()
+
+
+def test_each_outage_has_the_loss_that_the_terminal_printed():
+    """A failover, and then a return to the old primary, which lacks everything that was written in between."""
+    kept: list[Event] = [RunStarted(0.0, "shop", "", "", 2), Objectives(max_lost=60).to_event(0.0)]
+    trials, terminal, printed = Trials("shop", "", [], reads=False, keep=kept.append, may_lose=True), Commits(), []
+    counts = {35: [[1, 29], [33, 35]], 110: [[1, 29], [108, 110]]}
+    trials.begin(0.0, "pg1")
+    for seq in range(1, 150):
+        t, failed = seq / 10, 30 <= seq < 33 or 106 <= seq < 108
+        write = Write(t, "shop", seq, t, t, "refused" if failed else "acknowledged")
+        kept.append(write)
+        terminal.feed(write)
+        if failed:
+            trials.hit(t, "pg1")
+        if seq in counts:
+            trials.counted(t, seq, counts[seq])
+            printed.append(str(terminal.compare(counts[seq], seq)))
+        if seq == 70:
+            trials.end(t + 0.05)
+            trials.begin(t + 0.05, "pg2")
+    trials.end(15.0)
+    trials.last_count(15.1, 149, [[1, 29], [108, 149]])
+    made = report(kept)
+    assert [away.cells[5] for away in measured(made).aways] == printed == ["0", "73"]
+    assert [verdict.recovered for verdict in made.verdicts] == [True, False], "the RPO applies to the whole loss"
+
+
+def test_a_measurement_without_writes_has_outages_too():
+    events = [
+        Read(event.t, "shop", "primary", event.due, event.outcome == "acknowledged")
+        if isinstance(event, Write)
+        else event
+        for event in measurement(objectives=Objectives(2))
+    ]
+    assert measured(report(events)).headline == "RTO missed; 1 outage of 2.3 s"
+
+
+def test_a_trial_in_a_lab_has_the_application_too():
+    begin = round(INJECTED * 10)
+    seen = attempts(range(begin + 1, 2000), INSTANCE, range(begin - 30, begin + 400))
+    made = report([*promising(power_loss()), DrillStarted(0.0, "dba", "desk", "probe", max_outage_s=10), *seen])
+    assert headline(made).startswith("RTO missed; krogan2 took no writes for 8.4 s")
+    assert headline(made).endswith("application never back")
+    assert "25006" in text_of(made)
