@@ -116,12 +116,17 @@ def load_commits(watched: Watched) -> Commits | None:
     """Compare what the load's clients were told with what was found; None if the commits weren't counted."""
     if watched.load_counted is None:
         return None
-    there = numbers_in(watched.load_counted.ranges)
+    there = joined(watched.load_counted.ranges)
+
+    def found(outcome: Outcome) -> frozenset[int]:
+        numbers = _numbers(watched, outcome)
+        return numbers - numbers_in(without(to_ranges(numbers), there))
+
     return Commits(
         lost=numbers_in(find_lost(to_ranges(_numbers(watched, "acknowledged")), watched.load_counted.ranges)),
-        warned_found=_numbers(watched, "warned") & there,
-        indeterminate_found=_numbers(watched, "indeterminate") & there,
-        refused_found=_numbers(watched, "refused") & there,
+        warned_found=found("warned"),
+        indeterminate_found=found("indeterminate"),
+        refused_found=found("refused"),
         uncounted=0,
     )
 

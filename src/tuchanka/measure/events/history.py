@@ -2,17 +2,35 @@
 
 import io
 import json
-from collections.abc import Iterable, Iterator
+import math
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 from tuchanka.errors import InputError
 from tuchanka.files import encoding_of
+from tuchanka.limits import read_lines
 from tuchanka.measure.events import drill  # noqa: F401 - its events register themselves
-from tuchanka.measure.events.kinds import KINDS, Event
+from tuchanka.measure.events.kinds import (
+    KINDS,
+    CampaignPlanned,
+    CommitsCounted,
+    Event,
+    LoadCounted,
+    LoadServed,
+    Outcome,
+    TransactionsJudged,
+    WritesServed,
+)
 from tuchanka.measure.events.shape import misfit
+from tuchanka.ranges import joined, length
 
 FILE = "history.jsonl"
+MOST_COMMITS = 1_000_000
+"""The commits that one event may stand for; a recorder writes such an event at least every ten seconds."""
+HINT = "specify the directory of a report"
+PLANNED = [int, str, str, str, str]
+ANOMALY = {"name": str, "words": str, "times": int, "who": Sequence, "after": Sequence, "more": int}
 
 
 def to_json(event: Event) -> str:
@@ -30,13 +48,43 @@ def from_json(line: str, *, where: str = "history") -> Event:
     try:
         values: dict[str, Any] = json.loads(line)
         event = KINDS[values.pop("kind")].of(values)
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise InputError(f"not an event of a history: {line[:80]!r}", where=where, hint=hint) from error
-    if wrong := misfit(event):
+    if wrong := misfit(event) or _find_malformed(event):
         raise InputError(
             f"not an event of a history: {wrong!r} can't have its value in {line[:80]!r}", where=where, hint=hint
         )
     return event
+
+
+def _find_malformed(event: Event) -> str:
+    """Return the name of a field that has the right type but not the right form; empty if there is none."""
+    match event:
+        case WritesServed():
+            fits = {"last": _are_ranges([[event.first, event.last]], MOST_COMMITS)}
+        case CommitsCounted() | LoadCounted():
+            fits = {"ranges": _are_ranges(event.ranges)}
+        case LoadServed():
+            fits = {outcome: _are_ranges(getattr(event, outcome), MOST_COMMITS) for outcome in get_args(Outcome)}
+            fits["waits"] = all(len(pair) == 2 for pair in event.waits)
+        case CampaignPlanned():
+            fits = {"trials": all(list(map(type, trial)) == PLANNED for trial in event.trials)}
+        case TransactionsJudged():
+            fits = {"anomalies": all(map(_is_anomaly, event.anomalies))}
+        case _:
+            return ""
+    return next((name for name, is_fit in fits.items() if not is_fit), "")
+
+
+def _are_ranges(ranges: list[list[int]], most: float = math.inf) -> bool:
+    return all(len(pair) == 2 and pair[0] <= pair[1] for pair in ranges) and length(joined(ranges)) <= most
+
+
+def _is_anomaly(anomaly: dict[str, Any]) -> bool:
+    if not all(isinstance(anomaly.get(name), kind) for name, kind in ANOMALY.items()):
+        return False
+    texts = all(isinstance(text, str) for text in (*anomaly["who"], *anomaly["after"]))
+    return texts and len(anomaly["after"]) in {0, len(anomaly["who"])}
 
 
 def read_history(lines: Iterable[str], *, where: str = "history") -> Iterator[Event]:
@@ -72,10 +120,8 @@ def stream(path: Path) -> Iterator[Event]:
         with path.open("rb") as file:
             encoding, mark = encoding_of(file.read(4))
             file.seek(mark)
-            with io.TextIOWrapper(file, encoding=encoding) as lines:
-                yield from read_history(lines, where=str(path))
+            with io.TextIOWrapper(file, encoding=encoding) as text:
+                yield from read_history(read_lines(text, where=str(path), hint=HINT), where=str(path))
     except (OSError, UnicodeDecodeError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it isn't UTF-8"
-        raise InputError(
-            f"can't be read: {reason}", where=str(path), hint="specify the directory of a report"
-        ) from error
+        raise InputError(f"can't be read: {reason}", where=str(path), hint=HINT) from error

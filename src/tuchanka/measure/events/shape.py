@@ -1,6 +1,5 @@
 """Whether values that were read are of the types that a dataclass declares for them. Pure."""
 
-import math
 from collections.abc import Callable, Mapping
 from dataclasses import fields, is_dataclass
 from functools import cache
@@ -8,10 +7,12 @@ from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
 Fits = Callable[[Any], bool]
+LARGEST_FLOAT, LARGEST_INT = 1e12, 2**128
+"""Far above any time, count or WAL position, and small enough to calculate with."""
 NUMBERS: Mapping[Any, Fits] = {
     # JSON has one kind of number, and in Python True is one, too.
-    float: lambda value: type(value) in {int, float} and math.isfinite(value),
-    int: lambda value: type(value) is int,
+    float: lambda value: type(value) in {int, float} and abs(value) <= LARGEST_FLOAT,
+    int: lambda value: type(value) is int and abs(value) <= LARGEST_INT,
 }
 
 

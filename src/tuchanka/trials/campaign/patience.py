@@ -12,12 +12,14 @@ from random import Random
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress, Silent
-from tuchanka.errors import DeploymentError
+from tuchanka.errors import DeploymentError, InputError
+from tuchanka.files import read_text
 from tuchanka.machines.base import DiskHang, Machine, PowerLog
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.patience import EDGES, KINDS, Interruption, Kind, without_writes
 from tuchanka.measure.events.kinds import Event, Write
+from tuchanka.measure.events.shape import misfit
 from tuchanka.measure.load.config import Load
 from tuchanka.prediction import Reaction
 from tuchanka.topology.types import Cluster, Instance
@@ -43,10 +45,20 @@ def drawn(seed: int, count: int, kinds: Sequence[Kind] = KINDS) -> Iterator[tupl
 
 
 def kept(folder: Path) -> tuple[Interruption, ...]:
-    """Return the interruptions that were recorded in a folder."""
-    file = folder / FILE
-    lines = file.read_text(encoding="utf-8").splitlines() if file.exists() else []
-    return tuple(Interruption(**json.loads(line)) for line in lines)
+    """Return the interruptions that were recorded in a folder.
+
+    Raises:
+        InputError: the file is damaged.
+    """
+    file, hint = folder / FILE, "pass a new directory as --out"
+    lines = read_text(file, hint=hint).splitlines() if file.exists() else []
+    try:
+        found = tuple(Interruption(**json.loads(line)) for line in lines)
+    except (ValueError, TypeError, RecursionError) as error:
+        raise InputError("is damaged", where=str(file), hint=hint) from error
+    if any(map(misfit, found)):
+        raise InputError("is damaged", where=str(file), hint=hint)
+    return found
 
 
 async def interrupt_all(

@@ -1,18 +1,22 @@
 """The command that judges histories of transactions."""
 
 import json
+import re
 from pathlib import Path
 from typing import Annotated
 
 import typer
 from rich.console import Console
 
-from tuchanka.errors import UnknownName
+from tuchanka.errors import InputError, UnknownName
 from tuchanka.files import printable
 from tuchanka.measure.analysis.transactions.judge import MODELS, Judge
 from tuchanka.measure.analysis.transactions.reading import read_history
 from tuchanka.measure.analysis.transactions.story import as_data, example, folded, often
 from tuchanka.ui.cli.options import settings
+
+IN_A_RUN = ("transactions*.jsonl", "transactions*.jsonl.gz", "history.edn", "history.edn.gz")
+"""The files that --workload writes, and those in a directory of Jepsen's store."""
 
 
 def add_to(app: typer.Typer) -> None:
@@ -24,7 +28,9 @@ def anomalies(
     context: typer.Context,
     histories: Annotated[
         list[Path],
-        typer.Argument(metavar="HISTORY...", help="Files in JSON lines or Jepsen's EDN, optionally gzipped."),
+        typer.Argument(
+            metavar="HISTORY...", help="A run's directory, or files in JSON lines or EDN, optionally gzipped."
+        ),
     ],
     model: Annotated[
         str, typer.Option(metavar="MODEL", help=f"The consistency model to check: {', '.join(MODELS)}.")
@@ -37,7 +43,7 @@ def anomalies(
     if model not in MODELS:
         raise UnknownName("model", model, list(MODELS))
     held = True
-    for path in histories:
+    for path in [file for given in histories for file in _find_histories(given)]:
         with Console(stderr=True).status("reading the history") as status:
             history = read_history(path)
             status.update(f"checking {len(history.transactions):,} transactions")
@@ -62,3 +68,21 @@ def anomalies(
                 typer.echo(f"  {line}")
     if not held:
         raise typer.Exit(1)
+
+
+def _find_histories(path: Path) -> list[Path]:
+    """Return a file itself, or the histories of transactions in the directory of a run, in the order of its trials.
+
+    Raises:
+        InputError: the directory has none.
+    """
+    if not path.is_dir():
+        return [path]
+    files = [file for pattern in IN_A_RUN for file in path.glob(pattern)]
+    if not files:
+        raise InputError(
+            "has no history of transactions",
+            where=printable(str(path)),
+            hint="record one with the option --workload of measure or test",
+        )
+    return sorted(files, key=lambda file: ([int(number) for number in re.findall(r"[0-9]+", file.name)], file.name))

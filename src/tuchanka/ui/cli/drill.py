@@ -38,6 +38,7 @@ MaxLost = Annotated[
         show_default="none",
     ),
 ]
+YEAR_S = 366 * 86400
 NOT_REPEATED = {"out", "yes"}
 
 
@@ -83,10 +84,14 @@ def limit_of(text: str, option: str) -> float:
     """
     if re.fullmatch(r"0+(\.0+)?[hms]?", text):
         return 0.0
+    hint = "use a form such as 0.5s, 10s or 2m"
     try:
-        return seconds_of(text)
+        seconds = seconds_of(text)
     except InputError as error:
-        raise InputError(error.what, where=option, hint="use a form such as 0.5s, 10s or 2m") from None
+        raise InputError(error.what, where=option, hint=hint) from None
+    if seconds > YEAR_S:
+        raise InputError("is longer than a year", where=option, hint=hint)
+    return seconds
 
 
 def repeat_command(context: typer.Context, shown: Mapping[str, object] | None = None) -> str:

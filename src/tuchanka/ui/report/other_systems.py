@@ -1,14 +1,14 @@
 """Figures of other systems, to be shown beside ours: a data file that the user names. Pure, but ``read``."""
 
-import math
-import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from tuchanka.errors import InputError
-from tuchanka.files import decoded
+from tuchanka.files import printable, read_text
+from tuchanka.limits import parse_toml
+from tuchanka.measure.events.shape import LARGEST_FLOAT
 
 HINT = "docs/how-to/report.md explains the format"
 
@@ -57,14 +57,7 @@ def read(file: Path) -> tuple[OtherSystem, ...]:
     Raises:
         InputError: it can't be read, or isn't as docs/how-to/report.md says.
     """
-    where = str(file)
-    try:
-        text = decoded(file.read_bytes())
-    except OSError as error:
-        raise InputError(f"can't be read: {error.strerror}", where=where, hint="specify a data file") from error
-    except UnicodeDecodeError as error:
-        raise InputError("isn't UTF-8", where=where, hint="save it as UTF-8") from error
-    return parse(text, where=where)
+    return parse(read_text(file, hint="specify a data file"), where=str(file))
 
 
 def parse(text: str, *, where: str) -> tuple[OtherSystem, ...]:
@@ -74,9 +67,11 @@ def parse(text: str, *, where: str) -> tuple[OtherSystem, ...]:
         InputError: it isn't as docs/how-to/report.md says.
     """
     try:
-        table = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise InputError(f"isn't TOML: {error}", where=where, hint=HINT) from error
+        table = parse_toml(text)
+    except RecursionError as error:
+        raise InputError("is nested too deeply", where=where, hint=HINT) from error
+    except ValueError as error:
+        raise InputError(f"isn't TOML: {printable(str(error))[:200]}", where=where, hint=HINT) from error
     systems = table.get("systems")
     if set(table) != {"systems"} or not isinstance(systems, list):
         raise InputError("should hold [[systems]] and nothing else", where=where, hint=HINT)
@@ -117,7 +112,7 @@ def _fits(key: str, value: Any) -> bool:
         return key != "seconds"
     if isinstance(value, bool) or not isinstance(value, int if key == "count" else int | float):
         return False
-    return math.isfinite(value) and (value > 0 or (key == "deviation" and value == 0))
+    return value <= LARGEST_FLOAT and (value > 0 or (key == "deviation" and value == 0))
 
 
 def _table(values: Any, where: str) -> dict[str, Any]:

@@ -12,6 +12,7 @@ from tuchanka.ui.report.html import render_html
 from tuchanka.ui.report.markdown import render_markdown
 from tuchanka.ui.report.runs import Report, run_of
 from tuchanka.ui.report.summary import summary
+from tuchanka.ui.report.wording import clean
 
 
 def write_reports(out: Path, events: Iterable[Event], rules: Sequence[JournalRule]) -> Report:
@@ -37,9 +38,9 @@ def write(report: Report) -> None:
     told = summary(report)
     write_atomically(report.out / "summary.json", f"{json.dumps(told, indent=2)}\n")
     write_atomically(report.out / "summary.md", render_markdown(report))
-    write_atomically(report.out / "report.html", render_html(report))
+    write_atomically(report.out / "report.html", clean(render_html(report)))
     write_atomically(report.out / "junit.xml", render_junit(report.verdicts, suite=suite))
-    write_atomically(report.out / "metrics.txt", openmetrics(report))
+    write_atomically(report.out / "metrics.txt", clean(openmetrics(report)))
     traces = report.out / "traces"
     traces.mkdir(exist_ok=True)
     for run in report.runs:

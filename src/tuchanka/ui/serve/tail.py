@@ -3,6 +3,8 @@
 from collections.abc import Hashable
 from pathlib import Path
 
+from tuchanka.errors import InputError
+from tuchanka.limits import LONGEST_LINE
 from tuchanka.measure.events.history import from_json
 from tuchanka.measure.events.kinds import Event
 
@@ -42,10 +44,13 @@ class Tail:
                 return []
             with self._path.open("rb") as file:
                 self._offset = file.seek(self._offset if size > self._offset else 0)
-                lines = [line for line in file.readlines(AT_ONCE) if line.endswith(b"\n")]
+                chunk = file.read(AT_ONCE) + file.readline(LONGEST_LINE)
         except FileNotFoundError:  # not yet, or no more
             return []
-        length = sum(map(len, lines))
+        *lines, unfinished = chunk.split(b"\n")
+        if len(unfinished) >= LONGEST_LINE:
+            raise InputError(f"a line is longer than {LONGEST_LINE >> 20} MiB", where=str(self._path))
+        length = len(chunk) - len(unfinished)
         self._offset += length
         self.behind = length >= AT_ONCE
         texts = (line.decode("utf-8-sig", "replace") for line in lines if line.strip())

@@ -22,6 +22,8 @@ STANDBY = "(standby)"
 """How the ``server`` of a transaction ends that a standby has served; that of a primary ends in its timeline."""
 TIMELINE = re.compile(r" \((\d{1,10})\)$")
 
+LATEST_NS = 1e21
+"""A later time is taken for unknown."""
 OURS = 'a transaction\'s value is a list of ["append", key, element] and ["r", key, [elements] or null]'
 
 
@@ -163,7 +165,7 @@ def collect(operations: Iterable[tuple[str, Any]]) -> History:
             number, wanted = running.pop(process)
             done = history.transactions[number]
             done.outcome, done.ended, done.until = kind, place, _seconds(operation.get("time"))
-            done.server = sys.intern(str(operation.get("server") or ""))
+            done.server = sys.intern(str(server)) if isinstance(server := operation.get("server"), int | str) else ""
             done.total = total if isinstance(total := operation.get("total"), int) else None
             _take_in(history, number, _steps(where, value) if kind == "ok" else wanted, where)
         place += 1
@@ -192,7 +194,7 @@ def _seconds(time: Any) -> float:
     """Return a time that is given in nanoseconds; JSON's writers quote numbers that are so large."""
     if isinstance(time, str) and time.isdecimal():
         time = float(time)
-    return time / 1e9 if isinstance(time, int | float) and not isinstance(time, bool) else math.nan
+    return time / 1e9 if type(time) in {int, float} and abs(time) < LATEST_NS else math.nan
 
 
 def _steps(where: str, value: Any) -> list[Any]:

@@ -5,26 +5,30 @@ import json
 import re
 import zlib
 from collections.abc import Iterator
-from io import TextIOWrapper
+from io import StringIO, TextIOWrapper
 from itertools import chain, count, islice
 from pathlib import Path
 from typing import IO, Any, cast
 
 from tuchanka.errors import InputError
 from tuchanka.files import encoding_of, printable
+from tuchanka.limits import DEEPEST, read_lines
 from tuchanka.measure.analysis.transactions.history import History, collect
 
 HINT = "a history has a JSON object for each line, or Jepsen's EDN"
+LONGEST_DOCUMENT = 256 * 2**20
+"""The characters of a JSON array, which has to be read whole."""
 GZIP = b"\x1f\x8b"
 TOKEN = re.compile(
-    r'[\s,]+|;[^\n]*|("(?:[^"\\]|\\.)*"|#\{|#_|#[^\s,\[\](){}"]+|[\[\](){}]|\\.[^\s,\[\](){}"]*|[^\s,\[\](){}";]+)'
+    r'[\s,]+|;[^\n]*|("[^"\\]*(?:\\.[^"\\]*)*"?|#\{|#_|#[^\s,\[\](){}"]+|[\[\](){}]'
+    r'|\\.[^\s,\[\](){}"]*|[^\s,\[\](){}";]+)'
 )
 CLOSES = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 ENDS = frozenset(CLOSES.values())
 MAPS = ("{", "#{")
 SPECIAL = {"nil": None, "true": True, "false": False}
 NO_SPACE = re.compile(r"\S")
-NUMBER = re.compile(r"[+-]?\d+N?")
+NUMBER = re.compile(r"[+-]?\d{1,100}N?")
 
 
 def read_history(path: Path) -> History:
@@ -43,6 +47,8 @@ def read_history(path: Path) -> History:
                 history = collect(_operations(name, text))
     except UnicodeError as error:
         raise InputError("isn't UTF-8", where=name, hint="save it as UTF-8") from error
+    except MemoryError:
+        raise InputError("does not fit into memory", where=name, hint="check it on a larger machine") from None
     except (OSError, EOFError, zlib.error) as error:
         what = getattr(error, "strerror", None) or "it ends too early, or is damaged"
         raise InputError(f"can't be read ({what})", where=name, hint=HINT) from error
@@ -52,7 +58,7 @@ def read_history(path: Path) -> History:
 
 
 def _operations(name: str, text: TextIOWrapper) -> Iterator[tuple[str, Any]]:
-    lines = enumerate(text, 1)
+    lines = enumerate(read_lines(text, where=name, hint=HINT), 1)
     first = next(((number, line) for number, line in lines if line.strip()), None)
     if first is None:
         raise InputError("is empty", where=name, hint=HINT)
@@ -60,9 +66,19 @@ def _operations(name: str, text: TextIOWrapper) -> Iterator[tuple[str, Any]]:
     if re.match(r'\s*\{\s*"', first[1]):
         yield from _json_lines(name, chain(begin, lines))
     elif re.match(r'[\s\[]*\{\s*"', "".join(line for _, line in begin)):
-        yield from _json(name, "\n" * (first[0] - 1) + "".join(line for _, line in chain(begin, lines)))
+        yield from _json(name, "\n" * (first[0] - 1) + _join(name, chain(begin, lines)))
     else:
         yield from _edn(name, chain(begin, lines))
+
+
+def _join(name: str, lines: Iterator[tuple[int, str]]) -> str:
+    whole = StringIO()
+    for _, line in lines:
+        if whole.tell() + len(line) > LONGEST_DOCUMENT:
+            what = f"is a JSON document of more than {LONGEST_DOCUMENT >> 20} MiB"
+            raise InputError(what, where=name, hint="convert it to JSON lines, with jq -c '.[]'")
+        whole.write(line)
+    return whole.getvalue()
 
 
 def _json_lines(name: str, lines: Iterator[tuple[int, str]]) -> Iterator[tuple[str, Any]]:
@@ -107,6 +123,8 @@ class _Forms:
         """
         for token in TOKEN.findall(line):
             if token in CLOSES:
+                if len(self.begun) == DEEPEST:
+                    raise ValueError(f"is nested more than {DEEPEST} levels deep")
                 self.begun.append((token, []))
             elif token in ENDS:
                 done = self._close(token)
@@ -125,8 +143,8 @@ class _Forms:
         opened, parts = self.begun.pop()
         if opened == "{" and len(self.begun) < 2 and not any(around == "{" for around, _ in self.begun):
             return dict(zip(map(str, parts[::2]), parts[1::2], strict=False))
-        if self.begun:
-            self.begun[-1][1].append(str(parts) if opened in MAPS else parts)
+        if self.begun:  # no check reads a map or a set within an operation
+            self.begun[-1][1].append({} if opened in MAPS else parts)
         return None
 
 
@@ -145,11 +163,17 @@ def _edn(name: str, lines: Iterator[tuple[int, str]]) -> Iterator[tuple[str, Any
 
 
 def _atom(token: str, atoms: dict[str, Any]) -> Any:
-    """Return a keyword as its name, a whole number, or the text."""
+    """Return a keyword as its name, a whole number, or the text.
+
+    Raises:
+        ValueError: the token is a string without its end.
+    """
     value: Any = token[1:] if token[0] == ":" else token
     if NUMBER.fullmatch(token):
         value = int(token.rstrip("N"))
     elif token[0] == '"':
+        if not token[1:].endswith('"'):
+            raise ValueError("has a string that does not end on its line")
         value = token[1:-1]
     if len(token) < 8:
         atoms[token] = value
