@@ -64,7 +64,7 @@ def test_a_fault_on_a_standby_needs_no_reaction_of_the_writes() -> None:
 def test_never_healthy() -> None:
     verdict = one(change(power_loss(), Healthy, lambda _: None))
     assert verdict.restoration.restored_s is None
-    assert "not seen healthy" in verdict.problem
+    assert "did not become healthy" in verdict.problem
 
 
 def test_healthy_before_the_restore_is_not_healthy_again() -> None:
@@ -83,7 +83,7 @@ def test_without_a_restore_healthy_is_enough() -> None:
     ("kind", "words"),
     [
         (TrialEnded, "interrupted"),
-        (ServiceStable, "never seen stable"),
+        (ServiceStable, "did not become stable"),
         (FaultInjected, "no fault was injected"),
         (Write, "no test write"),
     ],

@@ -128,7 +128,7 @@ def test_reads_that_stop_at_the_first_new_row_are_stale_too() -> None:
     )
     verdict = one(stuck)
     assert verdict.service.read_reaction_s is None
-    assert f"fresh reads through {VIP} never came back" in verdict.problem
+    assert f"up-to-date reads through {VIP} never resumed" in verdict.problem
 
 
 def test_the_worst_vip_counts() -> None:

@@ -29,7 +29,7 @@ JOURNAL = {"kind": "journal", "t": 335.9, "node": "tuchanka2b", "unit": "corosyn
 )
 def test_a_value_that_can_not_be_is_named(name: str, value: Any):
     assert from_json(json.dumps(JOURNAL))
-    with pytest.raises(InputError, match=f"^history: not an event of a history: '{name}' can't have its value"):
+    with pytest.raises(InputError, match=f"^history: not an event of a history: '{name}' has an invalid value"):
         from_json(json.dumps(JOURNAL | {name: value}))
 
 

@@ -73,7 +73,7 @@ def test_only_a_fault_beside_the_clusters_may_not_be_felt_at_all() -> None:
     (instance,) = TWO.instances
     beside = promises(TWO, instance, CATALOGUE["store-hung"], broken=["depot"], primary="tuchanka2a")
     assert beside["unhindered"] == "no write is refused or delayed while the fault lasts"
-    assert "the primary is not hit" in beside["commits"]
+    assert "the fault does not affect the primary" in beside["commits"]
     assert "unhindered" not in promises(TWO, instance, CATALOGUE["store-then-primary"], broken=[], primary=None)
 
 

@@ -201,7 +201,7 @@ def test_a_server_that_takes_no_new_clients_is_repaired_and_counted(world: World
     world.trouble["new clients"] = DeadlineExceeded("'psql' had not ended after 60 s", where=B)
     events = world.run(tmp_path)
     assert kinds(events) == [kind for place, kind in enumerate(WHOLE) if place != 4]
-    assert ended(events).problem.startswith("new clients got no connection while it lasted: ")
+    assert ended(events).problem.startswith("new clients could not connect during the fault: ")
     assert world.healthy
 
 

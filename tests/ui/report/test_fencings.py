@@ -77,7 +77,7 @@ def test_a_trial_names_each_fencing_in_seconds_after_the_fault() -> None:
         (Fencing(OLD, NEW, "", 2.0, 4.0, well=True), f"{OLD} fenced by {NEW}, 2.0 s after the request"),
         (
             Fencing(OLD, NEW, "", 2.0, 4.0, well=False),
-            f"{NEW} could not fence {OLD}: given up 2.0 s after the request",
+            f"{NEW} could not fence {OLD}, and gave up 2.0 s after the request",
         ),
         (
             Fencing(OLD, NEW, "", 2.0, None, well=False),

@@ -58,7 +58,7 @@ TOGETHER = (
             {"first_aid": True, "caught_up": True},
             BOTH,
         ),
-        ({}, "Not every history says which helpers were on: what stock has of them is not known."),
+        ({}, "Not every history records which helpers were enabled, so the helpers of stock are unknown."),
     ],
 )
 def test_what_the_helpers_gain(after: dict[str, bool], told: str) -> None:

@@ -342,9 +342,9 @@ async def _found(target: Target, attempt: Attempt, place: str) -> list[str]:
         async with Deadline(target.silence_s):
             return await addresses_of(attempt)
     except TimeoutError:
-        raise Unreachable(place, f"its name was not looked up within {target.silence_s:g} s") from None
+        raise Unreachable(place, f"the host name was not resolved within {target.silence_s:g} s") from None
     except (OSError, UnicodeError) as problem:
-        why = problem.strerror if isinstance(problem, OSError) else "no name could be like that"
+        why = problem.strerror if isinstance(problem, OSError) else "the host name is not valid"
         raise Unreachable(place, f"no such host ({why})") from None
 
 

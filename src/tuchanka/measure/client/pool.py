@@ -177,7 +177,7 @@ class Connections(Pool):
         except TimeoutError:
             if future.done() and not future.cancelled() and not future.exception():
                 self.give_back(future.result())  # it came in the very moment
-            hung = f"{UNANSWERED} commits hang there: no more are sent"
+            hung = f"{UNANSWERED} commits are blocked on that server, so no more are sent"
             why = hung if self._is_blocked() else "no answer within the deadline"
             raise Unreachable(self.target.place, why) from None
         finally:
@@ -334,7 +334,7 @@ async def about_server(connection: Connection, deadline: Deadline) -> About:
     if answer.said_no:
         answer = await connection.ask(ABOUT_LESS, deadline)
     if not answer.rows:
-        raise Unreachable(connection.place, answer.error or "it said nothing about itself")
+        raise Unreachable(connection.place, answer.error or "the server did not report its role")
     return About.of(answer.rows[0])
 
 

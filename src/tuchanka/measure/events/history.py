@@ -52,7 +52,7 @@ def from_json(line: str, *, where: str = "history") -> Event:
         raise InputError(f"not an event of a history: {line[:80]!r}", where=where, hint=hint) from error
     if wrong := misfit(event) or _find_malformed(event):
         raise InputError(
-            f"not an event of a history: {wrong!r} can't have its value in {line[:80]!r}", where=where, hint=hint
+            f"not an event of a history: {wrong!r} has an invalid value in {line[:80]!r}", where=where, hint=hint
         )
     return event
 

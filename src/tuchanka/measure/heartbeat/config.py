@@ -117,7 +117,7 @@ def check_run(run: str) -> str:
         InputError: it can't.
     """
     if not _RUN.fullmatch(run):
-        raise InputError(f"not a run's name: {run!r}", hint="1 to 63 letters, digits and _ . : -")
+        raise InputError(f"not a valid run name: {run!r}", hint="1 to 63 letters, digits and _ . : -")
     return run
 
 

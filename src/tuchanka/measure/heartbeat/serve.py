@@ -74,7 +74,7 @@ def read_config_line(descriptor: int, timeout_s: float) -> str:
     try:
         return data.decode().rstrip("\n")
     except UnicodeDecodeError:
-        raise InputError("the config line is no UTF-8", where="standard input") from None
+        raise InputError("the configuration line is not valid UTF-8", where="standard input") from None
 
 
 def watch_for_end(descriptor: int, ended: Callable[[], None]) -> None:

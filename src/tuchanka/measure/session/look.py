@@ -137,7 +137,7 @@ async def _meet(visit: Visit, target: Target) -> None:
     visit.connection = await connect(target.patient(ASK_S))
     row = await visit.first(WHO)
     if row is None:
-        raise Unreachable(visit.connection.place, "it doesn't say whether it is a primary")
+        raise Unreachable(visit.connection.place, "the server does not report whether it is a primary")
     visit.seen = replace(visit.seen, identity=Identity.of(row))
     await visit.learn(facts.EVERYTHING)
     await visit.learn(facts.FILES)

@@ -184,12 +184,15 @@ def status(commits: Commits, since: float | None, now: float, application: Appli
 
 def slept(seconds: float) -> str:
     """Return that this computer slept."""
-    return f"{clock(time.monotonic())}  this computer slept for {brief(seconds)}: nothing is known of that time"
+    return f"{clock(time.monotonic())}  this computer slept for {brief(seconds)}: that period was not measured"
 
 
 def paused(seconds: float) -> str:
     """Return that we were late ourselves."""
-    return f"{clock(time.monotonic())}  this computer was too busy for {brief(seconds)}: figures may be off by that"
+    return (
+        f"{clock(time.monotonic())}  this computer was too busy for {brief(seconds)}: "
+        "the figures may be wrong by that amount"
+    )
 
 
 def round_begins(number: int, rounds: int, name: str) -> str:
@@ -200,7 +203,10 @@ def round_begins(number: int, rounds: int, name: str) -> str:
 def away_at_the_end(seconds: float, waits_for: str, wait_s: float) -> str:
     """Return that it ends in the middle of an outage."""
     why = f" (commits wait {WAITS.get(waits_for, waits_for)})" if waits_for else ""
-    return f"no write for {brief(seconds)} so far{why}; waiting up to {wait_s:g} s for a primary to count on"
+    return (
+        f"no write for {brief(seconds)} so far{why}; "
+        f"waiting up to {wait_s:g} s for a primary on which to count the commits"
+    )
 
 
 def summary(
@@ -228,7 +234,7 @@ def _fate(commits: Commits, *, counted: bool) -> str:
     outcomes = commits.outcomes
     others = "".join(f"; {outcomes[one]:,} {word}" for one, word in OUTCOMES.items() if outcomes[one])
     if not counted:
-        return f"loss unknown: no primary could be asked{others}"
+        return f"loss unknown: no primary could be queried{others}"
     return f"{length(commits.lost):,} of {outcomes['acknowledged']:,} acknowledged commits lost{others}"
 
 

@@ -244,7 +244,7 @@ async def _look_at_alarms(
     enough: Callable[[AlarmsSeen], bool],
     seconds: float,
 ) -> None:
-    seen = AlarmsSeen(time.monotonic(), trial, [], ["the cluster can't be asked"])
+    seen = AlarmsSeen(time.monotonic(), trial, [], ["the cluster's state can't be read"])
 
     async def as_wanted() -> bool:
         nonlocal seen

@@ -84,12 +84,12 @@ def keeps_commits(
     nodes = set(instance.nodes)
     if instance.synchronous is None or primary is None:
         if fault.gives_up == "in order":
-            return "what is planned waits until the standbys have everything"
+            return "a planned operation waits until the standbys have received all WAL"
         if primary is not None and primary not in broken and fault.gives_up == "target":
-            return "the primary is not hit"
+            return "the fault does not affect the primary"
         return ""
     if nodes <= set(broken) or primary not in broken:
-        return "commits are synchronous, and a node that has them is there in the end"
+        return "commits are synchronous, and a node that has these commits survives"
     others = [node.name for node in standbys_in_order(cluster, instance, primary)]
     count = instance.synchronous.count
     if fault.gives_up == "in turn":
@@ -112,12 +112,12 @@ def keeps_reads(instance: Instance, fault: Fault, *, broken: Collection[str], pr
     if fault.gives_up in {"by vote", "in turn"}:
         return ""  # it is the votes that decide who goes on, or there is a second blow
     if fault.gives_up == "in order":
-        return "what is planned waits until the standbys have everything"
+        return "a planned operation waits until the standbys have received all WAL"
     if primary is None:
         return ""
     hit = set(instance.nodes).intersection(broken)
     if primary not in hit:
-        return "the primary is not hit"
+        return "the fault does not affect the primary"
     return "its standbys survive, and the most advanced is promoted" if hit == {primary} else ""
 
 

@@ -239,7 +239,7 @@ class _Campaign:
             then and _members(then, cluster.name) != _members(self.deployment.topology, cluster.name)
         ):
             raise DeploymentError(
-                f"isn't healthy after trial {number}", where=cluster.name, hint="see 'tuchanka status'"
+                f"isn't healthy after trial {number}", where=cluster.name, hint="run 'tuchanka status' for details"
             )
         nodes = [node.name for node in cluster.nodes]
         with contextlib.suppress(TuchankaError):  # a machine that answers nothing any more is healed afterwards

@@ -210,7 +210,7 @@ async def _break_and_repair(
                     try:
                         await _count(deployment, trial, trial.instance, history, config.run, watches)
                     except DeadlineExceeded as error:  # only open sessions are served
-                        state.problems.append(f"new clients got no connection while it lasted: {error}")
+                        state.problems.append(f"new clients could not connect during the fault: {error}")
                 if OwnClock in trial.fault.needs:
                     await _compare_clocks(trial.target.machines, state)
                 await alarms_raised(deployment, cluster, number, history.add)

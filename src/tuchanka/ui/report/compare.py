@@ -122,7 +122,9 @@ class HelperGain:
     def __str__(self) -> str:
         """Return it as a sentence or two."""
         if not self.recorded:
-            return f"Not every history says which helpers were on: what {self.later} has of them is not known."
+            return (
+                f"Not every history records which helpers were enabled, so the helpers of {self.later} are unknown."
+            )
         sides = ((self.only_first, self.first, self.later), (self.only_later, self.later, self.first))
         told = "; ".join(f"on in {one}, off in {other}: {', '.join(names)}" for names, one, other in sides if names)
         whose = "this helper gains" if len(self.only_first + self.only_later) == 1 else "these helpers gain together"

@@ -54,7 +54,7 @@ def details(verdict: Verdict) -> list[Figure]:
         Figure(
             "Commits warned of",
             count(commits.warned),
-            "acknowledged with a warning: perhaps on the primary alone" + _there(commits.warned_survived),
+            "acknowledged with a warning, and possibly stored only on the primary" + _there(commits.warned_survived),
             tone="bad" if commits.warned else "",
         ),
         Figure(
@@ -249,7 +249,7 @@ def _of_reads(verdict: Verdict) -> str:
 def _of_load(load: dict[str, int | None]) -> Figure:
     """Return what became of the commits of a load beside the heartbeat."""
     lost = load["lost"]
-    remark = "not every trial's were counted" if lost is None else ""
+    remark = "the commits were not counted in every trial" if lost is None else ""
     value = f"{count(lost)} of {count(load['acknowledged'])}"
     return Figure("acknowledged commits of the load lost", value, remark, tone="good" if lost == 0 else "bad")
 

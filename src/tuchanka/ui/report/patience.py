@@ -38,7 +38,7 @@ def patience_chart(shares: Sequence[Share], subject: str) -> str:
 
     parts = [element("style", Markup(STYLE))]  # noqa: S704 - our own
     parts.append(element("rect", width=WIDTH, height=HEIGHT, fill="#fff"))
-    title = f"{subject}: interruptions that led to another primary, or a reset"
+    title = f"{subject}: interruptions that caused a failover or a reset"
     parts.append(element("text", title, x=LEFT, y=20.0, font_weight="bold"))
     for share in (0, 0.25, 0.5, 0.75, 1):
         parts.append(element("line", x1=LEFT, x2=RIGHT, y1=down(share), y2=down(share), class_="grid"))

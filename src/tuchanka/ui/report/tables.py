@@ -179,9 +179,12 @@ def fencing_line(one: Fencing) -> str:
     if one.ended is None:
         line = f"{one.target} was to be fenced by {one.by}, {_asked(one)}, and never was"
     elif not one.well:
-        line = f"{one.by} could not fence {one.target}: given up {seconds(one.seconds)} after the request"
+        line = f"{one.by} could not fence {one.target}, and gave up {seconds(one.seconds)} after the request"
     elif one.itself:
-        line = f"{one.target} fenced itself {seconds(one.requested)} after the fault: no other node could"
+        line = (
+            f"{one.target} fenced itself {seconds(one.requested)} after the fault, "
+            "because no other node could fence it"
+        )
     elif one.how == SELF:
         taken = f"counted as done by {one.by} {seconds(one.seconds)} after the request"
         line = f"{one.target} fenced by {SELF}: {taken}"

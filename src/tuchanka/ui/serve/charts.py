@@ -57,7 +57,7 @@ def hour(levels: Iterable[tuple[float, Level]], now: float) -> Markup:
         if end > now - HOUR_S:
             right, wide = WIDTH * (1 - (now - end) / HOUR_S), max(WIDTH * (end - begin) / HOUR_S, NARROWEST)
             parts.append(element("rect", x=right - wide, width=wide, height=HEIGHT, class_=level))
-    return _chart(parts, "band", "how the cluster was in the last hour")
+    return _chart(parts, "band", "the cluster's health during the last hour")
 
 
 def _chart(parts: list[Markup], name: str, label: str) -> Markup:

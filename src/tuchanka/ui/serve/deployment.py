@@ -69,7 +69,7 @@ class Clusters:
         try:
             work = list(self._work(folder, lock)) if self.watches else []
         except (TuchankaError, OSError, ValueError, TypeError) as error:
-            work = [f"what is under way can't be read: {error}"]
+            work = [f"the running operations can't be read: {error}"]
         if work != self.work:
             for watch in self.watches:
                 watch.stir(thorough=len(work) < len(self.work))

@@ -78,7 +78,7 @@ class _Answers:
 
     def _folder_of(self, key: str) -> Path:
         if key not in self._page.runs.listings:
-            raise HTTPException(404, "There is no such run: was its folder moved or removed?")
+            raise HTTPException(404, "There is no such run: its directory may have been moved or removed.")
         return self._page.runs.listings[key].entry.folder
 
     async def view(self, request: Request) -> Response:

@@ -141,7 +141,15 @@ def reads_stay(trial: TrialRecord) -> Judgement:
     """Check that the rows that the readers of the trial's instance saw were there at the end, acknowledged or not."""
     own = trial.own
     if not own.counted:
-        return judged([], [f"the commits of {own.instance} were never counted: whether they stay is unknown"])
+        return judged(
+            [],
+            [
+                (
+                    f"the commits of {own.instance} were never counted, "
+                    "so it is unknown whether rows that were read still exist"
+                )
+            ],
+        )
     if not any(one.ok for one in own.reads):
         return judged([], [f"nothing of {own.instance} was read"])
     count = own.counted[-1]
@@ -166,7 +174,7 @@ def reads_in_order(trial: TrialRecord) -> Judgement:
     for one in trial.watched:
         answered = [read for read in one.reads if read.ok]
         if any(read.connection is None for read in answered):
-            unknown.append(f"which connections {one.instance} was read through is not recorded")
+            unknown.append(f"the history does not record the connections of the reads of {one.instance}")
         for (vip, _), reads in connections(one).items():
             back = [(before, read) for before, read in pairwise(reads) if read.seq < before.seq]
             if back:

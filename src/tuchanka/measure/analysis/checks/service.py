@@ -24,7 +24,7 @@ def watched(trial: TrialRecord) -> Judgement:
     if blind is None or blind <= BLIND_S:
         return judged([], [] if trial.writes else ["no write was attempted"])
     return Judgement(
-        "not checked", f"the recorder started no test write for {blind:.1f} s: what happened then is not known"
+        "not checked", f"the recorder started no test write for {blind:.1f} s, so that period was not measured"
     )
 
 
@@ -42,12 +42,12 @@ def fresh_reads(trial: TrialRecord) -> Judgement:
     """Check that fresh reads came back through every standby VIP."""
     last = caused(trial)[-1:]
     through = reads(trial, last[0] if last else None)
-    return judged(f"fresh reads through {one.vip} never came back" for one in through if one.lost)
+    return judged(f"up-to-date reads through {one.vip} never resumed" for one in through if one.lost)
 
 
 def stable(trial: TrialRecord) -> Judgement:
     """Check that the service stayed back for a while."""
-    return judged([], ["the service was never seen stable again"] if trial.stable is None else [])
+    return judged([], ["the service did not become stable again"] if trial.stable is None else [])
 
 
 def unhindered(trial: TrialRecord) -> Judgement:
@@ -73,7 +73,7 @@ def healthy(trial: TrialRecord) -> Judgement:
     begin = max(trial.injected or 0.0, trial.restore.t if trial.restore else 0.0)
     if any(t >= begin for t in trial.healthy):
         return Judgement("kept")
-    return Judgement("violated", "the cluster was not seen healthy again")
+    return Judgement("violated", "the cluster did not become healthy again")
 
 
 def alarms(trial: TrialRecord) -> Judgement:
@@ -86,7 +86,7 @@ def alarms(trial: TrialRecord) -> Judgement:
         elif one.alarms and not one.wrong:
             harm.append(f"{one.alarms[0]}, although nothing was wrong")
         elif one.alarms and trial.restore and one.t >= trial.restore.t:
-            harm.append(f"{one.alarms[0]} was still on after the repair: {one.wrong[0]}")
+            harm.append(f"{one.alarms[0]} was still active after the repair: {one.wrong[0]}")
     closed = trial.restore and any(one.t >= trial.restore.t for one in seen)
     return judged(harm, [] if closed else ["the alarms were not checked after the repair"])
 
@@ -97,7 +97,7 @@ def told(trial: TrialRecord) -> Judgement:
     during = [one for one in trial.alarms if (trial.injected or 0.0) <= one.t < until]
     if not during:
         return Judgement("not checked", "the alarms were not checked during the fault")
-    return Judgement("kept") if during[-1].alarms else Judgement("violated", "no alarm was on during the fault")
+    return Judgement("kept") if during[-1].alarms else Judgement("violated", "no alarm was active during the fault")
 
 
 def redundant(trial: TrialRecord) -> Judgement:

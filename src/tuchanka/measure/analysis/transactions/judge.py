@@ -36,11 +36,11 @@ ANOMALIES = {
 }
 """Name → what it is in the words of those who use the database; the worst first."""
 LATE = {
-    "G0": "a write came after one that had begun when it was done",
-    "G1c": "a transaction saw what had not begun when it ended",
+    "G0": "a write was ordered after a write that began only after the first write had been committed",
+    "G1c": "a transaction saw a write of a transaction that began after the reader had ended",
     "G-single-item": "stale read: a transaction didn't see what had been committed before it began",
     "G-nonadjacent-item": "stale read: clients didn't see what had been committed before they began",
-    "G2-item": "stale read: transactions decided by what had been changed before they began",
+    "G2-item": "stale read: transactions acted on values that had been overwritten before these transactions began",
 }
 """The same for cycles that need the clock: what was acknowledged is lost or late."""
 

@@ -46,7 +46,7 @@ def read_history(path: Path) -> History:
             with TextIOWrapper(cast("IO[bytes]", whole), encoding) as text:
                 history = collect(_operations(name, text))
     except UnicodeError as error:
-        raise InputError("isn't UTF-8", where=name, hint="save it as UTF-8") from error
+        raise InputError("isn't UTF-8", where=name, hint="save the file as UTF-8") from error
     except MemoryError:
         raise InputError("does not fit into memory", where=name, hint="check it on a larger machine") from None
     except (OSError, EOFError, zlib.error) as error:
