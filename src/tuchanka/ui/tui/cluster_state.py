@@ -31,6 +31,12 @@ def state_view(state: ClusterState, problems: Sequence[str]) -> RenderableType:
     return Group(
         heading,
         *(Text(f"  - {problem}", "red") for problem in problems),
+        *(
+            Text(f"  - {own.name} {doubt.says}", "yellow")
+            for own in state.instances
+            for doubt in own.doubts
+            if doubt.kind == "unknown"
+        ),
         *(Text(f"  - {waits}", "yellow") for waits in restarts(state)),
         *(Text(f"  - {node.name}: {work}", "yellow") for node in state.nodes for work in node.work),
         Text(f"  {votes}; {state.COORDINATOR} {state.coordinator or 'none'}", "dim"),
@@ -115,7 +121,10 @@ def _readiness(state: ClusterState, instance: str, copy: Copy) -> Text:
     """Say whether a standby would be promoted if the primary were lost now."""
     if copy.role == "primary":
         return Text("-")
-    return Text("no", "red") if next(against(state, instance, copy), None) else Text("yes", "green")
+    kinds = {reason.kind for reason in against(state, instance, copy)}
+    if kinds == {"unknown"}:
+        return Text("unknown", "yellow")
+    return Text("no", "red") if kinds else Text("yes", "green")
 
 
 def _replication(copy: Copy) -> Text:
