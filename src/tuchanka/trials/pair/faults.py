@@ -1,0 +1,202 @@
+"""The failovers of a pair, as clients meet them in production."""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+
+from tuchanka.errors import DeadlineExceeded, NotHeld, UnknownName
+from tuchanka.trials.pair.proxy import can_drop_packets
+from tuchanka.trials.pair.servers import ADMIN, Servers, read_next_xid
+from tuchanka.trials.pair.workspace import POLL_S
+from tuchanka.waiting import UNLIMITED_S, truth, wait_until
+
+DOWNTIME_S = 1.0
+STALL_S = 0.5
+"""How long a silent primary's kernel still acknowledges, so that a busy client is caught waiting for a reply."""
+LOSS_S = 1.0
+OPEN_TRANSACTIONS_S = 2.0
+WAITING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+NO_DROPPING = (
+    "This system still answers TCP keepalives on the silent connections, so only the client's own timeouts end a "
+    "hang here; test keepalives and tcp_user_timeout on Linux."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Timing:
+    """How a failover is coordinated with the application.
+
+    ``on_effect`` is called as soon as the application would meet the fault. ``commit-unanswered`` waits for a commit
+    for ``commit_s``, or until the application ``has_ended``; it fails without a commit if it ``needs_commit``.
+    ``lose-commits`` loses the commits of one second, and further commits while the application ``is_acting``.
+    """
+
+    downtime_s: float = DOWNTIME_S
+    on_effect: Callable[[], None] = lambda: None
+    has_ended: Callable[[], bool] = lambda: False
+    is_acting: Callable[[], bool] = lambda: False
+    commit_s: float = 60.0
+    needs_commit: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class PairFault:
+    """A fault, which ``exposes`` a kind of client.
+
+    ``strike`` takes the primary out of service, and returns the time at which the clients' downtime began.
+    """
+
+    name: str
+    effect: str
+    exposes: str
+    strike: Callable[[Servers, Timing], Awaitable[float]]
+    loses_commits: bool = False
+
+    @property
+    def caveat(self) -> str:
+        """How the fault differs from the real fault on this system; usually empty."""
+        return NO_DROPPING if self.strike is _go_silent and not can_drop_packets() else ""
+
+
+async def fail_over(servers: Servers, fault: PairFault, timing: Timing) -> None:
+    """Inject a fault, promote the standby, and lead new connections to it when the downtime is over."""
+    standby = await servers.prepare_standby()
+    began = await fault.strike(servers, timing)
+    await servers.promote(standby)
+    await asyncio.sleep(began + timing.downtime_s - time.monotonic())
+    servers.lead_to_primary()
+
+
+async def _reset_clients(servers: Servers) -> float:
+    for proxy in servers.clients:
+        await proxy.reset()
+    return time.monotonic()
+
+
+async def _crash(servers: Servers, timing: Timing) -> float:
+    began = await _reset_clients(servers)
+    timing.on_effect()
+    await servers.stop_primary()  # the clients no longer see it, and an orderly stop loses nothing
+    return began
+
+
+async def _go_silent(servers: Servers, timing: Timing) -> float:
+    began = time.monotonic()
+    for proxy in servers.clients:
+        await proxy.stall()
+    timing.on_effect()
+    await asyncio.sleep(STALL_S)
+    for proxy in servers.clients:
+        await proxy.go_silent()
+    await servers.stop_primary()
+    return began
+
+
+async def _switch_over(servers: Servers, timing: Timing) -> float:
+    began = time.monotonic()
+    for proxy in servers.clients:
+        await proxy.refuse()
+    await servers.stop_primary()
+    timing.on_effect()
+    return began
+
+
+async def _demote(servers: Servers, timing: Timing) -> float:
+    primary, began = servers.primary, time.monotonic()
+    await primary.configure("default_transaction_read_only", "on")
+    # A transaction that began before the change can still write, and must end before the standby is promoted.
+    changed = await primary.ask("SELECT now()::text")
+    older = f"FROM pg_stat_activity WHERE backend_type = 'client backend' AND xact_start < '{changed}'"
+    with suppress(DeadlineExceeded):
+        await primary.wait_for(f"SELECT count(*) = 0 {older}", "the end of transactions", OPEN_TRANSACTIONS_S)
+    await primary.wait_for(f"SELECT count(pg_terminate_backend(pid)) = 0 {older}", "the end of transactions")
+    servers.demoted[primary] = await read_next_xid(primary)
+    await servers.prepare_standby()
+    await servers.replication.reset()
+    timing.on_effect()
+    return began
+
+
+async def _lose_commits(servers: Servers, timing: Timing) -> float:
+    await servers.replication.reset()
+    timing.on_effect()
+    await asyncio.sleep(LOSS_S)
+    has_acted = truth(lambda: not timing.is_acting())  # the caller's own code, which the caller's own limits end
+    await wait_until(has_acted, deadline_s=UNLIMITED_S, interval_s=POLL_S, what="the end of the action")
+    began = await _reset_clients(servers)
+    await servers.stop_primary()
+    return began
+
+
+async def _leave_commit_unanswered(servers: Servers, timing: Timing) -> float:
+    """Make commits wait for a synchronous standby that doesn't exist: they are durable and replicated by then."""
+    primary, waiting = servers.primary, 0
+    await _hold_commits(servers)
+    timing.on_effect()
+
+    async def has_commit_or_never_will() -> bool:
+        nonlocal waiting
+        has_ended = timing.has_ended()
+        waiting = await primary.ask(f"{WAITING} AND usename <> '{ADMIN}'")
+        return waiting > 0 or has_ended
+
+    with suppress(DeadlineExceeded):
+        await wait_until(has_commit_or_never_will, deadline_s=timing.commit_s, interval_s=5 * POLL_S, what="a commit")
+    if timing.needs_commit and not waiting:
+        await primary.configure("synchronous_standby_names", "")
+        hint = "this fault needs a client that writes, with synchronous_commit = on"
+        raise NotHeld("the application committed no write, so no commit was left unanswered", hint=hint)
+    await asyncio.sleep(STALL_S)  # the commits of the application's other connections arrive, too
+    began = await _reset_clients(servers)
+    await servers.stop_primary()
+    return began
+
+
+async def _hold_commits(servers: Servers) -> None:
+    """Return when commits wait. The checkpointer enables that, some time after the other processes have reloaded."""
+    primary = servers.primary
+    await primary.configure("synchronous_standby_names", "absent")
+    await primary.ask("CHECKPOINT", "CHECKPOINT")  # the second begins after the checkpointer has read its signals
+
+
+FAULTS = {
+    fault.name: fault
+    for fault in (
+        PairFault("crash", "Connections are reset. No commit is lost.", "doesn't reconnect", _crash),
+        PairFault("silent", "Connections hang, as after a power loss.", "has no timeout", _go_silent),
+        PairFault(
+            "read-only",
+            "The old primary keeps its connections, and refuses writes.",
+            "keeps a connection after SQLSTATE 25006",
+            _demote,
+        ),
+        PairFault(
+            "switchover",
+            "The primary shuts down, and ends its sessions with SQLSTATE 57P01.",
+            "gives up when a connection is ended or refused",
+            _switch_over,
+        ),
+        PairFault(
+            "lose-commits",
+            "A crash loses the acknowledged commits of the last second.",
+            "relies on its latest commits, for example in a cache",
+            _lose_commits,
+            loses_commits=True,
+        ),
+        PairFault(
+            "commit-unanswered",
+            "A commit succeeds, but the connection is reset before the reply.",
+            "repeats a write that isn't idempotent",
+            _leave_commit_unanswered,
+        ),
+    )
+}
+
+
+def find_fault(name: str) -> PairFault:
+    """Return a fault by its name."""
+    if name not in FAULTS:
+        raise UnknownName("fault", name, list(FAULTS))
+    return FAULTS[name]
