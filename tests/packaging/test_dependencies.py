@@ -28,7 +28,8 @@ def imported() -> set[str]:
 
 def test_what_is_imported_is_declared_and_nothing_else():
     distributions = packages_distributions()
-    assert {distributions[name][0].lower().replace("_", "-") for name in imported()} - {"pydantic-core"} == set(NEEDS)
+    found = {distributions[name][0].lower().replace("_", "-") for name in imported()} - {"pydantic-core"}
+    assert found == {*NEEDS, *PROJECT["optional-dependencies"]}  # an extra is named after its package
 
 
 def test_every_lower_bound_can_be_reached_beside_the_others():

@@ -12,7 +12,10 @@ from tuchanka.errors import DeploymentBusy, InputError, NotConfirmed, TuchankaEr
 if TYPE_CHECKING:
     from tuchanka.api.deployment import Deployment, open_deployment
     from tuchanka.api.events import Event
+    from tuchanka.api.failovers import Outage
+    from tuchanka.api.lab_instance import LabInstance, open_lab_instance
     from tuchanka.api.outages import measure_outages
+    from tuchanka.api.pair import Pair, start_pair
     from tuchanka.api.results import (
         Applied,
         ClusterStatus,
@@ -37,8 +40,11 @@ __all__ = [
     "Event",
     "InputError",
     "InstanceStatus",
+    "LabInstance",
     "Measurement",
     "NotConfirmed",
+    "Outage",
+    "Pair",
     "Plan",
     "Restored",
     "Status",
@@ -46,7 +52,9 @@ __all__ = [
     "TuchankaError",
     "measure_outages",
     "open_deployment",
+    "open_lab_instance",
     "run_async",
+    "start_pair",
 ]
 
 if not TYPE_CHECKING:
@@ -54,10 +62,17 @@ if not TYPE_CHECKING:
     def __getattr__(name: str) -> object:
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        modules = (
-            import_module(f"{__name__}.{module}")
-            for module in ("results", "events", "workers", "deployment", "outages")
+        quickest_first = (
+            "results",
+            "failovers",
+            "pair",
+            "events",
+            "workers",
+            "deployment",
+            "outages",
+            "lab_instance",
         )
+        modules = (import_module(f"{__name__}.{module}") for module in quickest_first)
         return next(getattr(module, name) for module in modules if hasattr(module, name))
 
     def __dir__() -> list[str]:

@@ -1,0 +1,41 @@
+"""Measures the failover of a pair with the heartbeat of ``measure``."""
+
+import uuid
+
+from tuchanka.api.events import EventFrontend
+from tuchanka.api.failovers import Outage
+from tuchanka.api.measuring import record_session
+from tuchanka.errors import MachineError, TuchankaError
+from tuchanka.measure.client.target import Target
+from tuchanka.measure.session.rounds import Rounds
+from tuchanka.measure.session.session import MeasureOptions, Session
+from tuchanka.ranges import length
+from tuchanka.trials.pair.faults import PairFault, Timing, fail_over
+from tuchanka.trials.pair.servers import Servers
+
+RATE = 20.0
+STABLE_S = 0.3
+
+
+async def measure_failover(servers: Servers, fault: PairFault, timing: Timing) -> Outage:
+    """Fail over while the heartbeat writes, and return the longest write outage and the lost commits."""
+    target, run = Target.of(servers.heartbeat_conninfo), uuid.uuid4().hex[:8]
+    options = MeasureOptions(target, "pair", run, rate=RATE, command=fault.name, stable_s=STABLE_S, effect_s=0)
+    session = Session(options, lambda _: None, EventFrontend(None))
+    failures: list[TuchankaError] = []
+
+    async def inject(_: str) -> None:
+        try:
+            await fail_over(servers, fault, timing)
+        except TuchankaError as error:  # the round keeps only its text
+            failures.append(error)
+            raise
+
+    await record_session(session, Rounds(session, inject), await session.visit.open())
+    if failures:
+        raise failures[0]
+    if session.problem or not session.counted:
+        raise MachineError(session.problem or "the new primary did not count the commits", where="the pair")
+    seconds = max((outage.away_s for outage in session.over), default=0.0)
+    acknowledged = session.commits.outcomes["acknowledged"]
+    return Outage(fault.name, round(seconds, 3), acknowledged, length(session.commits.lost))
