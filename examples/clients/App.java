@@ -4,37 +4,35 @@ import java.sql.PreparedStatement;
 import java.sql.SQLException;
 import java.util.UUID;
 
-/** Commits an order every 100 ms, through failovers: java -cp postgresql.jar App.java URI SECONDS. */
+/** Commits an order every 100 ms, through failovers: java -cp postgresql.jar App.java, with libpq's variables set. */
 class App {
     static final String INSERT = "INSERT INTO orders (id) VALUES (?) ON CONFLICT DO NOTHING";
+    static final String URL = String.format(
+            "jdbc:postgresql://%s:%s/%s?connectTimeout=3&socketTimeout=30&tcpKeepAlive=true",
+            System.getenv("PGHOST"), System.getenv("PGPORT"), System.getenv("PGDATABASE"));
     static Connection connection;
 
     public static void main(String[] arguments) throws Exception {
-        long end = System.nanoTime() + (long) (Double.parseDouble(arguments[1]) * 1e9);
-        long longest = 0, number = 0;
-        while (System.nanoTime() < end) {
-            UUID order = UUID.randomUUID();
-            long began = System.nanoTime();
-            while (!commit(arguments[0], order)) Thread.sleep(100);
-            number++; // the first one waits for the program to get going
-            if (number > 1) longest = Math.max(longest, System.nanoTime() - began);
-            Thread.sleep(100);
+        for (UUID order = UUID.randomUUID(); ; Thread.sleep(100)) {
+            if (commit(order)) order = UUID.randomUUID();
         }
-        System.out.printf("Java: %d orders, away for %.1f s at most%n", number, longest / 1e9);
     }
 
-    /** Returns whether the order is there. If not, it may be all the same, and is sent again as it was. */
-    static boolean commit(String uri, UUID order) throws SQLException {
+    /** Returns whether the order is stored. If not, it keeps its key, because an unanswered commit may have succeeded. */
+    static boolean commit(UUID order) throws SQLException {
         try {
-            if (connection == null) connection = DriverManager.getConnection(uri);
+            if (connection == null) {
+                connection = DriverManager.getConnection(URL, System.getenv("PGUSER"), System.getenv("PGPASSWORD"));
+            }
             try (PreparedStatement insert = connection.prepareStatement(INSERT)) {
                 insert.setObject(1, order);
                 insert.executeUpdate();
+                System.out.println("ok " + order);
                 return true;
             }
         } catch (SQLException error) {
-            String state = String.valueOf(error.getSQLState());
-            if (state.startsWith("22") || state.startsWith("23") || state.startsWith("42")) throw error; // our fault
+            if (String.valueOf(error.getSQLState()).matches("(22|23|42).*")) throw error; // the statement is invalid
+            System.out.println("fail " + error.getMessage());
             if (connection != null) connection.abort(Runnable::run);
             connection = null;
             return false;

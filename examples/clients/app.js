@@ -1,39 +1,25 @@
-// Commits an order every 100 ms, through failovers: node app.js URI SECONDS. Needs pg.
+// Commits an order every 100 ms, through failovers: node app.js, with DATABASE_URL set. Needs pg.
 const { randomUUID } = require("crypto");
-const { Client } = require("pg");
+const { Pool } = require("pg");
 
 const INSERT = "INSERT INTO orders (id) VALUES ($1) ON CONFLICT DO NOTHING";
-const [uri, seconds] = process.argv.slice(2);
-const pause = () => new Promise((done) => setTimeout(done, 100));
-// query_timeout ends what hangs: pg has no other way to notice a server that lost its power.
-const options = { connectionString: uri, connectionTimeoutMillis: 3000, query_timeout: 10000, keepAlive: true };
+// query_timeout ends a hang: pg has no other way to notice a server that has lost its power.
+const pool = new Pool({ connectionString: process.env.DATABASE_URL, connectionTimeoutMillis: 3000, query_timeout: 10000 });
+// Without this handler, the error of an idle connection ends the process.
+pool.on("error", (error) => console.log("fail", error.message));
 
 async function main() {
-  const end = Date.now() + seconds * 1000;
-  let client, longest = 0, number = 0;
-  while (Date.now() < end) {
-    const order = randomUUID(), began = Date.now();
-    for (;;) { // the same order until it is there: a commit without an answer may be there already
-      try {
-        if (!client) {
-          client = new Client(options);
-          client.on("error", () => {}); // it is noticed by the next query
-          await client.connect();
-        }
-        await client.query(INSERT, [order]);
-        break;
-      } catch (error) {
-        if (/^(22|23|42)/.test(error.code)) throw error; // a fault of ours
-        client.end().catch(() => {});
-        client = undefined;
-        await pause();
-      }
+  let order = randomUUID();
+  for (;;) {
+    try {
+      await pool.query(INSERT, [order]); // discards its connection after any error
+      console.log("ok", order);
+      order = randomUUID();
+    } catch (error) { // the order keeps its key, because an unanswered commit may have succeeded
+      if (/^(22|23|42)/.test(error.code)) throw error; // the statement is invalid
+      console.log("fail", error.message);
     }
-    number += 1;
-    if (number > 1) longest = Math.max(longest, Date.now() - began); // the first one waits for the program to get going
-    await pause();
+    await new Promise((resolve) => setTimeout(resolve, 100));
   }
-  console.log(`Node: ${number} orders, away for ${(longest / 1000).toFixed(1)} s at most`);
-  process.exit();
 }
 main();

@@ -1,28 +1,31 @@
-"""Commits an order every 100 ms, through failovers: python app.py URI SECONDS. Needs psycopg 3."""
+"""Commits an order every 100 ms, through failovers: python app.py, with DATABASE_URL set. Needs psycopg 3."""
 
-import sys
+import os
 import time
 import uuid
 
 import psycopg
 
 INSERT = "INSERT INTO orders (id) VALUES (%s) ON CONFLICT DO NOTHING"
-AGAIN = (psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction)
+RETRIED = (psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction)
+TIMEOUTS = {
+    "connect_timeout": 3,
+    "keepalives_idle": 5,
+    "keepalives_interval": 2,
+    "keepalives_count": 3,
+    "tcp_user_timeout": 10000,
+}
 
-uri, end = sys.argv[1], time.monotonic() + float(sys.argv[2])
-connection, longest, number = None, 0.0, 0
-while time.monotonic() < end:
-    order, began = uuid.uuid4(), time.monotonic()
-    while True:  # the same order until it is there: a commit without an answer may be there already
-        try:
-            connection = connection or psycopg.connect(uri, autocommit=True)
-            connection.execute(INSERT, [order])
-            break
-        except AGAIN:
-            connection = None
-            time.sleep(0.1)
-    number += 1
-    if number > 1:  # the first one waits for the program to get going
-        longest = max(longest, time.monotonic() - began)
+connection, order = None, uuid.uuid4()
+while True:
+    try:
+        connection = connection or psycopg.connect(os.environ["DATABASE_URL"], autocommit=True, **TIMEOUTS)
+        connection.execute(INSERT, [order])
+        print("ok", order, flush=True)
+        order = uuid.uuid4()
+    except RETRIED as error:  # the order keeps its key, because an unanswered commit may have succeeded
+        print("fail", str(error).partition("\n")[0], flush=True)
+        if connection:
+            connection.close()
+        connection = None
     time.sleep(0.1)
-print(f"Python: {number} orders, away for {longest:.1f} s at most")
