@@ -7,7 +7,7 @@ from tests.docs.commands import PROGRAM
 from tuchanka.api.opening import ADOPTED, DEPLOYED
 from tuchanka.topology.traits import NAMES
 
-WITHOUT_TOPOLOGY = frozenset({"adopt", "anomalies", "completion", "report"})
+WITHOUT_TOPOLOGY = frozenset({"adopt", "anomalies", "completion", "report", "try"})
 ONLY_SERVERS = frozenset({"watchdog"})
 REQUIRED_PARTS = {"fence": "fencer", "upgrade": "reconfigurer"}
 """Command → the optional part of a stack that the command requires."""

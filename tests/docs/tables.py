@@ -32,6 +32,7 @@ from tuchanka.trials.campaign.promises import CHECKED_BY
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.catalogue import reactions as reactions_of
 from tuchanka.trials.faults.fault import Family
+from tuchanka.trials.pair.faults import FAULTS as PAIR_FAULTS
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SOURCE = re.compile(r"\s*Source: .*", re.DOTALL)
@@ -224,6 +225,10 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "reactions": reactions,
     "families": families,
     **{f"faults of {family}": partial(faults, family) for family in get_args(Family)},
+    "faults of a pair": lambda: table(
+        ["fault", "effect", "exposes a client that"],
+        ([f"`{fault.name}`", fault.effect, fault.exposes] for fault in PAIR_FAULTS.values()),
+    ),
     "checks": lambda: table(["check", "guarantee"], ([one.name, one.promise] for one in EXAMINERS)),
     "events": lambda: table(["kind", "meaning"], events()),
     "figures": lambda: table(["metric", "meaning"], ([f"`{name}`", text] for name, text in HELP.items())),

@@ -11,6 +11,7 @@ from typer.exceptions import TyperException
 
 from tests.docs.commands import COMMANDS, parse
 from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.pair.faults import FAULTS
 from tuchanka.ui.cli.main import FLAGS
 
 ROOT = Path(__file__).parents[2]
@@ -58,11 +59,12 @@ def test_every_example_is_understood():
     wrong = []
     for words in EXAMPLES:
         named = {words[place + 1] for place, word in enumerate(words) if word in {"--fault", "inject"}}
+        faults = {*FAULTS, "$fault"} if "try" in words[:2] else CATALOGUE
         try:
             parse(words)
         except TyperException as error:
             wrong.append(f"{' '.join(words)}: {error.format_message()}")
-        wrong += [f"{' '.join(words)}: there is no fault {name}" for name in named - {*CATALOGUE, "NAME"}]
+        wrong += [f"{' '.join(words)}: there is no fault {name}" for name in named - {*faults, "NAME"}]
     assert wrong == []
 
 

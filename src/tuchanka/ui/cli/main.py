@@ -23,7 +23,7 @@ HELP = ["--help", "-h"]
 
 # As in docs/reference/commands.md: heading → module → the commands that it adds.
 COMMANDS: Mapping[str, Mapping[str, str]] = {
-    "Any PostgreSQL": {"measure": "measure", "ready": "ready"},
+    "Any PostgreSQL": {"try_": "try", "measure": "measure", "ready": "ready"},
     "Measuring": {
         "campaign": "demo test patience",
         "reports": "report",
@@ -144,6 +144,9 @@ def program(command: str = "") -> typer.Typer:
 BEGIN = """\
 tuchanka measures how long writes stop when your PostgreSQL fails over, and
 which commits are lost. It also builds clusters, breaks them, and repairs them.
+
+For an application (needs PostgreSQL's server programs, but no root):
+  try                  fail over a throwaway pair, and test your client
 
 For an existing cluster (CONNINFO is a connection string, as for psql):
   measure CONNINFO     measure write outages and lost commits

@@ -1,0 +1,139 @@
+"""``tuchanka try`` as users run it, with real servers and real clients."""
+
+import json
+import os
+import shlex
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.patience import HANGS_S, state_of, until
+from tuchanka.trials.pair.faults import FAULTS
+
+TRY = [str(Path(sys.executable).with_name("tuchanka")), "try"]
+CLIENT = shlex.join([sys.executable, str(Path(__file__).with_name("client.py"))])
+WITH_KEEPALIVES = 'psql "keepalives_idle=1 keepalives_interval=1 keepalives_count=1" -c "SELECT pg_sleep(600)"'
+READ_WRITE = "BEGIN READ WRITE; SELECT txid_current(); COMMIT; SELECT pg_sleep(0.5);"
+# Writes down the primary's data directory, its own PID and those of both servers, and then waits.
+REPORTER = """
+import os, pathlib, psycopg, time
+(data,) = psycopg.connect().execute("SHOW data_directory").fetchone()
+pids = [file.read_text().split()[0] for file in pathlib.Path(data).parent.glob("*/postmaster.pid")]
+pathlib.Path("found.new").write_text(" ".join([data, str(os.getpid()), *pids]))
+os.rename("found.new", "found")
+time.sleep(600)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PGSSLMODE", "verify-full")  # the settings for another server must not matter
+
+
+def run(*arguments: str, status: int) -> str:
+    done = subprocess.run([*TRY, *arguments], capture_output=True, text=True, timeout=HANGS_S, check=False)
+    assert done.returncode == status, done.stdout + done.stderr
+    assert "Traceback" not in done.stderr
+    return " ".join((done.stdout + done.stderr).split())
+
+
+def read_trial() -> dict:
+    (summary,) = Path().glob("tuchanka-reports/*-try/summary.json")
+    return json.loads(summary.read_text())["trials"][0]
+
+
+@pytest.mark.slow
+def test_without_arguments_it_reports_a_crash():
+    assert "tests the client, not an HA stack" in run(status=0)
+    trial = read_trial()
+    assert (trial["fault"], trial["lost"], trial["recovered"]) == ("crash", 0, True)
+    assert trial["reaction_s"] > 0
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_correct_client_passes(fault: str):
+    run("--fault", fault, "--client", CLIENT, status=0)
+    assert (read_trial()["lost"] > 0) == (fault == "lose-commits")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("fault", "error"),
+    [
+        ("read-only", "read-only transaction"),
+        pytest.param("crash", "connection is closed", marks=pytest.mark.long),
+        pytest.param("silent", "no attempt has ended", marks=pytest.mark.long),
+        pytest.param("switchover", "ended with status 1", marks=pytest.mark.long),
+        pytest.param("lose-commits", "violates foreign key", marks=pytest.mark.long),
+        pytest.param("commit-unanswered", "duplicate key", marks=pytest.mark.long),
+    ],
+)
+def test_a_client_with_the_matching_bug_fails(fault: str, error: str):
+    run("--fault", fault, "--client", f"{CLIENT} {fault}", "--wait", "2s", status=1)
+    application = read_trial()["application"]
+    assert application["outage_s"] is None
+    assert error in application["errors"][0]
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("arguments", "status", "text"),
+    [
+        ("--fault lose-commits --max-lost 0", 1, "RPO"),
+        ("--max-outage 0.1s", 1, "RTO"),
+        ("--setup 'exit 7'", 3, "--setup ended with status 7"),
+        ("""--setup 'psql -c "CREATE TABLE t ()"' --check 'psql -c "TABLE t" && exit 7'""", 1, "status 7"),
+        ("""--fault commit-unanswered --wait 1s --probe 'psql -c "SELECT 1"'""", 1, "committed no write"),
+        ("-- true", 1, "ended before the fault"),
+        ("-- psql -c 'SELECT pg_sleep(600)'", 1, "psql ended with status 2"),
+        ("--fault silent --wait 1s -- psql -c 'SELECT pg_sleep(600)'", 1, "was stopped"),
+        ("--fault silent --max-outage 3s -- psql -c 'SELECT pg_sleep(600)'", 1, "within --max-outage"),
+        (
+            f"--fault silent -- sh -c '{WITH_KEEPALIVES}; until psql -c TABLE\\ pg_am; do sleep 1; done'",
+            0,
+            "timed out",
+        ),
+        (
+            f"--fault read-only -- sh -c 'yes \"{READ_WRITE}\" | head -n 40 | psql -q'",
+            1,
+            "overrode the read-only default",
+        ),
+    ],
+)
+def test_commands_and_objectives_decide_the_exit_status(arguments: str, status: int, text: str):
+    assert text in run(*shlex.split(arguments), status=status)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.long)])
+def test_nothing_is_left_after_a_signal(number: int):
+    argv = [*TRY, "--after", "10m", "--", sys.executable, "-c", REPORTER]
+    with subprocess.Popen(argv, stdout=subprocess.DEVNULL, start_new_session=True) as process:
+        until(lambda: Path("found").exists() or process.poll() is not None)
+        os.killpg(process.pid, number)
+        assert process.wait(HANGS_S) in {-signal.SIGKILL, 3}
+    data, *pids = Path("found").read_text().split()
+    assert len(pids) == 3
+    until(lambda: not Path(data).parents[1].exists(), "the removal of the directory")
+    until(lambda: all(state_of(int(pid)) in {"", "Z"} for pid in pids), "the end of the processes")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("arguments", "text"),
+    [
+        ("--fault power-off", "choose from: crash, silent"),
+        ("--client python app.py", "quote the whole command"),
+        ("-- ./missing", "./missing: is not a program"),
+    ],
+)
+def test_bad_input_is_refused_before_anything_starts(arguments: str, text: str):
+    assert text in run(*arguments.split(), status=2)
+    assert list(Path().iterdir()) == []
