@@ -11,6 +11,7 @@ from tuchanka.api.planning import Proposal, prepare_change
 from tuchanka.api.running import run
 from tuchanka.cluster.contract.blueprint import profile_timeouts
 from tuchanka.cluster.deployment.disk_sizes import record_sizes
+from tuchanka.cluster.deployment.inherited import record_inheritance
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.watchdogs import factors_of, record_applied, record_begun
@@ -124,6 +125,7 @@ class _Change:
                 record_applied(deployment.path, factors_of(topology))
             record_begun(deployment.path, self.text, topology)
             record_sizes(deployment.path, topology)
+            record_inheritance(deployment.path, plan.inheritance)
         with frontend.show_progress() as progress:
             return found, work, run(apply_topology(deployment, topology, self.text, plan, work, progress))
 

@@ -47,7 +47,7 @@ ADOPTED = frozenset(
 DEPLOYED = ADOPTED | {
     *("apply", "forget", "up", "restore", "cluster", "switchover", "standby", "unstandby", "maintenance", "fence"),
     *("update", "upgrade", "move", "jobs", "test", "heartbeat", "exec", "logs", "psql", "uri", "render"),
-    *("archive", "roles", "watchdog", "reboot"),
+    *("archive", "roles", "watchdog", "reboot", "hand-back"),
 }
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""
 LAB_ACCESS = "access to a lab's machines"

@@ -21,7 +21,8 @@ class Inheritance:
     """The configuration of a single server, which Debian knew as the cluster ``name`` of this major ``version``.
 
     ``hba`` and ``ident`` are the lines of its files, ``slots`` its physical replication slots, and ``packages`` those
-    of its extensions and libraries, in which ``{}`` stands for the major version.
+    of its extensions and libraries, in which ``{}`` stands for the major version. ``hba_file`` and ``wal_level`` are
+    what the server has with its own files.
     """
 
     name: str
@@ -31,6 +32,8 @@ class Inheritance:
     ident: tuple[str, ...] = ()
     slots: tuple[str, ...] = ()
     packages: tuple[str, ...] = ()
+    hba_file: str = ""
+    wal_level: str = ""
 
 
 def with_inheritance(topology: "Topology", records: Mapping[str, Inheritance]) -> "Topology":

@@ -36,5 +36,8 @@ def read_inheritance(folder: Path) -> dict[str, Inheritance]:
 
 
 def record_inheritance(folder: Path, records: Mapping[str, Inheritance]) -> None:
-    """Replace the record."""
+    """Replace the record; a deployment that has inherited nothing has none."""
+    if not records:
+        (folder / RECORD).unlink(missing_ok=True)
+        return
     write_atomically(folder / RECORD, RECORDS.dump_json(dict(records)), mode=0o600)

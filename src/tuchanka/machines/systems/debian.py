@@ -70,6 +70,9 @@ DEBIAN = System(
         find_unpackaged='for path; do dpkg --search "$path" > /dev/null 2>&1 || echo "$path"; done',
         find_modified=FIND_MODIFIED,
         find_version=FIND_VERSION,
+        find_package="dpkg --search \"$path\" | sed -n 's/^\\([a-z0-9.+-]*\\)[:,].*/\\1/p' | head -n 1",
+        find_icu='{ dpkg-query --show --showformat=\'${Depends}\' "$1"; apt-cache depends "$1"; } | '
+        "grep -o 'libicu[0-9]*' | head -n 1 | tr -cd 0-9",
         list_files="dpkg --listfiles",
         find_port_claims=Path(__file__).with_name("debian_port_claims.sh").read_text(encoding="utf-8"),
         install_by_hand="apt-get install",

@@ -65,6 +65,10 @@ class Commands:
     """Prints the arguments that exist, and are not as a package has brought them."""
     find_version: str
     """Prints the upstream version of the package ``$1`` that is installed, or else that would be installed."""
+    find_package: str
+    """Prints the package that has brought the file ``$path``, if any."""
+    find_icu: str
+    """Prints the version of the ICU library that the package ``$1`` uses, or would use."""
     list_files: str
     """Prints the files of the package that follows."""
     find_port_claims: str

@@ -18,6 +18,7 @@ from tuchanka.instance_paths import PGPASS
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply.model import Obstacle
+from tuchanka.manage.apply.single_server.exchange import locate_own_config
 from tuchanka.manage.install.needs import instances_on, needs_of
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
@@ -37,6 +38,8 @@ KNOCK = Path(__file__).with_name("knock.pl").read_text(encoding="utf-8")
 def list_checks(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[str, str]:
     """Return the name of each check of a server → the shell command that performs it. Pure."""
     paths = shlex.join([*machine_files(topology, machine), *([PGPASS] if topology.is_node(machine) else [])])
+    inherited = (one.inherited for one in instances_on(topology, machine) if one.data_from == machine)
+    own_config = next((locate_own_config(record) for record in inherited if record), "-")
     return {
         "system": f"test -d /run/systemd/system && {SYSTEM.commands.detect}",
         "addresses": "ip -4 -oneline address show | awk '{ print $4 }' | cut -d / -f 1",
@@ -44,7 +47,7 @@ def list_checks(topology: Topology, machine: str, vips: Collection[Vip]) -> dict
         "hidepid": HIDES_PROCESSES,
         "locales": "locale -a",
         "listening": LISTENING,
-        "claims": claims_command(port.number for port in needs_of(topology, machine).ports),
+        "claims": claims_command((port.number for port in needs_of(topology, machine).ports), own_config),
         "taken": needs_of(topology, machine).taken or "true",
         "files": f"set -- {paths}\n{SYSTEM.commands.find_modified}",
     } | _list_vip_checks(vips)
@@ -105,7 +108,8 @@ def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *
             machine, f"is already in use: {taken[0]}", "run 'tuchanka adopt' to monitor an existing cluster"
         )
         return
-    tcp_ports = (port.number for port in needs.ports if port.protocol == "tcp")
+    serving = {instance.port for instance in instances_on(topology, machine) if instance.data_from == machine}
+    tcp_ports = (port.number for port in needs.ports if port.protocol == "tcp" and port.number not in serving)
     yield from _report_used_ports(machine, tcp_ports, shown["listening"])
     yield from _report_foreign_files(machine, shown["files"])
 

@@ -19,6 +19,7 @@ from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply import changes, copies
 from tuchanka.manage.apply.archive_place import open_shared_directory
 from tuchanka.manage.apply.node import write_files
+from tuchanka.manage.apply.single_server import hand_over
 from tuchanka.manage.install import machines, pipeline
 from tuchanka.manage.install.needs import instances_on, needs_of
 from tuchanka.manage.operations import up
@@ -83,10 +84,12 @@ async def create_cluster(deployment: Deployment, cluster: Cluster, change: int, 
     if not changes.is_set_up(deployment, cluster):
         await ask_devices(deployment, cluster, progress)
         with progress.step("setup", cluster.name):
-            for instance in cluster.instances:
+            for instance in (instance for instance in cluster.instances if not instance.data_from):
                 await copies.clear_directories(deployment, instance, change)
             await stack_of(cluster).setup(Bare(deployment.topology, deployment.stack_of, deployment.hold), cluster)
             await together(*map(sync_disks, deployment.nodes(cluster)))
+        for instance in (instance for instance in cluster.instances if instance.data_from):
+            await hand_over.hand_over(deployment, instance, progress)
     changes.record_note(deployment.path, "cluster", cluster.name, changes.MADE)
     await start_new_cluster(deployment, cluster, progress)
 
@@ -113,6 +116,8 @@ async def ask_devices(deployment: Deployment, cluster: Cluster, progress: Progre
 
 async def start_new_cluster(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
     """Start a newly created cluster. From here on, its data is never created again."""
+    if not any("setup" in deployment.stages(node.name) for node in cluster.nodes):
+        await hand_over.start_stack(deployment, cluster, progress)
     for node in cluster.nodes:
         deployment.keep_stages(node.name, STAGES)
     for instance in cluster.instances:
@@ -163,11 +168,22 @@ async def retire_node(deployment: Deployment, name: str, change: int) -> None:
     topology, machine = deployment.topology, deployment.machine(name)
     cluster = topology.cluster_of(name)
     changes.record_note(deployment.path, "machine", name, changes.BEGUN)
-    if units := registry.units(topology, name):
-        await machine.run(["systemctl", "disable", "--quiet", "--now", *units], check=False)
+    await stop_services(deployment, name)
     await configuration_of(cluster).members.dismiss(cluster, machine)
     for instance in instances_on(topology, name):
         await copies.set_data_aside(machine, instance.paths, change)
+    await remove_installation(deployment, name)
+
+
+async def stop_services(deployment: Deployment, name: str) -> None:
+    """Stop and disable the units of a machine's services."""
+    if units := registry.units(deployment.topology, name):
+        await deployment.machine(name).run(["systemctl", "disable", "--quiet", "--now", *units], check=False)
+
+
+async def remove_installation(deployment: Deployment, name: str) -> None:
+    """Remove tuchanka's files and secrets from a machine; its data and its packages stay."""
+    topology, machine = deployment.topology, deployment.machine(name)
     own = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()
     own |= {*machines.all_secrets(deployment, name), RECORD}
     removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(own))

@@ -7,6 +7,7 @@ from typing import Literal, get_args
 from tuchanka.cluster.contract.configuration import Consequence, Migration
 from tuchanka.cluster.deployment.revision import Stamp
 from tuchanka.postgres.sizing import Sizing
+from tuchanka.topology.inheritance import Inheritance
 
 Kind = Literal["file", "secret", "programs", "setting", "shared"]
 Origin = Literal["topology", "version", "pending", "first aid", "hand", "given", "unknown", "adopted"]
@@ -61,6 +62,17 @@ class Obstacle:
 
 
 @dataclass(frozen=True, slots=True)
+class Takeover:
+    """An instance's takeover of the single ``server`` on a node, with lines for what is ``kept`` and ``changed``."""
+
+    instance: str
+    node: str
+    server: str
+    kept: tuple[str, ...]
+    changed: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Plan:
     """All differences between a topology and a deployment. ``keys`` are the lines of ``topology.differ``.
 
@@ -71,6 +83,7 @@ class Plan:
     ``stamps`` has the version on each machine, ``migrations`` what a cluster has yet to complete, ``unfinished`` the
     outdated files of each machine that an interrupted ``apply`` may not have put in force. ``warnings`` are risks
     that ``apply`` neither removes nor refuses. ``sizings`` are the settings that follow from memory and disks.
+    ``inheritance`` is what ``apply`` records for the instances with ``data_from``; it may contain secrets.
     """
 
     keys: tuple[str, ...] = ()
@@ -88,6 +101,8 @@ class Plan:
     unfinished: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     warnings: tuple[Obstacle, ...] = ()
     sizings: tuple[Sizing, ...] = ()
+    takeovers: tuple[Takeover, ...] = ()
+    inheritance: Mapping[str, Inheritance] = field(default_factory=dict, repr=False)
 
     @property
     def empty(self) -> bool:

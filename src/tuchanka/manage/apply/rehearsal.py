@@ -10,6 +10,8 @@ from tuchanka.manage.apply import bare, copies
 from tuchanka.manage.apply.archive_place import refuse_other_versions
 from tuchanka.manage.apply.changes import is_set_up
 from tuchanka.manage.apply.model import Plan
+from tuchanka.manage.apply.single_server.access import list_standbys
+from tuchanka.manage.apply.single_server.standbys import refuse_other_data
 from tuchanka.manage.apply.steps import Step, Work
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.apply.trial import try_configuration
@@ -88,7 +90,9 @@ async def _refuse_data(transition: Transition, plan: Plan, step: Step) -> None:
         step.action == "found" and not is_set_up(deployment, topology.cluster(step.where))
     ):
         for instance in topology.cluster(step.where).instances:
-            if step.instance in {"", instance.name}:
+            if instance.data_from and step.action == "found":
+                await together(*(refuse_other_data(deployment, instance, node) for node in list_standbys(instance)))
+            elif step.instance in {"", instance.name}:
                 await copies.refuse_occupied_directories(deployment, instance, filter(is_there, instance.nodes))
     elif step.action in {"copy", "replace"} and is_there(step.where):
         for instance in instances_on(topology, step.where):

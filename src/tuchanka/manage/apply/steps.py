@@ -304,6 +304,13 @@ def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> No
     if found := find_refused_keys(was, now, plan.new):
         (key, instead), more = found[0], f" (nor {len(found) - 1} more)" if found[1:] else ""
         raise DeploymentError(f"apply can't change this key{more}", where=f"{now.source}: {key}", hint=instead)
+    inheriting = {
+        one.name for cluster in was.clusters for one in cluster.instances if one.data_from and one.inherited
+    }
+    for instance in (one for cluster in now.clusters for one in cluster.instances if one.name in inheriting):
+        if not (instance.data_from or prune):
+            what = f"without data_from, {instance.name} loses the settings and rules of its single server"
+            raise DeploymentError(what, where=now.source, hint="review the plan, and pass --prune to confirm that")
     gone = sorted(vip.name for _, vip in collect_standby_vips(was) - collect_standby_vips(now))
     if gone and not prune:
         hint = "pass --prune to confirm the removal"

@@ -89,4 +89,8 @@ def settings_file(instance: Instance) -> str:
 def parse_settings(files: Mapping[str, File], instance: Instance) -> dict[str, str]:
     """Return parameter → value in the instance's postgresql.conf as it is rendered; the last line wins."""
     text = files.get(settings_file(instance), File("")).content
-    return {name.lower(): bare or quoted.replace("''", "'") for name, quoted, bare in SETTING.findall(text)}
+    return {name.lower(): bare or _unquote(quoted) for name, quoted, bare in SETTING.findall(text)}
+
+
+def _unquote(text: str) -> str:
+    return re.sub(r"''|\\[\\n]", lambda escape: {"\\n": "\n"}.get(escape[0], escape[0][0]), text)

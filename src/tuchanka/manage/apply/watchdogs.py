@@ -21,8 +21,10 @@ from tuchanka.manage.apply import changes
 from tuchanka.manage.apply import watchdog_rules as rules
 from tuchanka.manage.apply.model import Obstacle, Plan
 from tuchanka.manage.apply.plan import plan_deployment
+from tuchanka.manage.apply.single_server.inspection import add_takeovers, read_sources
 from tuchanka.manage.apply.watchdog_rules import NodeWatchdog
 from tuchanka.manage.operations import watchdog
+from tuchanka.topology.inheritance import with_inheritance
 from tuchanka.topology.types import Topology
 from tuchanka.waiting import apart
 
@@ -42,7 +44,9 @@ class Survey:
     @property
     def measurable(self) -> tuple[str, ...]:
         """The servers that have no data yet, and a watchdog that is worth measuring."""
-        return tuple(rated.node for rated in self.watchdogs if rated.needs_measuring and rated.node in self.plan.bare)
+        sources = {instance.data_from for cluster in self.topology.clusters for instance in cluster.instances}
+        empty = {*self.plan.bare} - sources
+        return tuple(rated.node for rated in self.watchdogs if rated.needs_measuring and rated.node in empty)
 
 
 async def rate_watchdogs(servers: Deployment) -> tuple[NodeWatchdog, ...]:
@@ -71,6 +75,8 @@ async def plan_with_watchdogs(
     """
     if isinstance(deployment, Lab):
         return Survey(topology, await plan_deployment(deployment, topology))
+    sources = await read_sources(deployment.at(topology), changes.list_existing_instances(deployment))
+    topology = with_inheritance(topology, sources.records)
     topology, sizings = await size_instances(deployment.at(topology), changes.list_existing_instances(deployment))
     watchdogs = await rate_watchdogs(deployment.at(topology))
     needed = rules.find_needed_factors(topology, watchdogs, read_record(deployment.path).applied)
@@ -97,6 +103,7 @@ async def plan_with_watchdogs(
     if refusal:
         warnings.append(replace(refusal, what=f"the watchdog timeouts can't be changed yet: {refusal.what}"))
     plan = replace(plan, obstacles=(*plan.obstacles, *obstacles), warnings=(*plan.warnings, *warnings))
+    plan = await add_takeovers(deployment.at(wanted), sources, plan)
     return Survey(wanted, replace(plan, sizings=sizings), watchdogs, is_postponed=postponed and not refusal)
 
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from tuchanka.cluster.contract.configuration import Consequence, configuration_of
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, own_stamp
-from tuchanka.manage.apply.model import Difference, Origin, Plan, find_gravest_consequence
+from tuchanka.manage.apply.model import Difference, Origin, Plan, Takeover, find_gravest_consequence
 from tuchanka.manage.apply.steps import AT_LEAST, Step
 from tuchanka.postgres.sizing import Sizing
 from tuchanka.topology.types import Cluster, Topology
@@ -61,7 +61,8 @@ def describe_plan(plan: Plan, topology: Topology) -> Iterator[str]:
     if plan.keys:
         yield from (topology.source, *(f"    {line}" for line in plan.keys), "")
     if plan.bare:
-        yield from (f"{', '.join(plan.bare)}: nothing is installed", "")
+        yield from (f"{', '.join(plan.bare)}: nothing {'of the cluster ' if plan.takeovers else ''}is installed", "")
+    yield from (line for takeover in plan.takeovers for line in _describe_takeover(takeover))
     yield from (line for one in plan.obstacles for line in (f"{one.where}: {one.what}", f"  {one.hint}", ""))
     yield from (line for one in plan.warnings for line in (f"warning: {one.where}: {one.what}", f"  {one.hint}", ""))
     yield from (line for sizing in plan.sizings for line in _describe_sizings(sizing))
@@ -78,6 +79,12 @@ def describe_plan(plan: Plan, topology: Topology) -> Iterator[str]:
         alike.setdefault((difference.subject + of, why, difference.lines), []).append(difference.where)
     for (subject, why, lines), places in alike.items():
         yield from (f"{', '.join(places)}: {subject}", f"  {why}", *(f"    {line}" for line in lines), "")
+
+
+def _describe_takeover(takeover: Takeover) -> Iterator[str]:
+    yield f"{takeover.instance}: takes over the server {takeover.server} on {takeover.node}"
+    yield from ("  what stays", *(f"    {line}" for line in takeover.kept))
+    yield from ("  what changes with the restart", *(f"    {line}" for line in takeover.changed), "")
 
 
 def _describe_sizings(sizing: Sizing) -> Iterator[str]:
@@ -124,6 +131,8 @@ def describe_step(step: Step, topology: Topology) -> str:
     names = ", ".join(path.rpartition("/")[2] for path in step.subjects)
     names = names if len(step.subjects) <= NAMED else f"or remove {len(step.subjects)} files"
     resets = ", ".join(name for _, name in step.resets)
+    if step.action == "found" and (sources := _list_sources(topology.cluster(step.where))):
+        return f"{step.where}: copy from {sources} while it serves, restart it once, and start the cluster"
     if step.action in PLAIN:
         return f"{step.where}: {PLAIN[step.action].format(step=step, subjects=', '.join(step.subjects))}"
     match step.action:
@@ -142,6 +151,10 @@ def describe_step(step: Step, topology: Topology) -> str:
     return f"{step.where}: {what}"
 
 
+def _list_sources(cluster: Cluster) -> str:
+    return " and ".join(dict.fromkeys(instance.data_from for instance in cluster.instances if instance.data_from))
+
+
 def predict_outages(plan: Plan, steps: Sequence[Step], topology: Topology) -> dict[str, str]:
     """Return cluster → the expected write downtime, for each cluster with differences and a prediction."""
     found = {}
@@ -150,6 +163,8 @@ def predict_outages(plan: Plan, steps: Sequence[Step], topology: Topology) -> di
         if own := [difference for difference in plan.differences if difference.where in places]:
             mine = [step for step in steps if step.where in places or step.action == "leave"]
             found[cluster.name] = _predict_outage(plan, own, mine, topology, cluster)
+    for takeover in plan.takeovers:
+        found[topology.cluster_with_instance(takeover.instance).name] = "write downtime while the primary restarts"
     return {name: outage for name, outage in found.items() if outage}
 
 

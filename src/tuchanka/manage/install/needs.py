@@ -28,6 +28,7 @@ def needs_of(topology: Topology, machine: str) -> Needs:
     packages, ports = [name for needs in every for name in needs.packages], [p for n in every for p in n.ports]
     for instance in instances_on(topology, machine):
         names = (SYSTEM.packages.server, *filter(None, map(SYSTEM.packages.extensions.get, instance.extensions)))
+        names += instance.inherited.packages if instance.inherited else ()
         packages += (*SYSTEM.packages.node_tools, *(name.format(instance.postgresql) for name in names))
         ports.append(Port("tcp", instance.port, instance.nodes))
     if topology.is_node(machine):

@@ -28,8 +28,10 @@ IS_EMPTY = '{ [ ! -e "$1" ] || { ! mountpoint -q "$1" && [ -z "$(ls -A "$1/" 2>&
 async def setup(deployment: Deployment, instance: Instance, roles: str = "") -> None:
     """Make all copies of the instance; every server is stopped, in good order, at the end.
 
-    ``roles`` are statements of the stack's own.
+    ``roles`` are statements of the stack's own. An instance with ``data_from`` has its data, and is left alone.
     """
+    if instance.data_from:
+        return
     paths = instance.paths
     home = deployment.machine(instance.home)
     await together(

@@ -21,8 +21,9 @@ ExecStart={program} {reserve} {sockets} {instances}
 Restart=always
 RestartSec=5s
 """
+STOP = f"! systemctl is-active --quiet {NAME} || systemctl stop {NAME}"
 ACTIVATION = f"""\
-test -e {UNITS}/{NAME} || ! systemctl is-active --quiet {NAME} || systemctl stop {NAME}
+test -e {UNITS}/{NAME} || {STOP}
 systemctl daemon-reload
 test ! -e {UNITS}/{NAME} || systemctl restart {NAME}"""
 

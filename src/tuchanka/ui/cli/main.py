@@ -46,6 +46,7 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "plan": "plan",
         "apply": "apply",
         "forget": "forget",
+        "hand_back": "hand-back",
         "serve": "serve",
         "clusters": "restore cluster",
         "operations": "switchover standby unstandby maintenance",

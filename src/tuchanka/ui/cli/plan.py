@@ -74,6 +74,7 @@ def plan_data(proposal: Proposal) -> dict[str, Any]:
         "obstacles": [asdict(obstacle) for obstacle in found.obstacles],
         "warnings": [asdict(warning) for warning in found.warnings],
         "sizing": [asdict(sizing) for sizing in found.sizings],
+        "takeovers": [asdict(takeover) for takeover in found.takeovers],
         "versions": {machine: asdict(stamp) for machine, stamp in found.stamps.items()},
         "migrations": [
             {"cluster": cluster, "title": migration.title, "consequence": migration.consequence}

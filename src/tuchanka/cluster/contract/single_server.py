@@ -1,0 +1,47 @@
+"""How a stack takes over servers that already run, and lets go of them, without restarting any.
+
+A stack that supports ``data_from`` has a module ``stacks/NAME/single_server.py`` with these functions.
+"""
+
+from importlib import import_module
+from importlib.util import find_spec
+from typing import Any, Protocol
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.errors import DeploymentError
+from tuchanka.topology.types import Cluster, Instance
+
+
+class Handover(Protocol):
+    """A stack's part in ``data_from`` and ``hand-back``."""
+
+    def start_options(self, instance: Instance) -> str:
+        """Return the options of postgres with which the stack finds no reason to restart a server."""
+
+    def render_roles(self, deployment: Deployment) -> str:
+        """Return the statements that create the stack's own roles."""
+
+    def name_slot(self, node: str) -> str:
+        """Return the name of the replication slot that the stack keeps for a node."""
+
+    async def take_over(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
+        """Start the stack for the first time, and wait until the standbys can find the primaries by its means."""
+
+    async def let_go(self, deployment: Deployment, cluster: Cluster) -> None:
+        """Stop the stack, which is in maintenance mode, on all machines and for good; the servers keep running."""
+
+
+def handover_of(cluster: Cluster) -> Handover:
+    """Return that part of the cluster's stack.
+
+    Raises:
+        DeploymentError: the stack has none.
+    """
+    name = f"tuchanka.stacks.{cluster.stack}.single_server"
+    if find_spec(name) is None:
+        hint = "remove data_from, and copy the data with pg_dump"
+        raise DeploymentError(f"{cluster.stack} can't take over a single server", where=cluster.name, hint=hint)
+    found: Any = import_module(name)
+    handover: Handover = found
+    return handover

@@ -1,0 +1,99 @@
+"""Lets the new standbys copy and follow a single server, without a restart and without changing what clients see."""
+
+import os
+from pathlib import Path
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.machines.base import Node
+from tuchanka.postgres.psql import command, psql
+from tuchanka.postgres.single_server import MARK
+from tuchanka.sections import knock
+from tuchanka.services.base import unless_there
+from tuchanka.stacks.common.instance import verifier
+from tuchanka.topology.types import Instance
+from tuchanka.waiting import wait_until
+
+HOLD_WAL, RELAY = (Path(__file__).with_name(name).read_text(encoding="utf-8") for name in ("hold_wal.sh", "relay.pl"))
+SLOT = "tuchanka_first_copy"
+UNLOGGED = "set log_statement = none;\nset log_min_duration_statement = -1;\nset log_min_error_statement = panic;\n"
+OWN_SESSION = f"{UNLOGGED}set synchronous_commit = local;\nset search_path = public;\n"
+"""Precedes our statements: the server's own settings may log them with their passwords, or wait for a standby."""
+START_S = 30.0
+# Argument: pg_hba.conf. The rules on standard input replace those of an earlier run, ahead of all others.
+SET_RULES = f"""\
+file=$(readlink -f "$1")
+cp -p "$file" "$file.new"
+{{ cat; sed '/# {MARK}$/d' "$file"; }} > "$file.new"
+sync "$file.new"
+mv "$file.new" "$file"
+"""
+# Arguments: a unit, then its command, which reads the file PROGRAM that this script fills from standard input.
+START_UNIT = """\
+unit=$1; shift
+! systemctl is-active --quiet "$unit" || exit 0
+install -D -m 644 /dev/stdin "$PROGRAM"
+exec systemd-run --quiet --collect --unit="$unit" --uid=postgres "$@"
+"""
+
+
+def list_standbys(instance: Instance) -> list[str]:
+    """Return the nodes that get a copy of the single server. Pure."""
+    return [node for node in instance.nodes if node != instance.data_from]
+
+
+async def admit_standbys(deployment: Deployment, instance: Instance, hba_file: str) -> None:
+    """Create the role for replication, and let it in from the standbys. Safe to repeat."""
+    topology, machine = deployment.topology, deployment.machine(str(instance.data_from))
+    own, *others = (str(topology.machine(node).address) for node in (machine.name, *list_standbys(instance)))
+    password = verifier(deployment.secrets().replication, os.urandom(16))
+    role = (
+        f"{OWN_SESSION}begin;\n{unless_there('role', 'replicator')}comment on role replicator is '{MARK}';\n"
+        f"alter role replicator with login replication password '{password}';\ncommit;\n"
+    )
+    await psql(machine, instance.port, role)
+    closed = await machine.run(["sh", "-c", knock(own, instance.port)], check=False)
+    if closed.stdout:
+        await _start_unit(machine, instance, "relay", RELAY, "perl", own, str(instance.port), *others)
+    rules = (
+        f"host replication,postgres replicator {address}/32 scram-sha-256 # {MARK}\n" for address in (own, *others)
+    )
+    await machine.run(["sh", "-ec", SET_RULES, "pg_hba", hba_file], stdin="".join(rules).encode(), user="postgres")
+    await psql(machine, instance.port, "select pg_reload_conf();\n")
+
+
+async def hold_wal(deployment: Deployment, instance: Instance) -> None:
+    """Make the server keep the WAL for the standbys; see hold_wal.sh."""
+    machine, standbys = deployment.machine(str(instance.data_from)), f"{{{','.join(list_standbys(instance))}}}"
+    arguments = (f"{instance.paths.data}/pg_wal", SLOT, standbys, *command(instance.port))
+    await _start_unit(machine, instance, "hold-wal", HOLD_WAL, "sh", *arguments)
+
+    async def has_slot() -> str:
+        query = f"select 1 from pg_replication_slots where slot_name = '{SLOT}';\n"  # noqa: S608 - a constant
+        return (await psql(machine, instance.port, query)).stdout
+
+    hint = f"see 'journalctl -u {_name_unit(instance, 'hold-wal')}' on {machine.name}"
+    await wait_until(has_slot, deadline_s=START_S, what=f"the replication slot {SLOT}", hint=hint)
+
+
+async def end_units(machine: Node, instance: Instance, *purposes: str) -> None:
+    """Stop the ``relay``, or the unit that has to ``hold-wal``, if it runs."""
+    script = 'for unit; do ! systemctl is-active --quiet "$unit" || systemctl stop "$unit"; rm -f "/run/$unit"; done'
+    await machine.run(["sh", "-ec", script, "systemctl", *(_name_unit(instance, purpose) for purpose in purposes)])
+
+
+async def remove_rules(machine: Node, hba_file: str) -> None:
+    """Take the standbys' rules out of the server's own pg_hba.conf."""
+    script = f"grep -qs '# {MARK}$' \"$1\" || exit 0\n{SET_RULES}"
+    await machine.run(["sh", "-ec", script, "pg_hba", hba_file], user="postgres")
+
+
+def _name_unit(instance: Instance, purpose: str) -> str:
+    return f"tuchanka-{purpose}-{instance.name}"
+
+
+async def _start_unit(
+    machine: Node, instance: Instance, purpose: str, text: str, shell: str, *arguments: str
+) -> None:
+    unit = _name_unit(instance, purpose)
+    argv = ["env", f"PROGRAM=/run/{unit}", "sh", "-ec", START_UNIT, purpose, unit, shell, f"/run/{unit}", *arguments]
+    await machine.run(argv, stdin=text.encode())

@@ -1,0 +1,210 @@
+"""Finds what keeps a single server from becoming a cluster, and what its owner should know first. Pure."""
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.machines.systems import SYSTEM
+from tuchanka.manage.apply.model import Obstacle
+from tuchanka.manage.apply.steps import AT_LEAST
+from tuchanka.postgres.effective import weaknesses
+from tuchanka.postgres.known import amount
+from tuchanka.postgres.single_server import SingleServer
+from tuchanka.postgres.sizing import SLOT_BOUND
+from tuchanka.postgres.tls import listens_everywhere
+from tuchanka.services import heartbeat
+from tuchanka.sizes import size
+from tuchanka.topology.inheritance import list_own_settings, split_list
+from tuchanka.topology.types import Cluster, Instance, Topology
+
+EVERYWHERE = frozenset({"*", "0.0.0.0"})  # noqa: S104 - compared, not opened
+READS_FILE = re.compile(r"include|[^#]*[\s,]@")
+"""A rule of pg_hba.conf or pg_ident.conf that reads another file."""
+Finding = tuple[str, str]
+"""What is wrong, and what to do."""
+NodeFacts = Mapping[str, str]
+
+
+def find_server_obstacles(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Obstacle]:
+    """Yield what the server or the topology must change before the server's data can be taken over."""
+    findings = (
+        *_check_identity(instance, server),
+        *_check_layout(instance, server),
+        *_check_names(topology, instance, server),
+        *_check_replication(instance, server),
+        *_check_settings(topology, instance, server),
+    )
+    yield from (Obstacle(str(instance.data_from), *finding) for finding in findings)
+
+
+def _check_identity(instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    if server.in_recovery:
+        yield f"the server on port {instance.port} is a standby", "set data_from to its primary's node"
+    if server.version != instance.postgresql:
+        yield f"the server runs PostgreSQL {server.version}", f"set postgresql = {server.version}; upgrade afterwards"
+    if not server.name:
+        what = f"Debian's postgresql-common doesn't manage the server of {server.running['config_file']}"
+        yield what, "register it with 'pg_createcluster --datadir', and start it with Debian's unit"
+    elif server.name == instance.name:
+        yield f"the instance's files would replace those of {server.version}/{server.name}", "rename the instance"
+
+
+def _check_layout(instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    paths = instance.paths
+    if server.is_fixed:
+        what = f"a restore could not rename {server.data}: it is a link, a mount point or in root's directory"
+        yield what, "move the data one level down, into a directory that postgres owns; that takes a restart"
+    elif server.data != paths.data:
+        yield f"the data directory is {server.data}, not {paths.data}", f'set data_directory = "{server.data}"'
+    if server.wal != paths.wal:
+        hint = f'set wal_directory = "{server.wal}"' if server.wal else "remove wal_directory"
+        yield f"the WAL is in {server.wal or 'the data directory'}", hint
+    for location in server.tablespaces:
+        if f"{location}/".startswith(f"{server.data}/"):
+            yield f"the tablespace {location} is inside the data directory", "move its tables to another tablespace"
+
+
+def list_own_roles(cluster: Cluster) -> tuple[str, ...]:
+    """Return the roles that the cluster creates in the server."""
+    return ("replicator", heartbeat.USER, *configuration_of(cluster).roles)
+
+
+def _check_names(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    for role in list_own_roles(topology.cluster_with_instance(instance.name)):
+        if role in server.roles:
+            yield f"the role {role} exists, and the cluster needs that name", "rename the role"
+    if heartbeat.DATABASE in server.databases:
+        yield f"the database {heartbeat.DATABASE} exists, and the cluster needs that name", "rename the database"
+
+
+def _check_replication(instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    standbys, running = len(instance.nodes) - 1, server.running
+    if running["wal_level"] == "minimal":
+        yield "wal_level = minimal permits no copy of a running server", "set it to replica, and restart the server"
+    needed = {
+        "max_wal_senders": server.senders + 2 * standbys,
+        "max_replication_slots": len(server.slots) + standbys + 1,
+    }
+    for name, least in needed.items():
+        if int(running[name]) < least:
+            yield f"{name} = {running[name]} is too low for the copy", f"set it to {least}, and restart the server"
+    for name in sorted(AT_LEAST):
+        if name in instance.settings and amount(instance.settings[name], "", whole=True) < int(running[name]):
+            what = f"a standby can't run with a lower {name} than the server's {running[name]}"
+            yield what, "keep that value until the hand-over, and lower it with a second apply"
+    if not listens_everywhere(instance):
+        for address in sorted(EVERYWHERE.intersection(split_list(running["listen_addresses"]))):
+            what = f"the server listens on {address}, and clients may use any of its addresses"
+            yield what, "remove listen_addresses, and set it with a second apply"
+
+
+def _check_settings(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    for place in server.errors:
+        yield f"{place} has an error", "correct the line, and reload the server"
+    for name, value in (("default_transaction_isolation", "serializable"), ("default_transaction_read_only", "on")):
+        if server.running[name] == value and name in server.configured:
+            hint = "set it with ALTER DATABASE or ALTER ROLE instead"
+            yield f"{name} = {value} would make the cluster's own queries fail", hint
+    if any(READS_FILE.match(rule) for rule in (*server.hba, *server.ident)):
+        yield "pg_hba.conf or pg_ident.conf reads another file", "put the content of that file in its place"
+    if topology.archive and instance.archive and server.running["archive_mode"] != "off":
+        yield "[archive] would replace the server's own archiving", "set archive = false for the instance"
+    for weakness in weaknesses(instance):
+        name = weakness.parameter
+        if weakness.guarantees and name not in list_own_settings(instance):
+            hint = f'set {name} in the instance\'s settings: to a safe value, or with accept = ["{name}"]'
+            yield f"{name} = {weakness.value}: {weakness.consequence}", hint
+
+
+def find_slot_obstacles(node: str, server: SingleServer, rendered: Mapping[str, str]) -> Iterator[Obstacle]:
+    """Yield the slots that the cluster's limit would invalidate at once."""
+    limit = amount(rendered[SLOT_BOUND], "MB", whole=True) * 2**20
+    for slot in server.slots:
+        if 0 <= limit < slot.kept_bytes:
+            what = f"the slot {slot.name} keeps more WAL than {SLOT_BOUND} = {rendered[SLOT_BOUND]}"
+            yield Obstacle(node, what, f"let its client catch up, drop the slot, or raise settings.{SLOT_BOUND}")
+
+
+def list_warnings(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Obstacle]:
+    """Yield what works on the server's own node, but needs its owner's attention before a failover."""
+    node, cluster = str(instance.data_from), topology.cluster_with_instance(instance.name)
+    findings: list[Finding] = []
+    if slots := ", ".join(slot.name for slot in server.slots):
+        findings.append((f"a failover does not move these slots: {slots}", "plan to set up their clients again"))
+    if server.running["archive_mode"] != "off":
+        findings.append(("the server's own archiving runs on whichever node is primary", "test it on every node"))
+    if server.running["ssl"] == "on":
+        what = f"clients that verify the host name need {instance.primary_vip.name} in the certificate"
+        findings.append((what, f"check {server.running['ssl_cert_file']}"))
+    if server.environment:
+        what = f"the cluster does not set these environment variables: {', '.join(server.environment)}"
+        findings.append((what, "make sure that the server and its commands work without them"))
+    if any(re.match(r"local\s+\S+\s+(all|postgres)\s+trust", rule) for rule in server.hba):
+        what = "local logins as postgres will require the system user postgres, because the cluster uses peer"
+        findings.append((what, "give local programs another role"))
+    if instance.client_networks:
+        what = f"every role with a password will be able to log in from {', '.join(instance.client_networks)}"
+        findings.append((what, "set client_networks = [] to allow only what pg_hba.conf allows now"))
+    if not (cluster.start_on_boot or cluster.traits.always_starts_on_boot):
+        findings.append(("PostgreSQL will no longer start at boot", "set start_on_boot = true for the cluster"))
+    yield from (Obstacle(node, *finding) for finding in findings)
+
+
+# --- The other nodes
+
+
+def list_node_checks(instance: Instance, server: SingleServer) -> dict[str, str]:
+    """Return the name of each fact of a node → the shell command that shows it."""
+    package, places = SYSTEM.packages.server.format(server.version), shlex.join((server.data, *server.tablespaces))
+    return {
+        "architecture": "uname -m",
+        "glibc": "getconf GNU_LIBC_VERSION | cut -d ' ' -f 2",
+        "ICU": f"set -- {package}; {SYSTEM.commands.find_icu}",
+        "locales": "locale -a",
+        "missing": f'for path in {shlex.join(server.needs)}; do [ -e "$path" ] || echo "$path"; done',
+        "occupied": f"for path in {shlex.join(server.tablespaces)}; do "
+        f'! ls -d "$path"/PG_{instance.postgresql}_* > /dev/null || echo "$path"; done',
+        "disks": f'for path in {places}; do until [ -e "$path" ]; do path=$(dirname "$path"); done; '
+        'df --block-size=1 --output=avail,target "$path" | tail -n 1; done',
+    }
+
+
+def compare_nodes(
+    server: SingleServer, source: NodeFacts, node: str, facts: NodeFacts, *, is_installed: bool
+) -> Iterator[Obstacle]:
+    """Yield what would keep a node from serving the data. Before it ``is_installed``, packages may be missing."""
+    sorts_by_glibc = any(_normalize(name) != "c.utf8" for name in server.locales)
+    for name, matters in (("architecture", True), ("glibc", sorts_by_glibc), ("ICU", server.has_icu)):
+        if matters and facts[name] and source[name] and facts[name] != source[name]:
+            harm = (
+                "the data files would be unreadable" if name == "architecture" else "indexes on text could be wrong"
+            )
+            what = f"has {name} {facts[name]}, but the server has {source[name]}, so {harm}"
+            yield Obstacle(node, what, "install the same system release as on the server")
+    present = {*map(_normalize, facts["locales"].split())}
+    for name in server.locales:
+        if _normalize(name) not in present:
+            hint = f"generate it with '{SYSTEM.commands.make_locale}'"
+            yield Obstacle(node, f"lacks the locale {name}, which the server uses", hint)
+    for path in facts["missing"].splitlines():
+        if is_installed or not server.needs[path]:
+            yield Obstacle(node, f"lacks {path}, which the server uses", "install or create it as on the server")
+
+
+def check_room(node: str, facts: NodeFacts, sizes: list[int]) -> Iterator[Obstacle]:
+    """Yield what keeps a node from taking a copy; ``sizes`` are the bytes of the data and of each tablespace."""
+    for path in facts["occupied"].splitlines():
+        yield Obstacle(node, f"{path} has a tablespace of another server", "move that tablespace away")
+    needed, free = dict[str, int](), dict[str, int]()
+    for line, used in zip(facts["disks"].splitlines(), sizes, strict=False):
+        available, mount = line.split(maxsplit=1)
+        needed[mount], free[mount] = needed.get(mount, 0) + used, int(available)
+    for mount, used in needed.items():
+        if used > free[mount]:
+            what = f"the copy needs {size(used)} on {mount}, which has {size(free[mount])} free"
+            yield Obstacle(node, what, "free disk space, or mount a larger disk")
+
+
+def _normalize(locale: str) -> str:
+    return locale.lower().replace("-", "")

@@ -1,0 +1,74 @@
+"""The one restart by which a server passes from its own configuration to the cluster's, or back."""
+
+import re
+from collections.abc import Collection
+from pathlib import Path
+from typing import Literal
+
+from tuchanka.cluster.contract.single_server import handover_of
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.instance_paths import InstancePaths
+from tuchanka.machines.base import Node
+from tuchanka.machines.unattended import run_to_its_end
+from tuchanka.postgres.long_work import SERVER_STILL_S, Meter
+from tuchanka.quoting import with_variables
+from tuchanka.topology.inheritance import Inheritance
+from tuchanka.topology.types import Instance
+from tuchanka.waiting import UNLIMITED_S
+
+SCRIPT = Path(__file__).with_name("exchange.sh").read_text(encoding="utf-8")
+SUFFIX = ".before-cluster"
+OF_CLUSTER = ("primary_conninfo", "primary_slot_name", "synchronous_standby_names")
+"""What a cluster may have written into postgresql.auto.conf, and a single server must not keep."""
+WAIT_S = 120
+
+
+def locate_own_config(record: Inheritance) -> str:
+    """Return the directory of the single server's own configuration. Pure."""
+    return InstancePaths(record.version, record.name).config
+
+
+def join_names(names: Collection[str]) -> str:
+    """Return the regular expression for these parameters; without names it matches no parameter. Pure."""
+    return "|".join(map(re.escape, names)) or "#"
+
+
+async def is_handed_over(machine: Node, record: Inheritance) -> bool:
+    """Say whether the server has the cluster's configuration, once a restart that is under way has ended."""
+    own = locate_own_config(record)
+    script = f'[ ! -d "$0" ] || flock --shared "$0" find "$0/" -maxdepth 1 -name postgresql.conf{SUFFIX}'
+    return bool((await machine.run(["sh", "-ec", script, own], timeout=WAIT_S)).stdout)
+
+
+async def restart_as(
+    deployment: Deployment,
+    instance: Instance,
+    record: Inheritance,
+    role: Literal["cluster", "single"],
+    overruled: Collection[str] = (),
+) -> None:
+    """Restart the server unless it runs so already; the node completes this even if the caller is killed.
+
+    The ``overruled`` parameters leave postgresql.auto.conf while the cluster has the server.
+
+    Raises:
+        CommandFailed: the server did not start, and runs as before.
+    """
+    paths, machine = instance.paths, deployment.machine(str(instance.data_from))
+    script = with_variables(
+        SCRIPT,
+        own=locate_own_config(record),
+        config=paths.config,
+        unit=f"postgresql@{record.version}-{record.name}.service",
+        data=paths.data,
+        programs=paths.programs,
+        log=paths.log,
+        suffix=SUFFIX,
+        options=handover_of(deployment.topology.cluster_with_instance(instance.name)).start_options(instance),
+        overruled=join_names(overruled),
+        of_cluster=join_names(OF_CLUSTER),
+        vips=" ".join(str(vip.address) for vip in instance.vips),
+    )
+    work = run_to_its_end(machine, "restart", script, [role], UNLIMITED_S)
+    what = f"the restart of {instance.name}"
+    await Meter(machine, servers=[paths.data]).watch(work, what=what, still_s=SERVER_STILL_S)

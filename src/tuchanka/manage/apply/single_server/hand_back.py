@@ -1,0 +1,203 @@
+"""Dissolves a cluster that was made of a single server, and gives that server its own files and unit back.
+
+The stack is stopped in maintenance mode, which leaves the servers running. From then on the deployment counts as not
+deployed, so no other command touches the server. One restart follows. Each step is safe to repeat.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.contract.single_server import handover_of
+from tuchanka.cluster.deployment.inherited import read_inheritance, record_inheritance
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.errors import DeploymentError
+from tuchanka.manage.apply import changes, copies, machines
+from tuchanka.manage.apply.single_server import access, standbys
+from tuchanka.manage.apply.single_server.conflicts import list_own_roles
+from tuchanka.manage.apply.single_server.exchange import is_handed_over, locate_own_config, restart_as
+from tuchanka.manage.apply.single_server.hand_over import is_primary
+from tuchanka.postgres import data_files, pg_ctl, storage
+from tuchanka.postgres.checkpoint import checkpoint
+from tuchanka.postgres.long_work import psql_long
+from tuchanka.postgres.psql import psql
+from tuchanka.postgres.single_server import MARK
+from tuchanka.postgres.work_unit import stop_work
+from tuchanka.quoting import literal
+from tuchanka.services import heartbeat
+from tuchanka.stacks.common import slot_guard
+from tuchanka.topology.inheritance import Inheritance
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import together
+
+CLAIMED = ("create",)
+"""The stages of a server on which nothing is installed."""
+
+
+@dataclass(frozen=True, slots=True)
+class HandBack:
+    """What ``hand-back`` is about to do. ``restarts``: the server has the cluster's configuration."""
+
+    cluster: Cluster
+    instance: Instance
+    record: Inheritance
+    restarts: bool
+
+    @property
+    def node(self) -> str:
+        """The single server's node."""
+        return str(self.instance.data_from)
+
+    def describe_steps(self) -> Iterator[str]:
+        """Yield a line for each step."""
+        others, own = ", ".join(access.list_standbys(self.instance)), f"{self.record.version}/{self.record.name}"
+        if self.restarts:
+            yield f"{self.cluster.name}: stop the cluster software, while the servers keep running"
+            yield f"{self.node}: remove the VIPs, and restart PostgreSQL as Debian's cluster {own}"
+        yield f"{others}: stop PostgreSQL, and rename the copy to {self.instance.paths.data}{data_files.KEPT}N"
+        yield f"{self.node}: drop the cluster's roles and slots, and the database {heartbeat.DATABASE}"
+        yield f"{', '.join(node.name for node in self.cluster.nodes)}: remove the cluster's files; packages stay"
+
+
+async def plan_hand_back(servers: Servers) -> HandBack:
+    """Check that the single server can be handed back with all commits; nothing is changed.
+
+    Raises:
+        DeploymentError: it can't.
+        MachineError, DeadlineExceeded: a machine doesn't answer, and could start the cluster again later.
+    """
+    topology, records = servers.topology, read_inheritance(servers.path)
+    instances = [instance for cluster in topology.clusters for instance in cluster.instances]
+    instance = next((one for one in instances if one.data_from in one.nodes and one.name in records), None)
+    if instance is None:
+        hint = "only an instance with data_from can be handed back"
+        raise DeploymentError("no single server was taken over", where=topology.source, hint=hint)
+    if instances[1:]:
+        hint = "remove the other instances first, with 'tuchanka apply --prune'"
+        raise DeploymentError(f"{instance.name} is not the only instance", where=topology.source, hint=hint)
+    (cluster,), record, machine = topology.clusters, records[instance.name], servers.machine(str(instance.data_from))
+    if instance.postgresql != record.version:
+        what = f"was upgraded, and the single server's files are those of PostgreSQL {record.version}"
+        raise DeploymentError(what, where=instance.name, hint="keep the cluster, or move the data with pg_dump")
+    await together(*(each.run(["true"]) for each in servers.machines_of((cluster,))))
+    planned = HandBack(cluster, instance, record, await is_handed_over(machine, record))
+    if changes.is_set_up(servers, cluster):
+        if not planned.restarts:
+            what = f"the single server's files are missing from {locate_own_config(record)}"
+            raise DeploymentError(what, where=machine.name, hint="restore that directory from a backup")
+        await _require_primary(servers, instance)
+        await _refuse_logical_slots(servers, planned)
+    return planned
+
+
+async def _require_primary(servers: Servers, instance: Instance) -> None:
+    roles = await together(*(is_primary(servers, instance, node) for node in instance.nodes))
+    if [node for node, writes in zip(instance.nodes, roles, strict=True) if writes] != [instance.data_from]:
+        hint = f"run 'tuchanka up' and 'tuchanka switchover {instance.name} --to {instance.data_from}' first"
+        what = f"is not the only primary of {instance.name}, so it may lack commits"
+        raise DeploymentError(what, where=str(instance.data_from), hint=hint)
+
+
+async def _refuse_logical_slots(servers: Servers, planned: HandBack) -> None:
+    query = "select string_agg(slot_name, ', ') from pg_replication_slots where slot_type = 'logical';\n"
+    slots = (await psql(servers.machine(planned.node), planned.instance.port, query)).stdout.strip()
+    if slots and planned.record.wal_level != "logical":
+        what = f"the single server's wal_level = {planned.record.wal_level} permits no logical slot, such as {slots}"
+        raise DeploymentError(what, where=planned.node, hint="drop these slots first")
+
+
+async def hand_back(servers: Servers, planned: HandBack, progress: Progress) -> None:
+    """Take the steps.
+
+    Raises:
+        TuchankaError: a step has failed; the server serves, with its own configuration or with the cluster's.
+    """
+    cluster, instance, source = planned.cluster, planned.instance, servers.machine(planned.node)
+    text = servers.folder.topology_file.read_text(encoding="utf-8")
+    change = changes.begin_change(servers.path, [f"{instance.name}: handed back to {planned.node}"], text)
+    if changes.is_set_up(servers, cluster):
+        await _stop_stack(servers, planned, progress)
+    if planned.restarts:
+        with progress.step("hand back", planned.node):
+            if await is_primary(servers, instance, planned.node):
+                await checkpoint(source, instance.paths, instance.port)
+            await restart_as(servers, instance, planned.record, "single")
+    await access.end_units(source, instance, "relay", "hold-wal")
+
+    async def clear(name: str) -> None:
+        with progress.step("remove", name):
+            await _clear_node(servers, planned, name, change.number)
+
+    await together(*(clear(node.name) for node in cluster.nodes))
+    with progress.step("roles", planned.node):
+        await access.remove_rules(source, planned.record.hba_file)
+        await _drop_objects(servers, planned)
+    changes.drop_notes(servers.path)
+    for name in filter(servers.made, (machine.name for machine in servers.topology.machines)):
+        servers.keep_stages(name, CLAIMED)
+        if not servers.topology.is_node(name):  # it may serve others, so it keeps its files
+            changes.record_note(servers.path, "machine", name, changes.BEGUN)
+    changes.record_outcome(servers.path, change, changes.DONE)
+    record_inheritance(servers.path, {})
+
+
+async def _stop_stack(servers: Servers, planned: HandBack, progress: Progress) -> None:
+    cluster, instance = planned.cluster, planned.instance
+    stack = servers.stack_of(cluster)
+    with progress.step("stop", cluster.name) as note:
+        state = await stack.observe(servers, cluster)
+        if any(node.online for node in state.nodes):
+            if not state.maintenance or all(node.online for node in state.nodes):
+                await (await stack.set_maintenance(servers, cluster, "on"))(note)
+            await _require_primary(servers, instance)
+        await handover_of(cluster).let_go(servers, cluster)
+        await together(*(node.run(["sh", "-c", slot_guard.STOP]) for node in servers.nodes(cluster)))
+        await _require_primary(servers, instance)
+    for node in access.list_standbys(instance):
+        standbys.record_copy(servers, instance, node)
+    for machine in servers.topology.machines:
+        changes.record_note(servers.path, "machine", machine.name, changes.BEGUN)
+        servers.keep_stages(machine.name, [stage for stage in servers.stages(machine.name) if stage != "setup"])
+    changes.record_note(servers.path, "cluster", cluster.name, "")
+
+
+async def _clear_node(servers: Servers, planned: HandBack, name: str, change: int) -> None:
+    machine, paths = servers.machine(name), planned.instance.paths
+    if not servers.made(name):
+        return
+    await machines.stop_services(servers, name)
+    if "install" in servers.stages(name):
+        # Without its instances, because the stack would stop their servers.
+        bare = replace(planned.cluster, instances=(), start_on_boot=False)
+        await configuration_of(bare).members.dismiss(bare, machine)
+    if name != planned.node and standbys.is_copy_begun(servers, planned.instance, name):
+        await stop_work(machine, paths)
+        await pg_ctl.stop(machine, paths, check=False)
+        await data_files.handle(machine, paths, "drop-copies")
+        await copies.set_data_aside(machine, paths, change)
+    await machines.remove_installation(servers, name)
+    if name in planned.instance.nodes and "install" in servers.stages(name):
+        await storage.remove_config(machine, paths)
+
+
+async def _drop_objects(servers: Servers, planned: HandBack) -> None:
+    """Drop the cluster's slots, the roles that carry its mark, and the heartbeat's database."""
+    cluster, instance = planned.cluster, planned.instance
+    slots = ",".join({*map(handover_of(cluster).name_slot, instance.nodes)} - {*planned.record.slots})
+    roles = ", ".join(map(literal, list_own_roles(cluster)))
+    ours = f"shobj_description(oid, 'pg_authid') = '{MARK}' and rolname in ({roles})"
+    statements = (
+        f"{access.OWN_SESSION}select pg_reload_conf();\n"  # noqa: S608 - names of the topology
+        "select pg_terminate_backend(pid), pg_sleep(0.5) from pg_stat_replication where usename = 'replicator'"
+        f" and usesysid in (select oid from pg_roles where {ours});\n"
+        "select pg_drop_replication_slot(slot_name) from pg_replication_slots"
+        f" where slot_type = 'physical' and slot_name = any ('{{{slots}}}');\n"
+        "select format('drop database %I with (force)', datname) from pg_database"
+        f" where datname = '{heartbeat.DATABASE}' and datdba in (select oid from pg_roles where {ours}) \\gexec\n"
+        "select format('drop owned by %I', rolname), format('drop role %I', rolname)"
+        f" from pg_roles where {ours} \\gexec\n"
+    )
+    await psql_long(
+        servers.machine(planned.node), instance.port, statements, what="the removal of the cluster's roles"
+    )

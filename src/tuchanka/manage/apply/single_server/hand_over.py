@@ -1,0 +1,142 @@
+"""Hands a single server over to a new cluster. Each function is safe to repeat.
+
+The standbys are copied and caught up first. One restart then gives the server the cluster's configuration, as the
+primary on the same timeline, and the stack takes over the servers that it finds running.
+"""
+
+import re
+
+from tuchanka.cluster.contract.single_server import handover_of
+from tuchanka.cluster.deployment.inherited import read_inheritance
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.errors import CommandFailed, DeploymentError
+from tuchanka.manage.apply.single_server import access, conflicts, standbys
+from tuchanka.manage.apply.single_server.exchange import is_handed_over, restart_as
+from tuchanka.manage.apply.single_server.inspection import compare_other_nodes, read_source
+from tuchanka.manage.apply.single_server.settings import list_overruled
+from tuchanka.postgres import pg_ctl, trial_start
+from tuchanka.postgres.checkpoint import checkpoint
+from tuchanka.postgres.psql import psql
+from tuchanka.postgres.replicator import trust_file
+from tuchanka.postgres.single_server import MARK, SingleServer
+from tuchanka.services import heartbeat, registry
+from tuchanka.services.base import Sql
+from tuchanka.stacks.common.replication_tls import trust_new_instance
+from tuchanka.topology.inheritance import Inheritance, list_own_settings
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import together
+
+TOLERANT = "\\set ON_ERROR_STOP off\n"
+ERROR = re.compile(r"^psql:\S+ \S+: +([0-9A-Z]{5}): (.*)", re.MULTILINE)
+HARMLESS = ("00", "01", "42710", "42P04", "42P07")
+"""How the SQLSTATEs of notices and warnings begin, and those of a role, database or table that exists already."""
+
+
+async def hand_over(deployment: Deployment, instance: Instance, progress: Progress) -> None:
+    """Give the single server its standbys, and restart it with the cluster's configuration; no stack runs yet.
+
+    Raises:
+        TuchankaError: a step has failed; the server serves, with its own configuration or with the cluster's.
+    """
+    machine, record = deployment.machine(str(instance.data_from)), read_inheritance(deployment.path)[instance.name]
+    others = access.list_standbys(instance)
+    if await is_handed_over(machine, record):
+        with progress.step("hand over", machine.name):
+            await restart_as(deployment, instance, record, "cluster")
+        await trust_new_instance(deployment, instance)
+        await access.hold_wal(deployment, instance)
+        await together(*(standbys.make_standby(deployment, instance, node, [], progress) for node in others))
+    else:
+        with progress.step("prepare", machine.name):
+            server = await _prepare(deployment, instance, record)
+        overruled = list_overruled(server, instance)
+        await together(*(standbys.make_standby(deployment, instance, node, overruled, progress) for node in others))
+        with progress.step("hand over", machine.name) as note:
+            await checkpoint(machine, instance.paths, instance.port)
+            await together(*(standbys.wait_caught_up(deployment, instance, node, note) for node in others))
+            server = await _read_unchanged(deployment, instance, record)
+            await access.end_units(machine, instance, "relay")
+            await restart_as(deployment, instance, record, "cluster", list_overruled(server, instance))
+        await trust_new_instance(deployment, instance)
+    with progress.step("roles", instance.name):
+        await access.end_units(machine, instance, "hold-wal")
+        await access.remove_rules(machine, record.hba_file)
+        await _run_sql(deployment, instance)
+
+
+async def _read_unchanged(deployment: Deployment, instance: Instance, record: Inheritance) -> SingleServer:
+    """Read the server again: a copy may take hours, and the cluster's files have what the plan has read."""
+    server, now = await read_source(deployment.topology, instance)
+    for obstacle in conflicts.find_server_obstacles(deployment.topology, instance, server):
+        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+    if now != record:
+        hint = "run apply again; a complete copy is kept"
+        raise DeploymentError(
+            "its configuration has changed since the plan", where=str(instance.data_from), hint=hint
+        )
+    return server
+
+
+async def _prepare(deployment: Deployment, instance: Instance, record: Inheritance) -> SingleServer:
+    """Check the installed nodes against the server, and let them in."""
+    server, others = await _read_unchanged(deployment, instance, record), access.list_standbys(instance)
+    for obstacle in await compare_other_nodes(deployment, instance, server, is_installed=True):
+        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+    await together(*(standbys.copy_certificates(deployment, instance, node) for node in others))
+    whys = await together(*(trial_start.refusal(deployment.machine(node), instance.paths) for node in instance.nodes))
+    for node, why in zip(instance.nodes, whys, strict=True):
+        if why:
+            what = f"{instance.name} would not start with the cluster's configuration: {why}"
+            raise DeploymentError(what, where=node, hint="correct that, and run apply again")
+    await trust_new_instance(deployment, instance)
+    keeps_certificate = server.running["ssl"] == "on" and "ssl_cert_file" not in list_own_settings(instance)
+    for machine in map(deployment.machine, others):
+        if not keeps_certificate:  # the standbys can verify the server only after the hand-over
+            await machine.run(["rm", "-f", trust_file(instance.name)])
+        if standbys.is_copy_begun(deployment, instance, machine.name):
+            await pg_ctl.stop(machine, instance.paths, check=False)  # its files may have changed since its start
+    await access.admit_standbys(deployment, instance, record.hba_file)
+    await access.hold_wal(deployment, instance)
+    return server
+
+
+async def _run_sql(deployment: Deployment, instance: Instance) -> None:
+    """Create what the stack and the services need in a new instance, unless an earlier run has created it."""
+    topology, machine = deployment.topology, deployment.machine(str(instance.data_from))
+    cluster = topology.cluster_with_instance(instance.name)
+    roles = handover_of(cluster).render_roles(deployment)
+    for sql in (Sql("postgres", roles), *registry.sql(topology, instance, deployment.secrets().services)):
+        statements = f"{access.OWN_SESSION}\\set VERBOSITY verbose\n{TOLERANT}{sql.statements}"
+        done = await psql(machine, instance.port, statements, database=sql.database, programs=instance.paths.programs)
+        for state, message in ERROR.findall(done.stderr):
+            if not state.startswith(HARMLESS):
+                raise CommandFailed(machine.name, "psql", 1, message)
+    marks = "".join(f"comment on role {role} is '{MARK}';\n" for role in conflicts.list_own_roles(cluster))
+    own_path = f"alter database {heartbeat.DATABASE} set search_path = public;\n"
+    await psql(machine, instance.port, access.OWN_SESSION + marks + own_path, programs=instance.paths.programs)
+
+
+async def start_stack(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
+    """Have the stack take over the servers as they run.
+
+    Without a running primary nothing is done here: the stack may have run before, so the copies must be compared.
+    """
+    instances = [instance for instance in cluster.instances if instance.data_from]
+    if not instances or not all(
+        await together(*(is_primary(deployment, one, str(one.data_from)) for one in instances))
+    ):
+        return
+    with progress.step("start", cluster.name) as note:
+        await handover_of(cluster).take_over(deployment, cluster, note)
+        for instance in instances:
+            for machine in map(deployment.machine, access.list_standbys(instance)):
+                await standbys.end_following(machine, instance)
+
+
+async def is_primary(deployment: Deployment, instance: Instance, node: str) -> bool:
+    """Say whether a server that takes writes runs in the instance's data directory on a node."""
+    machine = deployment.machine(node)
+    if await pg_ctl.port(machine, instance.paths) != instance.port:
+        return False
+    return (await psql(machine, instance.port, "select pg_is_in_recovery();\n", check=False)).stdout.strip() == "f"

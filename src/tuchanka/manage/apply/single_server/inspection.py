@@ -1,0 +1,150 @@
+"""The single servers' part of a plan: reads them, and compares the other nodes with them. Nothing is changed."""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.contract.single_server import handover_of
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.asking import ask
+from tuchanka.cluster.deployment.inherited import read_inheritance
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.shared_state import server_of
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.machines.base import Node
+from tuchanka.manage.apply.model import Obstacle, Plan, Takeover
+from tuchanka.manage.apply.single_server import conflicts
+from tuchanka.manage.apply.single_server.exchange import is_handed_over
+from tuchanka.manage.apply.single_server.settings import derive_inheritance, list_changes
+from tuchanka.manage.apply.single_server.standbys import is_copy_begun
+from tuchanka.manage.apply.wanted import parse_settings
+from tuchanka.postgres.long_work import run_long
+from tuchanka.postgres.single_server import SingleServer, read_single_server
+from tuchanka.sections import read_sections, side_by_side
+from tuchanka.topology.inheritance import FOR_REWIND, Inheritance
+from tuchanka.topology.types import Instance, Topology
+from tuchanka.waiting import together
+
+LOOK_S = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """The ``servers`` that are to be taken over, and the ``records`` of all instances, by the instance's name."""
+
+    servers: Mapping[str, SingleServer]
+    records: Mapping[str, Inheritance]
+    obstacles: tuple[Obstacle, ...]
+
+
+async def read_source(topology: Topology, instance: Instance) -> tuple[SingleServer, Inheritance]:
+    """Read the server of an instance's ``data_from``, and return it with what the instance would inherit.
+
+    Raises:
+        DeploymentError, MachineError, DeadlineExceeded: it can't be read.
+    """
+    cluster = topology.cluster_with_instance(instance.name)
+    handover_of(cluster)  # refuses a stack without it
+    server = await read_single_server(server_of(topology, str(instance.data_from)), instance.port)
+    of_stack = configuration_of(cluster).server_settings(replace(instance, settings={}))
+    return server, derive_inheritance(server, instance, needs_hints=of_stack.get(FOR_REWIND) == "on")
+
+
+async def read_sources(deployment: Deployment, existing: Collection[str]) -> Sources:
+    """Read the single servers of the instances that are not ``existing``, unless they are handed over already."""
+    topology = deployment.topology
+    servers, records, obstacles = {}, read_inheritance(deployment.path), []
+    for cluster in topology.clusters:
+        for instance in (instance for instance in cluster.instances if instance.name not in existing):
+            record, source = records.pop(instance.name, None), instance.data_from
+            if source is None:
+                continue
+            if any(other.name in existing for other in cluster.instances) or source not in instance.nodes:
+                hint = "set data_from only in a new cluster, to a node of the instance"
+                obstacles.append(Obstacle(source, f"{instance.name} can't take over a server there", hint))
+                continue
+            try:
+                if record and await is_handed_over(deployment.machine(source), record):
+                    records[instance.name] = record
+                else:
+                    servers[instance.name], records[instance.name] = await read_source(topology, instance)
+            except (DeploymentError, MachineError, DeadlineExceeded) as error:
+                obstacles.append(Obstacle(source, error.what, error.hint))
+    return Sources(servers, records, tuple(obstacles))
+
+
+async def add_takeovers(deployment: Deployment, sources: Sources, plan: Plan) -> Plan:
+    """Return the plan with what happens to the single servers; the deployment's topology has inherited from them."""
+    topology, obstacles, warnings = deployment.topology, [*sources.obstacles], list[Obstacle]()
+    takeovers = []
+    for name, server in sources.servers.items():
+        instance = topology.cluster_with_instance(name).instance(name)
+        node = str(instance.data_from)
+        rendered = parse_settings(machine_files(topology, node), instance)
+        obstacles += conflicts.find_server_obstacles(topology, instance, server)
+        obstacles += conflicts.find_slot_obstacles(node, server, rendered)
+        try:
+            obstacles += await compare_other_nodes(deployment, instance, server, is_installed=False)
+        except (MachineError, DeadlineExceeded) as error:
+            obstacles.append(Obstacle(error.where or node, error.what, error.hint))
+        warnings += conflicts.list_warnings(topology, instance, server)
+        changed = (
+            f"{change.name}: {change.was or 'unset'} → {change.becomes or 'unset'} ({change.reason})"
+            for change in list_changes(server, instance, rendered)
+        )
+        kept = _describe_kept(instance, server, sources.records[name])
+        takeovers.append(Takeover(name, node, f"{server.version}/{server.name}", (*kept,), (*changed,)))
+    return replace(
+        plan,
+        obstacles=(*dict.fromkeys((*obstacles, *plan.obstacles)),),
+        warnings=(*plan.warnings, *warnings),
+        takeovers=tuple(takeovers),
+        inheritance=sources.records,
+    )
+
+
+def _describe_kept(instance: Instance, server: SingleServer, record: Inheritance) -> Iterator[str]:
+    inherited = instance.inherited.settings if instance.inherited else {}
+    lists: dict[str, Iterable[str]] = {
+        "data directory": (server.data,),
+        "tablespaces": server.tablespaces,
+        "settings": (name for name, value in inherited.items() if server.configured.get(name) == value),
+        "rules": (f"{len(server.hba)} of pg_hba.conf", f"{len(server.ident)} of pg_ident.conf"),
+        "slots": (slot.name for slot in server.slots),
+        "extensions": server.extensions,
+        "packages for all nodes": (name.format(record.version) for name in record.packages),
+    }
+    yield from (f"{title}: {text}" for title, items in lists.items() if (text := ", ".join(items)))
+
+
+async def compare_other_nodes(
+    deployment: Deployment, instance: Instance, server: SingleServer, *, is_installed: bool
+) -> list[Obstacle]:
+    """Return what keeps the instance's other nodes from taking a copy of the server, or from serving it."""
+    checks = conflicts.list_node_checks(instance, server)
+
+    async def read_facts(node: str) -> dict[str, str]:
+        done = await ask(deployment.machine(node), side_by_side(checks), timeout=LOOK_S)
+        return dict.fromkeys(checks, "") | read_sections(done.stdout)
+
+    facts = dict(zip(instance.nodes, await together(*map(read_facts, instance.nodes)), strict=True))
+    source = facts.pop(str(instance.data_from))
+    empty = [node for node in facts if not is_copy_begun(deployment, instance, node)]
+    obstacles = list[Obstacle]()
+    for node, own in facts.items():
+        obstacles += conflicts.compare_nodes(server, source, node, own, is_installed=is_installed)
+    if empty and not is_installed:
+        sizes = await _measure_sizes(deployment.machine(str(instance.data_from)), server)
+        obstacles += (obstacle for node in empty for obstacle in conflicts.check_room(node, facts[node], sizes))
+    return obstacles
+
+
+async def _measure_sizes(machine: Node, server: SingleServer) -> list[int]:
+    """Return the bytes of the data directory without its WAL, and of each tablespace; files may vanish meanwhile."""
+    script = (
+        f'du -sbD --exclude=pg_wal "$1"; shift; for path; do du -sbc "$path"/PG_{server.version}_* | tail -n 1; done'
+    )
+    argv = ["sh", "-c", script, "du", server.data, *server.tablespaces]
+    return [
+        int(line.split()[0]) for line in (await run_long(machine, argv, what="du", check=False)).stdout.splitlines()
+    ]

@@ -1,0 +1,119 @@
+"""Decides which of a single server's settings the cluster keeps, and words the changes. Pure."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from tuchanka.instance_paths import PG_SOCKETS
+from tuchanka.manage.apply.compare import mask_secrets
+from tuchanka.postgres.known import amount
+from tuchanka.postgres.single_server import SingleServer, list_other_sockets
+from tuchanka.postgres.sizing import SLOT_BOUND, UNSIZED
+from tuchanka.topology.inheritance import FOR_REWIND, OF_ARCHIVE, Inheritance, list_own_settings
+from tuchanka.topology.types import Instance
+from tuchanka.topology.values import controlled
+
+OF_APPLICATIONS = OF_ARCHIVE | {"client_min_messages", "log_timezone", "search_path", "timezone"}
+"""No topology may set these parameters, but clients or backups rely on the server's values."""
+OF_DEBIAN = frozenset(
+    {"cluster_name", "config_file", "data_directory", "external_pid_file", "hba_file", "ident_file", "port"}
+)
+CERTIFICATE_FILES = ("ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file")
+MINIMUMS = {
+    "max_active_replication_origins": 20,
+    "max_logical_replication_workers": 16,
+    "max_replication_slots": 20,
+    "max_wal_senders": 20,
+    "max_worker_processes": 32,
+    "wal_keep_size": 256,
+}
+"""The cluster's own values, which replace lower values; sizes are in MB."""
+FOR_EACH_NODE = frozenset({"max_replication_slots", "max_wal_senders"})
+REASONS = {
+    "authentication_timeout": "a silent client must not delay a stop",
+    "lc_messages": "the topology's locale applies",
+    "listen_addresses": "standbys and VIPs need it; see the instance's listen_addresses",
+    "log_destination": "the cluster reads the journal",
+    "password_encryption": "the cluster's roles use SCRAM; existing passwords stay valid",
+    "ssl": "replication is encrypted",
+    "synchronous_standby_names": "see the instance's synchronous",
+    "wal_level": "moves and upgrades use logical replication",
+    "wal_sender_timeout": "a lost standby must be noticed; this also applies to subscribers",
+    FOR_REWIND: "pg_rewind needs it",
+    SLOT_BOUND: "a lost standby must not fill the disk; this also limits the existing slots",
+}
+"""Why the cluster changes these parameters."""
+
+
+@dataclass(frozen=True, slots=True)
+class SettingChange:
+    """A parameter that has another value after the hand-over."""
+
+    name: str
+    was: str
+    becomes: str
+    reason: str
+
+
+def derive_inheritance(server: SingleServer, instance: Instance, *, needs_hints: bool) -> Inheritance:
+    """Return what the instance keeps of the server; ``needs_hints``: its stack turns ``wal_log_hints`` on."""
+    settings = {name: server.running[name] for name in UNSIZED}  # nothing is sized anew
+    settings |= {name: value for name, value in server.configured.items() if _is_kept(server, name)}
+    for name, least in MINIMUMS.items():
+        own = amount(settings.get(name, "0"), "MB" if name == "wal_keep_size" else "", whole=True)
+        if name in FOR_EACH_NODE and own + 2 * len(instance.nodes) > least:
+            settings[name] = str(int(own) + 2 * len(instance.nodes))
+        elif own <= least:
+            settings.pop(name, None)
+    if needs_hints or server.running["data_checksums"] == "off":
+        settings[FOR_REWIND] = "on"
+    if others := list_other_sockets(server.configured):
+        settings["unix_socket_directories"] = ",".join((PG_SOCKETS, *others))
+    if server.running["logging_collector"] == "on":
+        settings |= {name: server.running[name] for name in ("log_directory", "log_filename")}
+    packages = {name.replace(f"-{server.version}", "-{}", 1) for name in server.needs.values() if name}
+    return Inheritance(
+        server.name,
+        server.version,
+        dict(sorted(settings.items())),
+        server.hba,
+        server.ident,
+        tuple(slot.name for slot in server.slots if not slot.plugin),
+        tuple(sorted(packages)),
+        server.running["hba_file"],
+        server.configured.get("wal_level", "replica").lower(),
+    )
+
+
+def _is_kept(server: SingleServer, name: str) -> bool:
+    if name == "ssl" or name in CERTIFICATE_FILES:
+        return server.running["ssl"] == "on"
+    if name == SLOT_BOUND:
+        return server.running[name] != "-1"
+    return name in OF_APPLICATIONS or not (controlled(name) or name == "authentication_timeout")
+
+
+def list_overruled(server: SingleServer, instance: Instance) -> list[str]:
+    """Return the parameters that must leave postgresql.auto.conf, where they would override the cluster's values."""
+    return [
+        name
+        for name, value in server.altered.items()
+        if instance.settings.get(name) != value or name == "log_destination"  # the cluster adds the journal
+    ]
+
+
+def list_changes(server: SingleServer, instance: Instance, rendered: Mapping[str, str]) -> Iterator[SettingChange]:
+    """Yield the parameters that the server's owner has set, or that clients notice, and that get another value."""
+    own = list_own_settings(instance)
+    for name in sorted({*server.configured, *REASONS, *own} - OF_DEBIAN - {"unix_socket_directories"}):
+        was, becomes = server.configured.get(name, server.running.get(name, "")), rendered.get(name)
+        if becomes is None and name not in server.configured:
+            continue
+        if becomes is None or becomes.lower() not in {was.lower(), server.running.get(name, was).lower()}:
+            reason = REASONS.get(name, "the cluster needs this value" if name in MINIMUMS else "the cluster sets it")
+            shown = "*" if name.endswith(("_conninfo", "_command")) else mask_secrets(was)
+            yield SettingChange(
+                name,
+                shown,
+                "the default" if becomes is None else becomes,
+                "the topology sets it" if name in own else reason,
+            )

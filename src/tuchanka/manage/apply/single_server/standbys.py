@@ -1,0 +1,186 @@
+"""Copies a single server to the other nodes, and runs the copies as its standbys until the stack takes them over."""
+
+from pathlib import PurePosixPath
+
+from tuchanka.cluster.contract.single_server import handover_of
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.cluster.deployment.shared_state import server_of
+from tuchanka.cluster.health import BUSY_LAG_BYTES, BUSY_LAG_S, CAUGHT_UP_BYTES
+from tuchanka.errors import DeadlineExceeded, DeploymentError
+from tuchanka.files import File
+from tuchanka.instance_paths import PGPASS
+from tuchanka.machines.base import Node
+from tuchanka.manage.apply import changes, copies
+from tuchanka.manage.apply.single_server.exchange import OF_CLUSTER, join_names
+from tuchanka.manage.apply.single_server.settings import CERTIFICATE_FILES
+from tuchanka.postgres import data_files, pg_ctl
+from tuchanka.postgres.base_backup import base_backup
+from tuchanka.postgres.checkpoint import checkpoint
+from tuchanka.postgres.controldata import lsn
+from tuchanka.postgres.psql import psql
+from tuchanka.postgres.replicator import refusal, tls_options
+from tuchanka.postgres.single_server import read_as_postgres
+from tuchanka.postgres.work_unit import wait_for_work
+from tuchanka.sizes import size
+from tuchanka.stacks.common.instance import refuse_data
+from tuchanka.topology.types import Instance
+from tuchanka.waiting import wait_until
+
+STILL_S = 60.0
+# Arguments: postgresql.auto.conf, the pattern of the parameters that leave it, and the line that it gets.
+FOLLOW = """\
+sed -i -E "/^\\s*($2)\\s*=/Id" "$1"
+echo "$3" >> "$1"
+touch "${1%/*}/standby.signal"
+sync "$1" "${1%/*}"
+"""
+
+
+def record_copy(deployment: Deployment, instance: Instance, node: str) -> None:
+    """Record that the node's data directory is a copy of the single server from now on."""
+    changes.record_note(deployment.path, "copy", f"{instance.name}.{node}", instance.paths.data)
+
+
+def is_copy_begun(deployment: Deployment, instance: Instance, node: str) -> bool:
+    """Say whether the node's data directory is such a copy; no other directory is ever stopped or deleted here."""
+    noted = changes.read_note(deployment.path, "copy", f"{instance.name}.{node}")
+    return node != instance.data_from and noted == instance.paths.data
+
+
+async def refuse_other_data(deployment: Deployment, instance: Instance, node: str) -> None:
+    """Refuse a node whose directories have anything but a copy that an earlier ``apply`` has begun.
+
+    Raises:
+        DeploymentError: they have other files.
+    """
+    if not is_copy_begun(deployment, instance, node):
+        await refuse_data(deployment.machine(node), instance.paths)
+    elif not await _is_half_deleted(deployment.machine(node), instance):
+        await copies.refuse_foreign_data(deployment, instance, node, (str(instance.data_from),))
+
+
+async def _is_half_deleted(machine: Node, instance: Instance) -> bool:
+    return not (await machine.run(["test", "-e", f"{instance.paths.data}/deleted"], check=False)).status
+
+
+async def end_following(machine: Node, instance: Instance) -> None:
+    """Leave it to the stack which server a standby follows. Either stack does the same when it starts a server."""
+    await psql(
+        machine, instance.port, "alter system reset primary_conninfo;\nselect pg_reload_conf();\n", check=False
+    )
+
+
+async def copy_certificates(deployment: Deployment, instance: Instance, node: str) -> None:
+    """Give a node the inherited certificates and keys that it lacks, other than those in the data directory."""
+    source, machine = server_of(deployment.topology, str(instance.data_from)), deployment.machine(node)
+    inherited = instance.inherited.settings if instance.inherited else {}
+    for path in dict.fromkeys(inherited.get(name, "") for name in CERTIFICATE_FILES):
+        is_outside = path.startswith("/") and not PurePosixPath(path).is_relative_to(instance.paths.data)
+        if is_outside and (await machine.run(["test", "-s", path], check=False)).status:
+            text = await read_as_postgres(source, path)
+            await machine.put({path: File(text, mode=0o600, owner="postgres", group="postgres")})
+
+
+async def make_standby(
+    deployment: Deployment, instance: Instance, node: str, overruled: list[str], progress: Progress
+) -> None:
+    """Copy the server to a node unless a copy is there, start the copy, and wait until it has caught up.
+
+    Raises:
+        DeploymentError, DeadlineExceeded: the node is refused, or its copy doesn't follow the server.
+    """
+    machine, paths = deployment.machine(node), instance.paths
+    with progress.step("copy", node) as note:
+        await _copy(deployment, instance, node, note)
+    try:
+        await _follow(deployment, instance, node, overruled, progress)
+    except DeadlineExceeded:
+        if not (is_copy_begun(deployment, instance, node) and await _lacks_wal(deployment, instance, node)):
+            raise
+        with progress.step("copy", node) as note:
+            note("the server no longer has the WAL for the earlier copy")
+            await pg_ctl.stop(machine, paths)
+            await data_files.handle(machine, paths, "delete")
+            await _copy(deployment, instance, node, note)
+        await _follow(deployment, instance, node, overruled, progress)
+
+
+async def _copy(deployment: Deployment, instance: Instance, node: str, note: Note) -> None:
+    machine, paths, source = deployment.machine(node), instance.paths, str(instance.data_from)
+    address = str(deployment.topology.machine(source).address)
+    await wait_for_work(machine, paths, note)
+    await refuse_other_data(deployment, instance, node)
+    if await _is_half_deleted(machine, instance):
+        await data_files.handle(machine, paths, "delete")
+    if why := await refusal(machine, address, instance.port, paths):
+        hint = f"see the server's log on {source}"
+        raise DeploymentError(f"can't replicate from {source}: {why}", where=node, hint=hint)
+    if not await copies.read_system_identifier(machine, paths):
+        record_copy(deployment, instance, node)
+        await checkpoint(deployment.machine(source), paths, instance.port)
+        await base_backup(machine, paths, address, instance.port, note=note)
+
+
+async def _follow(
+    deployment: Deployment, instance: Instance, node: str, overruled: list[str], progress: Progress
+) -> None:
+    machine, paths, topology = deployment.machine(node), instance.paths, deployment.topology
+    with progress.step("catch up", node) as note:
+        if await pg_ctl.port(machine, paths) is None:
+            source = (
+                f"host={topology.machine(str(instance.data_from)).address} port={instance.port} user=replicator "
+                f"passfile={PGPASS} application_name={node}{await tls_options(machine, paths)}"
+            )
+            system, names = f"{paths.data}/postgresql.auto.conf", join_names([*overruled, *OF_CLUSTER])
+            argv = ["sh", "-ec", FOLLOW, "follow", system, names, f"primary_conninfo = '{source}'"]
+            await machine.run(argv, user="postgres")
+            await pg_ctl.stop(machine, paths, check=False)  # removes the PID file of a crash
+            options = handover_of(topology.cluster_with_instance(instance.name)).start_options(instance)
+            await pg_ctl.start_to_stay(machine, paths, settings=options)
+        await wait_caught_up(deployment, instance, node, note)
+
+
+async def wait_caught_up(deployment: Deployment, instance: Instance, node: str, note: Note) -> None:
+    """Wait until the standby on a node streams with little lag, for as long as its replay advances."""
+    source, replayed = deployment.machine(str(instance.data_from)), 0
+    query = (
+        f"select replay_lag < interval '{BUSY_LAG_S} s' and behind < {BUSY_LAG_BYTES} or behind < {CAUGHT_UP_BYTES} "  # noqa: S608
+        "from pg_stat_replication, pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn) behind "
+        f"where application_name = '{node}' and state = 'streaming';\nselect pg_current_wal_lsn();\n"
+    )
+
+    async def is_caught_up() -> bool:
+        nonlocal replayed
+        replayed = lsn(await _read_replayed(deployment, instance, node))
+        *is_near, position = (await psql(source, instance.port, query)).stdout.split()
+        note(f"{size(max(lsn(position) - replayed, 0))} behind")
+        return "t" in is_near
+
+    await wait_until(
+        is_caught_up,
+        deadline_s=STILL_S,
+        interval_s=0.5,
+        what=f"the streaming of {node} from {source.name}",
+        remaining=lambda: {node: -replayed},
+        hint=f"see 'journalctl -t postgres-{instance.name}' on {node}; {source.name} still serves",
+    )
+
+
+async def _read_replayed(deployment: Deployment, instance: Instance, node: str) -> str:
+    query = "select coalesce(pg_last_wal_replay_lsn(), '0/0');\n"
+    return (
+        await psql(deployment.machine(node), instance.port, query, programs=instance.paths.programs)
+    ).stdout.strip()
+
+
+async def _lacks_wal(deployment: Deployment, instance: Instance, node: str) -> bool:
+    """Say whether the node runs a standby whose next WAL the server has removed."""
+    if await pg_ctl.port(deployment.machine(node), instance.paths) is None:
+        return False
+    replayed = await _read_replayed(deployment, instance, node)
+    query = (
+        f"select '{replayed}'::pg_lsn > '0/0' and min(substr(name, 9)) > substr(pg_walfile_name('{replayed}'), 9) "  # noqa: S608
+        "from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$';\n"
+    )
+    return (await psql(deployment.machine(str(instance.data_from)), instance.port, query)).stdout.strip() == "t"

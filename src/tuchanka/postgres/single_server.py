@@ -1,0 +1,237 @@
+"""Reads a running PostgreSQL server that belongs to no cluster. Nothing is changed.
+
+Its configuration may contain secrets, so the answers bypass the log.
+"""
+
+import json
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from tuchanka.errors import DeploymentError
+from tuchanka.instance_paths import PG_SOCKETS
+from tuchanka.machines.providers.machine import Executor
+from tuchanka.machines.systems import SYSTEM
+from tuchanka.postgres.psql import ANSWER_S, command, dbname
+from tuchanka.postgres.replicator import why_not_in
+from tuchanka.quoting import identifier
+from tuchanka.sections import read_sections, side_by_side
+from tuchanka.system_paths import PATHS
+from tuchanka.topology.inheritance import split_list
+
+MARK = "tuchanka"
+"""The comment on the role ``replicator``, and at the end of the lines in pg_hba.conf, that ``apply`` adds."""
+OF_SERVER = f"""\
+select json_build_object(
+ 'in_recovery', pg_is_in_recovery(),
+ 'running', (select json_object_agg(lower(name), current_setting(name)) from pg_settings),
+ 'lines', array(select json_build_array(lower(name), setting, sourcefile) from pg_file_settings
+   where name is not null and setting is not null order by seqno),
+ 'options', (select coalesce(json_object_agg(lower(name), current_setting(name)), '{{}}') from pg_settings
+   where source = 'command line'),
+ 'errors', array(select concat_ws(':', sourcefile, sourceline) from pg_file_settings wrong
+     where error is not null and sourcefile is not null
+     and not exists (select from pg_settings where name = wrong.name and pending_restart)
+   union all select concat_ws(':', current_setting('hba_file'), line_number) from pg_hba_file_rules
+     where error is not null),
+ 'directories', (select json_object_agg(name, setting) from pg_config),
+ 'databases', array(select datname from pg_database where datallowconn order by 1),
+ 'locales', array(select unnest(array[datcollate::text, datctype::text]) from pg_database),
+ 'has_icu', exists (select from pg_database found where to_jsonb(found) ->> 'datlocprovider' = 'i'),
+ 'roles', array(select rolname from pg_roles where shobj_description(oid, 'pg_authid') is distinct from '{MARK}'),
+ 'tablespaces', array(select pg_tablespace_location(oid) from pg_tablespace order by 1),
+ 'senders', (select count(*) from pg_stat_replication where usename <> 'replicator'),
+ 'slots', array(select json_build_array(slot_name, coalesce(plugin, ''), coalesce(pg_wal_lsn_diff(
+     case when not pg_is_in_recovery() then pg_current_wal_lsn() end, restart_lsn), 0)::bigint)
+   from pg_replication_slots where not temporary order by slot_name));
+"""  # noqa: S608 - of constants
+OF_DATABASE = """\
+select json_build_object(
+ 'extensions', array(select extname from pg_extension),
+ 'libraries', array(select distinct probin from pg_proc where probin <> ''),
+ 'collations', array(select json_build_array(collprovider, collcollate, collctype) from pg_collation
+   where collprovider in ('c', 'i') and oid in (select attcollation from pg_attribute)));
+"""
+UTF8 = "set client_encoding = 'UTF8';\n"
+PRELOADS = ("shared_preload_libraries", "session_preload_libraries", "local_preload_libraries", "archive_library")
+FILES_IN_COMMAND = re.compile(r"(?<![\w:%./}-])/[\w./@+-]+(?![\w./@+%-])|(?<![\w:%./}-])/[\w./@+-]+(?=/[^/\s]*%)")
+"""The absolute paths in a shell command; of a path with a placeholder, its directory."""
+LOCKS = (
+    f'for lock in {PG_SOCKETS}/.s.PGSQL.*.lock; do [ ! -e "/proc/$(head -n 1 "$lock")/cwd" ] || echo "$lock"; done'
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Slot:
+    """A replication slot; a physical slot has no ``plugin``. It keeps so many bytes of WAL."""
+
+    name: str
+    plugin: str
+    kept_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SingleServer:
+    """What a server has told of itself.
+
+    ``running`` has every parameter as ``SHOW`` prints it, ``configured`` those of the files and the command line, and
+    ``altered`` those of ``ALTER SYSTEM``. ``needs`` maps each other file that the data or the configuration uses to
+    its package, or to an empty string. ``roles`` lacks those that ``apply`` has created.
+    ``wal`` is the target of ``pg_wal`` if that is a link; ``is_fixed``: postgres can't rename the data directory.
+    """
+
+    in_recovery: bool
+    running: Mapping[str, str]
+    configured: Mapping[str, str]
+    altered: Mapping[str, str]
+    errors: tuple[str, ...]
+    hba: tuple[str, ...]
+    ident: tuple[str, ...]
+    databases: tuple[str, ...]
+    roles: tuple[str, ...]
+    tablespaces: tuple[str, ...]
+    slots: tuple[Slot, ...]
+    senders: int
+    extensions: tuple[str, ...]
+    locales: tuple[str, ...]
+    has_icu: bool
+    needs: Mapping[str, str]
+    wal: str
+    is_fixed: bool
+    environment: tuple[str, ...]
+
+    @property
+    def version(self) -> int:
+        """The major version."""
+        return int(self.running["server_version_num"]) // 10000
+
+    @property
+    def data(self) -> str:
+        """The data directory."""
+        return self.running["data_directory"].rstrip("/")
+
+    @property
+    def name(self) -> str:
+        """Debian's name for the cluster; empty if postgresql-common doesn't manage the server."""
+        pattern = rf"{PATHS.config}/{self.version}/([\w.-]+)/postgresql\.conf"
+        found = re.fullmatch(pattern, self.running["config_file"], re.ASCII)
+        return found[1] if found else ""
+
+
+async def find_ports(machine: Executor) -> list[int]:
+    """Return the ports of the servers that have a socket in the usual directory."""
+    locks = (await machine.run(["sh", "-c", LOCKS], check=False)).stdout
+    return sorted(map(int, re.findall(r"\.(\d+)\.lock$", locks, re.MULTILINE)))
+
+
+async def read_single_server(machine: Executor, port: int) -> SingleServer:
+    """Read the server on a port.
+
+    Raises:
+        DeploymentError: no server lets the user postgres in there.
+    """
+    (told,) = await _ask(machine, port, OF_SERVER)
+    connects = (f"\\connect -reuse-previous=on {identifier(dbname(name))}\n" for name in told["databases"])
+    contents = await _ask(machine, port, "".join(connect + UTF8 + OF_DATABASE for connect in connects))
+    running = told["running"]
+    configured = {name: value for name, value, _ in told["lines"]} | told["options"]
+    slots = tuple(Slot(*row) for row in told["slots"])
+    extensions = sorted({name for content in contents for name in content["extensions"]})
+    libraries = {name for content in contents for name in content["libraries"]} | {slot.plugin for slot in slots}
+    libraries.update(name for parameter in PRELOADS for name in split_list(configured.get(parameter, "")))
+    files = [f"{told['directories']['SHAREDIR']}/extension/{name}.control" for name in extensions]
+    files += (locate_library(name, told["directories"]["PKGLIBDIR"]) for name in sorted(libraries - {""}))
+    shown = await _look_at_files(machine, running, [*files, *list_used_paths(configured)])
+    collations = [row for content in contents for row in content["collations"]]
+    locales = {*told["locales"], *(name for provider, *names in collations if provider == "c" for name in names)}
+    locales.update(configured.get(name, "") for name in ("lc_monetary", "lc_numeric", "lc_time"))
+    return SingleServer(
+        in_recovery=told["in_recovery"],
+        running=running,
+        configured=configured,
+        altered={name: value for name, value, file in told["lines"] if file.endswith("/postgresql.auto.conf")},
+        errors=tuple(told["errors"]),
+        hba=read_rules(await read_as_postgres(machine, running["hba_file"])),
+        ident=read_rules(await read_as_postgres(machine, running["ident_file"])),
+        databases=tuple(told["databases"]),
+        roles=tuple(told["roles"]),
+        tablespaces=tuple(location for location in told["tablespaces"] if location.startswith("/")),
+        slots=slots,
+        senders=told["senders"],
+        extensions=tuple(extensions),
+        locales=tuple(sorted(locales - {"", "C", "POSIX"})),
+        has_icu=told["has_icu"] or any(provider == "i" for provider, *_ in collations),
+        needs={path: package for path, _, package in (line.partition("\t") for line in shown["needs"].splitlines())},
+        wal=shown["wal"].rstrip("/"),
+        is_fixed=bool(shown["fixed"]),
+        environment=tuple(shown["environment"].split()),
+    )
+
+
+async def read_as_postgres(machine: Executor, path: str) -> str:
+    """Return a text file that the server's configuration names; root would read more than postgres may.
+
+    Raises:
+        DeploymentError: postgres can't read it.
+    """
+    status, content, _ = await machine.execute(["cat", "--", path], b"", "postgres", ANSWER_S)
+    if status:
+        raise DeploymentError(f"postgres can't read {path}", where=machine.name, hint="correct the server's settings")
+    return content.decode(errors="replace")
+
+
+async def _ask(machine: Executor, port: int, statements: str) -> list[Any]:
+    status, answer, complaint = await machine.execute(command(port), statements.encode(), "postgres", 2 * ANSWER_S)
+    if status:
+        said = complaint.decode(errors="replace")
+        why = why_not_in(said) or said.strip().rpartition("\n")[2]
+        hint = f"start the server, and check that 'psql -h {PG_SOCKETS} -p {port}' works for the user postgres"
+        raise DeploymentError(f"can't read the server on port {port}: {why}", where=machine.name, hint=hint)
+    return [json.loads(line) for line in answer.decode().split("\n") if line]
+
+
+async def _look_at_files(machine: Executor, running: Mapping[str, str], files: list[str]) -> dict[str, str]:
+    data, config = shlex.quote(running["data_directory"]), shlex.quote(running["config_file"].rpartition("/")[0])
+    sections = {
+        "needs": f"for name in {shlex.join(dict.fromkeys(files))}; do "
+        'case $name in /*) path=$name ;; *) path=$(command -v "$name") ;; esac; '
+        'case $path in /*) [ -e "$path" ] || continue ;; *) continue ;; esac; '
+        f'printf "%s\\t%s\\n" "$path" "$([ -d "$path" ] || {SYSTEM.commands.find_package})"; done',
+        "wal": f"test -L {data}/pg_wal && readlink {data}/pg_wal",
+        "fixed": f"{{ test -L {data} || mountpoint -q {data} || "
+        f'! runuser -u postgres -- test -w "$(dirname {data})"; }} && echo fixed',
+        "environment": rf"sed -n 's/^\s*\(\w\+\)\s*=.*/\1/p' {config}/environment",
+    }
+    done = await machine.run(["sh"], stdin=side_by_side(sections).encode(), timeout=ANSWER_S)
+    return dict.fromkeys(sections, "") | read_sections(done.stdout)
+
+
+def locate_library(name: str, directory: str) -> str:
+    """Return the file of a loadable module, given PostgreSQL's own directory for modules. Pure."""
+    path = name.replace("$libdir", directory) if "/" in name else f"{directory}/{name}"
+    return path if path.endswith(".so") else f"{path}.so"
+
+
+def list_used_paths(settings: Mapping[str, str]) -> Iterator[str]:
+    """Yield the paths and the programs that the settings name, other than certificates. Pure."""
+    for name in ("archive_command", "ssl_passphrase_command"):
+        yield from re.findall(r"(?:^|[;&|])\s*([\w.-]+)(?=\s)", settings.get(name, ""))
+        yield from FILES_IN_COMMAND.findall(settings.get(name, ""))
+    for name in ("krb_server_keyfile", "ssl_crl_dir", "log_directory"):
+        if (path := settings.get(name, "").removeprefix("FILE:")).startswith("/"):
+            yield path
+    yield from list_other_sockets(settings)
+
+
+def list_other_sockets(settings: Mapping[str, str]) -> list[str]:
+    """Return the directories of ``unix_socket_directories`` other than the distribution's. Pure."""
+    directories = (path.rstrip("/") for path in split_list(settings.get("unix_socket_directories", "")))
+    return [path for path in directories if path.removeprefix("/var") != PG_SOCKETS]
+
+
+def read_rules(text: str) -> tuple[str, ...]:
+    """Return the rules of pg_hba.conf or pg_ident.conf, one to a line, without those of ``apply``. Pure."""
+    lines = (line.strip() for line in re.sub(r"\\\r?\n", "", text).split("\n"))
+    return tuple(line for line in lines if line and not line.startswith("#") and not line.endswith(f"# {MARK}"))

@@ -1,0 +1,66 @@
+"""Patroni's part in ``data_from`` and ``hand-back``: see ``contract.single_server``.
+
+Source: Patroni, "Convert a Standalone to a Patroni Cluster". Patroni must start on the primary first: beside a
+running standby it exits while the DCS has no cluster.
+"""
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.machines.base import Node
+from tuchanka.stacks.patroni import operate
+from tuchanka.stacks.patroni.names import ETCD, ETCD_DATA, InstanceNames, instances_on, members
+from tuchanka.stacks.patroni.render import REWIND, REWINDER
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import together, wait_until
+
+# Arguments: units, of which some may be missing.
+DISABLE = """\
+export SYSTEMCTL_SKIP_SYSV=1
+for unit; do ! systemctl cat "$unit" > /dev/null 2>&1 || systemctl disable --quiet --now "$unit"; done
+"""
+
+
+def render_roles(deployment: Deployment) -> str:
+    """Return the role by which Patroni rewinds."""
+    return f"create role {REWINDER} login password '{deployment.secrets().services[REWIND]}';\n{operate.MAY_REWIND}"
+
+
+def start_options(instance: Instance) -> str:
+    """Return the only parameter that Patroni sets differently from the files."""
+    return f"-c cluster_name={InstanceNames(instance).scope}"
+
+
+def name_slot(node: str) -> str:
+    """Return the name that Patroni derives from a member's name."""
+    return node.replace("-", "_")
+
+
+async def take_over(deployment: Deployment, cluster: Cluster, note: Note) -> None:
+    """Start etcd, then Patroni on each primary, and the rest once that Patroni has the leader lock."""
+    instances = [instance for instance in cluster.instances if instance.data_from]
+    await operate.start_etcd(deployment, cluster, note)
+    for instance in instances:
+        await operate.enable(deployment.machine(str(instance.data_from)), [InstanceNames(instance).patroni])
+
+    async def has_leaders() -> bool:
+        state = await operate.observe(deployment, cluster)
+        return all(state.instance(instance.name).primary for instance in instances)
+
+    hint = "see 'journalctl -u patroni@*' on the single server's node, then run apply again"
+    await wait_until(has_leaders, deadline_s=operate.START_S, interval_s=0.5, what="Patroni's leader lock", hint=hint)
+    await operate.start(deployment, cluster, note)
+
+
+async def let_go(deployment: Deployment, cluster: Cluster) -> None:
+    """Stop vip-manager and Patroni, which leaves its server running in a pause; then remove etcd's cluster."""
+
+    async def stop_patroni(node: Node) -> None:
+        names = [InstanceNames(instance) for instance in instances_on(cluster, node.name)]
+        checks = [f"vip-check@{name.scope}.timer" for name in names]
+        units = (unit for name in names for unit in (name.vip_manager, name.patroni, name.http_relay))
+        await node.run(["sh", "-ec", DISABLE, "systemctl", *checks, *units], timeout=operate.START_S)
+
+    await together(*map(stop_patroni, deployment.nodes(cluster)))
+    voters = [deployment.machine(member.name) for member in members(deployment.topology, cluster)]
+    script = f"{DISABLE}rm -rf {ETCD_DATA}/member"
+    await together(*(voter.run(["sh", "-ec", script, "etcd", ETCD], timeout=operate.START_S) for voter in voters))
