@@ -148,14 +148,14 @@ def test_without_them_nothing_is_there():
 @pytest.mark.parametrize(
     ("more", "why"),
     [
-        ("[accounts.people]\nalice = []\n", "accounts.people: no machine runs the directory"),
+        ("[accounts.people]\nalice = []\n", "accounts.people: no machine runs the LDAP directory"),
         (
             DEPOT.format('"directory"') + '[accounts.people]\nalice = ["dba"]\n',
             r"accounts.people.alice\[0\]: there is no group .dba.",
         ),
         (
             DEPOT.format('"directory"') + DEPOT.format('"directory"').replace("depot", "other").replace("250", "249"),
-            "services.other.runs: the directory already runs on depot",
+            "services.other.runs: the LDAP directory already runs on depot",
         ),
     ],
 )

@@ -48,7 +48,7 @@ def lines(tables: str, machine: str, path: str) -> list[str]:
         (SERVERS, f'{ON_HOST}backup_from = "standby"', "can't use a standby and a repository host"),
         (SERVERS, VAULT + IN_DIRECTORY, "no archive uses this repository"),
         (SERVERS, ON_HOST.replace('"repository"', '"repository", "kdc"'), "services: is valid only in a lab"),
-        (LAB, ON_HOST.replace('"repository"', '"repository", "store"'), "the store needs the whole data disk"),
+        (LAB, ON_HOST.replace('"repository"', '"repository", "store"'), "the S3 store needs the whole data disk"),
     ],
     ids=lambda value: value[-30:],
 )

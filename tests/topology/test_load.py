@@ -51,7 +51,7 @@ def changed(old: str, new: str) -> str:
         ('subnet = "192.168.89.0/24"', 'subnet = "192.168.89.5/24"', 'has host bits set; use "192.168.89.0/24"'),
         ('subnet = "192.168.89.0/24"', 'subnet = "192.168.89.0"', "network.subnet: '192.168.89.0' has no prefix"),
         ('subnet = "192.168.89.0/24"', 'subnet = "0.0.0.0/0"', "network.subnet: "),
-        ('subnet = "192.168.89.0/24"', 'subnet = "127.0.0.0/24"', "can't be the network of machines"),
+        ('subnet = "192.168.89.0/24"', 'subnet = "127.0.0.0/24"', "is not usable as the machines' network"),
         ('subnet = "192.168.89.0/24"', 'subnet = "fd00::/64"', "isn't an IPv4 network"),
         ('provider = "nspawn"', 'provider = "Docker"', "provider: 'Docker' isn't a valid provider name; use"),
         ('\nprofile = "fast"', '\nprofile = "hasty"', "profile: there is no timing profile"),

@@ -24,7 +24,7 @@ VALIDATOR = Draft4Validator(schema())
 BEYOND = (
     "controlled by tuchanka",  # of hundreds of PostgreSQL's parameters
     "has host bits set",
-    "can't be the network of machines",
+    "is not usable as the machines' network",
     "is a secret, or a parameter that tuchanka sets itself",
     "can't be the name of a machine",  # where it is a key
     "isn't the name of a PostgreSQL parameter",  # include

@@ -58,23 +58,28 @@ Words = Mapping[str, tuple[str, str]]
 OF_ADOPTED = ("found", "known_as", "resource")
 NOT_IN_LABS: Words = dict.fromkeys(
     (*OF_ADOPTED, "config", "hosts", "data_from"),
-    (f'is valid only with provider = "{SERVERS}"', "remove it: a lab configures this itself"),
+    (f'is valid only with provider = "{SERVERS}"', "remove the key, because a lab configures this itself"),
 )
 NOT_DEPLOYED: Words = {
     **dict.fromkeys(OF_ADOPTED, ("is valid only for an adopted cluster", "remove this key, or remove [network]")),
     "bmc": ("is valid only in a lab", "configure the server's BMC in a fencing.devices table"),
 }
 DEPLOYED: Words = {
-    "primary_vip": ("this key is missing", "add it: standbys and clients connect to this VIP"),
+    "primary_vip": (
+        "this key is missing",
+        "add the key, because standbys and clients connect to this virtual IP address",
+    ),
     "levels": ("is empty", 'set ["watchdog"]'),
 }
 IN_EVERY_LAB: Words = {
     **DEPLOYED,
-    **dict.fromkeys(("network", "network.host", "primary_vip"), ("this key is missing", "add it: a lab requires it")),
+    **dict.fromkeys(
+        ("network", "network.host", "primary_vip"), ("this key is missing", "add the key, which a lab requires")
+    ),
 }
 NOT_ADOPTED: Words = dict.fromkeys(
     ("data_directory", "wal_directory"),
-    ("is not valid for an adopted cluster", "remove it, and set the data directory in found.data"),
+    ("is not valid for an adopted cluster", "remove the key, and set the data directory in found.data"),
 ) | {"data_from": ("needs the table [network]", "add it, with the subnet of the nodes and the VIP")}
 LARGEST_LAB_DISK = 2**40
 HTTPS, PGBACKREST_PORT = 443, 8432
@@ -165,7 +170,7 @@ def read(path: Path) -> str:
         TopologyError: there is none.
     """
     try:
-        return read_text(path, hint="specify a TOML file; `tuchanka topology` prints an example")
+        return read_text(path, hint="specify a TOML file; run 'tuchanka topology' for an example")
     except InputError as error:
         raise TopologyError(error.what, where=error.where, hint=error.hint) from error
 
@@ -184,7 +189,9 @@ def _contradictions(model: Table) -> Iterator[Problem]:
     if model.helpers.stock:
         for key in sorted(model.helpers.model_fields_set - {"stock"}):
             if getattr(model.helpers, key):
-                yield Problem(f"helpers.{key}", "can't be true together with stock = true", "remove one of the two")
+                yield Problem(
+                    f"helpers.{key}", "can't be true together with stock = true", "remove one of the two keys"
+                )
     for machine, its_own in model.services.items():
         yield from _site(model, its_own.site, dotted(("services", machine, "site")))
     yield from _archive_contradictions(model)
@@ -301,7 +308,7 @@ def _archive_contradictions(model: Table) -> Iterator[Problem]:
     else:
         for key in ("bucket", "key_file"):
             if getattr(asked, key) is None:
-                yield Problem(f"archive.{key}", "this key is missing", "add it: an endpoint requires it")
+                yield Problem(f"archive.{key}", "this key is missing", "add the key, which an S3 endpoint requires")
     yield from _of_repository_host(model, (asked.host or "").partition(":")[0])
     if asked.keep_s % DAY_S:
         yield Problem("archive.keep", "is not a whole number of days", 'use a value such as "14d"')
@@ -319,7 +326,7 @@ def _of_directory(model: Table, asked: Table) -> Iterator[Problem]:
         yield Problem("archive.directory", "the nodes of a lab share no file system", hint)
     if asked.host and asked.backup_from == "standby" and "backup_from" in asked.model_fields_set:
         what = "pgBackRest on a node can't use a standby and a repository host in one backup"
-        yield Problem("archive.backup_from", what, "remove it: backups read the primary's disk")
+        yield Problem("archive.backup_from", what, "remove the key; backups are then read from the primary's disk")
 
 
 def _of_repository_host(model: Table, host: str) -> Iterator[Problem]:
@@ -334,7 +341,7 @@ def _of_repository_host(model: Table, host: str) -> Iterator[Problem]:
         if name != host:
             yield Problem(key, "no archive uses this repository", f'set host = "{name}" in [archive], or remove it')
         elif STORE in model.services[name].runs:
-            yield Problem(key, "the store needs the whole data disk", "run the repository on another machine")
+            yield Problem(key, "the S3 store needs the whole data disk", "run the repository on another machine")
 
 
 def _of_the_lab(model: Table, asked: Table, store: str) -> Iterator[Problem]:
@@ -356,7 +363,9 @@ def _accounts_contradictions(model: Table) -> Iterator[Problem]:
     if len(directories) > 1:
         key = dotted(("services", directories[1], "runs"))
         yield Problem(
-            key, f"the directory already runs on {directories[0]}", f'remove "{DIRECTORY}" from one of them'
+            key,
+            f"the LDAP directory already runs on {directories[0]}",
+            f'remove "{DIRECTORY}" from one of the two machines',
         )
     for key, own, service in (("directory", asked.directory, DIRECTORY), ("kerberos", asked.realm, KDC)):
         if own and (machines := _running(model, service)):
@@ -367,7 +376,7 @@ def _accounts_contradictions(model: Table) -> Iterator[Problem]:
         yield Problem("accounts.groups", "there is no directory", hint)
     if asked.people and not directories:
         hint = f'set runs = ["{DIRECTORY}"] in a [services.NAME], or keep the people in your own directory'
-        yield Problem("accounts.people", "no machine runs the directory", hint)
+        yield Problem("accounts.people", "no machine runs the LDAP directory", hint)
     for name, groups in asked.people.items():
         for index, group in enumerate(groups):
             if group not in asked.groups:
@@ -395,7 +404,7 @@ def _fencing_contradictions(key: str, cluster: Table, model: Table) -> Iterator[
         return
     for node, its in cluster.nodes.items():
         if node in asked.devices and its.bmc is not None:
-            yield Problem(f"{key}.devices.{node}", "the node also has a simulated BMC", "remove one of the two")
+            yield Problem(f"{key}.devices.{node}", "the node also has a simulated BMC", "remove one of the two keys")
         if node not in asked.devices and its.bmc is None and model.provider != SERVERS:  # there it is a finding
             what = f"no device can fence {node}"
             yield Problem(f"{key}.levels", what, f"give the node a bmc, or add [{key}.devices.{node}]")

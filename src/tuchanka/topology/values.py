@@ -242,9 +242,9 @@ def _subnet(value: object) -> IPv4Network:
     if not 8 <= network.prefixlen <= 29:
         raise ValueError(f"has the prefix length {network.prefixlen}", "use a length from 8 to 29")
     if network.is_loopback or network.is_multicast or network.is_reserved or network.is_link_local:
-        raise ValueError("can't be the network of machines", 'use a private network such as "192.168.89.0/24"')
+        raise ValueError("is not usable as the machines' network", 'use a private network such as "192.168.89.0/24"')
     if network.overlaps(IPv4Network("0.0.0.0/8")):
-        raise ValueError("can't be the network of machines", 'use a private network such as "192.168.89.0/24"')
+        raise ValueError("is not usable as the machines' network", 'use a private network such as "192.168.89.0/24"')
     return network
 
 
@@ -289,7 +289,7 @@ def _agent_parameter(value: object) -> str:
     if text in _SET_BY_TUCHANKA or any(word in text for word in _SECRET):
         raise ValueError(
             "is a secret, or a parameter that tuchanka sets itself",
-            "remove it; put a password in the file specified by password_file",
+            "remove the parameter; put a password in the file specified by password_file",
         )
     return text
 
@@ -330,7 +330,7 @@ def _parameter(value: object, info: ValidationInfo) -> str:
     if controlled(text) and not (info.context or {}).get(EXISTING):
         raise ValueError(
             "this PostgreSQL parameter is controlled by tuchanka",
-            "remove it; tuchanka derives it from the topology",
+            "remove the parameter, because tuchanka derives it from the topology",
         )
     return text
 

@@ -76,7 +76,11 @@ def test_a_node_that_has_begun_to_come_leaves_again():
     [
         (topology("12"), topology("123", witness=True), "would lose quorum during the change"),
         (topology("12"), topology("1234"), "one node per apply"),
-        (topology("123"), topology("124"), "add with one apply, then remove with a second"),
+        (
+            topology("123"),
+            topology("124"),
+            "add the members with one apply, then remove the other members with a second apply",
+        ),
         (topology("12"), replace(topology("123"), profile="fast"), "with a separate apply"),
         (topology("12"), topology("123", more=", synchronous = { count = 2 }"), "would wait for a standby"),
     ],

@@ -81,7 +81,10 @@ def test_a_standby_that_a_failover_has_left_below_its_primary_is_known():
 
 def test_up_and_down_at_once_is_refused():
     plan = plan_of([*differences(A, 100, 50), *differences(B, 20, 30, "max_wal_senders")])
-    with pytest.raises(DeploymentError, match="raise with one apply, then lower with a second"):
+    with pytest.raises(
+        DeploymentError,
+        match="raise the first setting with one apply, then lower the other setting with a second apply",
+    ):
         decide_steps(plan, DEFAULT, DEFAULT)
 
 

@@ -72,7 +72,9 @@ async def _find_problem(
     if not done.status:
         return None
     what, _, hint = done.stderr.strip().rpartition("\n")[2].partition("; ")
-    return Obstacle(machine.name, what or "can't use the archive", hint or "'tuchanka status' shows the services")
+    return Obstacle(
+        machine.name, what or "can't use the archive", hint or "run 'tuchanka status' to check the services"
+    )
 
 
 async def _run_script(machine: Runner, archive: Archive, verb: str, name: str = "") -> Obstacle | None:
@@ -129,7 +131,9 @@ def find_version_conflicts(versions: Mapping[str, str], host: str) -> Iterator[O
     for name, version in versions.items():
         if version != versions[host]:
             what = f"has or would get pgBackRest {version}, and the repository host {host} {versions[host]}"
-            yield Obstacle(name, what, "install the same version on both: pgBackRest refuses any other")
+            yield Obstacle(
+                name, what, "install the same version on both machines, because pgBackRest refuses any other version"
+            )
 
 
 async def refuse_other_versions(deployment: Deployment, machines: Collection[str]) -> None:

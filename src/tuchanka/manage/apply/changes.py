@@ -56,7 +56,7 @@ def read_changes(folder: Path) -> list[Change]:
             found.append(Change(**json.loads(file.read_text(encoding="utf-8"))))
         except (OSError, ValueError, TypeError) as error:
             raise DeploymentError(
-                "the record of a change can't be read", where=str(file), hint="remove it"
+                "the record of a change can't be read", where=str(file), hint="remove the file"
             ) from error
     return found
 

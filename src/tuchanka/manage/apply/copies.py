@@ -91,7 +91,7 @@ async def set_data_aside(machine: Node, paths: InstancePaths, change: int) -> No
     """
     if await pg_ctl.port(machine, paths) is not None:
         raise DeploymentError(
-            f"a server still runs on {paths.data}", where=machine.name, hint="stop it, and apply again"
+            f"a server still runs on {paths.data}", where=machine.name, hint="stop that server, and run apply again"
         )
     await stop_work(machine, paths)
     if await read_system_identifier(machine, paths):

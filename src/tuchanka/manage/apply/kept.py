@@ -102,7 +102,9 @@ async def delete_leftovers(deployment: Lab | Servers, found: Leftovers, progress
         with progress.step("forget", kept.machine):
             if not (await nodes[kept.machine].run(["sh", "-c", pg_ctl.runs(kept.folder)], check=False)).status:
                 raise DeploymentError(
-                    f"a PostgreSQL server is running in {kept.folder}", where=kept.machine, hint="stop it first"
+                    f"a PostgreSQL server is running in {kept.folder}",
+                    where=kept.machine,
+                    hint="stop that server first",
                 )
             await data_files.set_aside(nodes[kept.machine], kept.paths, kept.change, "drop-old")
     for name, topology in changes.read_retired_machines(deployment).items():

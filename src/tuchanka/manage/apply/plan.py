@@ -177,7 +177,7 @@ async def _find_obstacles(
 ) -> tuple[Obstacle, ...]:
     """Return the obstacles on the bare machines."""
     if isinstance(deployment, Lab):
-        what, retired = "has left the lab, and its disks are kept", changes.read_retired_machines(deployment)
+        what, retired = "was removed from the lab, but its disks are kept", changes.read_retired_machines(deployment)
         hint = "run 'tuchanka forget' to delete the disks, or choose another name"
         return tuple(Obstacle(name, what, hint) for name in names if name in retired)
 

@@ -110,7 +110,10 @@ def _list_refusals(
     if not reshape:
         return
     if reshape.grows and reshape.shrinks:
-        yield "the change both adds and removes members", "add with one apply, then remove with a second"
+        yield (
+            "the change both adds and removes members",
+            "add the members with one apply, then remove the other members with a second apply",
+        )
     if any((was.profile, was.overrides, was.helpers) != (now.profile, now.overrides, now.helpers) for was in earlier):
         yield (
             "timeouts or helpers would change together with the cluster's members",

@@ -467,5 +467,9 @@ def _must_primary_go_first(instance: Instance, differences: Sequence[Difference]
     up = [difference.subject for difference in bound if difference.where != primary and difference.direction > 0]
     if down and up:
         what = f"{up[0]} must be raised on the standbys first, but {down[0]} must be lowered on the primary first"
-        raise DeploymentError(what, where=instance.name, hint="raise with one apply, then lower with a second")
+        raise DeploymentError(
+            what,
+            where=instance.name,
+            hint="raise the first setting with one apply, then lower the other setting with a second apply",
+        )
     return bool(down)

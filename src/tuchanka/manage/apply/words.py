@@ -33,7 +33,7 @@ CONSEQUENCES: Mapping[Consequence, str] = {
 PLAIN = {
     "restart standby": "restart the standby of {step.instance}",
     "restart primary": "restart the primary of {step.instance} in place",
-    "switchover": "switch {step.instance} over, which restarts it here as a standby",
+    "switchover": "switch {step.instance} over, which restarts its server on this node as a standby",
     "make": "install packages, files and secrets on {subjects}",
     "found": "create the instances in empty directories, and start the cluster",
     "replace": "rejoin {subjects}",
@@ -42,8 +42,8 @@ PLAIN = {
     "copy": "copy {step.instance} from its primary",
     "regroup": "change the voting members on all nodes at once",
     "leave": "switch all primaries over, and leave the cluster",
-    "hand over": "switch {step.instance} over, if its primary is here",
-    "set aside": "keep the data of {step.instance} aside, until 'tuchanka forget'",
+    "hand over": "switch {step.instance} over, if its primary is on this node",
+    "set aside": "set the data of {step.instance} aside until you run 'tuchanka forget'",
     "give secrets": "install the keys and certificates that are new in this version",
     "migrate": "{subjects}",
     "update": "install this version's programs and files without downtime",
@@ -69,7 +69,7 @@ def describe_plan(plan: Plan, topology: Topology) -> Iterator[str]:
     for cluster, migration in plan.migrations:
         yield from (f"{cluster}: {migration.title}", f"  a new default; {migration.consequence}", "")
     if plan.unfinished:
-        yield from (f"{', '.join(plan.unfinished)}: the update to this version has not ended", "")
+        yield from (f"{', '.join(plan.unfinished)}: the update to this version of tuchanka is unfinished", "")
     alike: dict[tuple[str, str, tuple[str, ...]], list[str]] = {}
     for difference in _join_shared_keys(plan.differences, topology):
         of = f" of {difference.instance}" if difference.kind == "setting" else ""
@@ -93,7 +93,7 @@ def _describe_sizings(sizing: Sizing) -> Iterator[str]:
         yield "  to override a value, add it to the instance's settings"
     else:
         yield f"{sizing.instance}: suggestions for {sizing.basis}"
-        yield "  apply changes none of them; to use a value, add it to the instance's settings"
+        yield "  apply does not change these settings; to use a value, add it to the instance's settings"
     for name, value in sizing.settings.items():
         yield f'    {name} = "{value}"' + (f"  # now {sizing.current[name]}" if name in sizing.current else "")
     yield ""
@@ -143,7 +143,7 @@ def describe_step(step: Step, topology: Topology) -> str:
         case "reload stack":
             what = f"write {names}, and reload it on all nodes at once"
         case "restart stack":
-            what = f"each node in turn leaves, gets {names}, and returns; primaries last"
+            what = f"each node in turn leaves the cluster, gets {names}, and rejoins; the primaries' nodes come last"
         case "configure":
             what = f"{names and f'write {names}, '}{resets and f'reset {resets}, '}reload {step.instance}"
         case _:

@@ -49,7 +49,7 @@ def password_in(file: Path) -> str:
     if len(lines) != 1 or not lines[0].isprintable():
         raise InputError("does not contain a single-line password", where=str(file), hint=hint)
     if lines[0] != lines[0].strip():
-        raise InputError("has a space before or after the password", where=str(file), hint="remove it")
+        raise InputError("has a space before or after the password", where=str(file), hint="remove the space")
     return lines[0]
 
 
