@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from tuchanka.directories import belongs_to_postgres, parent_of
 from tuchanka.errors import DeploymentError
 from tuchanka.instance_paths import PG_SOCKETS
 from tuchanka.machines.providers.machine import Executor
@@ -194,14 +195,16 @@ async def _ask(machine: Executor, port: int, statements: str) -> list[Any]:
 
 async def _look_at_files(machine: Executor, running: Mapping[str, str], files: list[str]) -> dict[str, str]:
     data, config = shlex.quote(running["data_directory"]), shlex.quote(running["config_file"].rpartition("/")[0])
+    parent = parent_of(running["data_directory"].rstrip("/"))
+    is_given = belongs_to_postgres(f"{parent}/")  # by the installation
+    may_rename = "true" if is_given else f"runuser -u postgres -- test -w {shlex.quote(parent)}"
     sections = {
         "needs": f"for name in {shlex.join(dict.fromkeys(files))}; do "
         'case $name in /*) path=$name ;; *) path=$(command -v "$name") ;; esac; '
         'case $path in /*) [ -e "$path" ] || continue ;; *) continue ;; esac; '
         f'printf "%s\\t%s\\n" "$path" "$([ -d "$path" ] || {SYSTEM.commands.find_package})"; done',
         "wal": f"test -L {data}/pg_wal && readlink {data}/pg_wal",
-        "fixed": f"{{ test -L {data} || mountpoint -q {data} || "
-        f'! runuser -u postgres -- test -w "$(dirname {data})"; }} && echo fixed',
+        "fixed": f"{{ test -L {data} || mountpoint -q {data} || ! {may_rename}; }} && echo fixed",
         "environment": rf"sed -n 's/^\s*\(\w\+\)\s*=.*/\1/p' {config}/environment",
     }
     done = await machine.run(["sh"], stdin=side_by_side(sections).encode(), timeout=ANSWER_S)

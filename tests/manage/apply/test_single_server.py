@@ -1,0 +1,347 @@
+"""What a cluster keeps of a single server, what it refuses, and the restart. The server is a real PostgreSQL."""
+
+import asyncio
+import os
+import pwd
+import subprocess
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from ipaddress import IPv4Interface
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.manage.apply.single_topology import complete_topology
+from tests.measure.heartbeat.server import Server, binaries, created
+from tests.patience import HANGS_S
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.deployment.inherited import read_inheritance, record_inheritance
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.errors import DeploymentError, TopologyError
+from tuchanka.instance_paths import PG_SOCKETS
+from tuchanka.machines.providers.machine import Executor
+from tuchanka.manage.adopt.single_server import render_topology
+from tuchanka.manage.apply import changes, copies
+from tuchanka.manage.apply.model import Plan
+from tuchanka.manage.apply.single_server import conflicts, exchange, standbys
+from tuchanka.manage.apply.single_server.settings import derive_inheritance, list_changes, list_overruled
+from tuchanka.manage.apply.steps import decide_steps
+from tuchanka.manage.apply.wanted import parse_settings
+from tuchanka.manage.apply.watchdog_rules import NodeWatchdog
+from tuchanka.manage.apply.watchdogs import Survey
+from tuchanka.manage.install.needs import needs_of
+from tuchanka.postgres.single_server import SingleServer, Slot, list_used_paths, read_rules, read_single_server
+from tuchanka.postgres.this_machine import ThisMachine
+from tuchanka.quoting import with_variables
+from tuchanka.stacks.common import instance as instances
+from tuchanka.topology.differ import differences
+from tuchanka.topology.inheritance import with_inheritance
+from tuchanka.topology.load import parse
+from tuchanka.topology.types import Instance, Topology
+
+pytestmark = pytest.mark.slow
+
+EXAMPLE = (ROOT / "examples/servers.toml").read_text()
+OWN_SETTINGS = r"""
+search_path = '"$user", sales'
+shop.greeting = 'it''s a \\ shop'
+archive_command = 'test ! -f /tmp/%f && cp %p /tmp/%f'
+timezone = 'Europe/Berlin'
+max_wal_senders = 19
+max_worker_processes = 4
+shared_preload_libraries = 'pg_stat_statements'
+"""
+RULES = ("local shop clerk peer map=staff", "host shop clerk 10.1.0.0/16 md5")
+
+
+class Here(Executor):
+    """This machine, on which the server's socket is in a temporary directory."""
+
+    name = "pg1"
+
+    def __init__(self, sockets: Path) -> None:
+        self.sockets = str(sockets)
+
+    async def execute(
+        self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
+    ) -> tuple[int, bytes, bytes]:
+        words = [self.sockets if word == PG_SOCKETS else word for word in argv]
+        done = await ThisMachine(self.name).run(
+            ["env", "PGUSER=postgres", *words], stdin=stdin, user=user, timeout=timeout, check=False
+        )
+        return done.status, done.stdout.encode(), done.stderr.encode()
+
+
+@contextmanager
+def running_server() -> Iterator[Server]:
+    if (programs := binaries()) is None:
+        pytest.skip("needs PostgreSQL's server programs")
+    with created(programs) as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def told() -> SingleServer:
+    with running_server() as server:
+        for name, text in (("postgresql.conf", OWN_SETTINGS), ("pg_hba.conf", "\n".join(RULES))):
+            (server.data / name).write_text(f"{(server.data / name).read_text()}{text}\n")
+        server.sql("alter system set work_mem = '12MB'", "alter system set wal_sender_timeout = '2min'")
+        server.sql("""create database "it's ""odd"" = \\ " """, "select pg_create_physical_replication_slot('old')")
+        server.sql("create extension pg_trgm", database='it\'s "odd" = \\ ')
+        server.sql("drop database heartbeat", "drop role heartbeat", "select pg_reload_conf()", database="postgres")
+        found = asyncio.run(read_single_server(Here(server.folder), server.port))
+    debian = {"config_file": f"/etc/postgresql/{found.version}/main/postgresql.conf"}
+    debian["data_directory"] = f"/var/lib/postgresql/{found.version}/main"
+    of_test = {"fsync", "unix_socket_directories"}
+    configured = {name: value for name, value in found.configured.items() if name not in of_test}
+    return replace(found, running={**found.running, **debian}, configured=configured, is_fixed=False)
+
+
+def make_topology(server: SingleServer, keys: str = "", data_from: str = 'data_from = "pg1"') -> Topology:
+    directory = 'data_directory = "/var/lib/postgresql/{version}/main"'
+    return parse(f"postgresql = {server.version}\n{EXAMPLE}{data_from}\n{directory}\n{keys}", "my.toml")
+
+
+def inherit(server: SingleServer, topology: Topology) -> tuple[Topology, Instance]:
+    record = derive_inheritance(server, topology.clusters[0].instances[0], needs_hints=False)
+    topology = with_inheritance(topology, {"shop": record})
+    return topology, topology.clusters[0].instances[0]
+
+
+def test_the_server_tells_of_all_its_databases(told: SingleServer):
+    assert told.extensions == ("pg_trgm", "plpgsql")
+    assert {"pg_trgm.so", "pg_trgm.control", "pg_stat_statements.so", "cp", "tmp"} <= {
+        Path(path).name for path in told.needs
+    }
+    assert told.slots == (Slot("old", "", 0),)
+    assert told.altered == {"work_mem": "12MB", "wal_sender_timeout": "2min"}
+
+
+def test_postgresql_reads_the_same_values_from_the_clusters_file(told: SingleServer):
+    topology, instance = inherit(told, make_topology(told))
+    files = machine_files(topology, "pg2")
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder).chmod(0o755)
+        Path(folder, "postgresql.conf").write_text(files[f"{instance.paths.config}/postgresql.conf"].content)
+        for name in ("search_path", "shop.greeting", "archive_command", "timezone", "work_mem"):
+            argv = [f"{binaries()}/postgres", "-D", folder, "-C", name]
+            read = asyncio.run(ThisMachine("here").run(argv, user="postgres")).stdout.removesuffix("\n")
+            assert read == told.configured[name].replace("12MB", "12288")
+            assert parse_settings(files, instance)[name] == told.configured[name]
+
+
+def test_the_cluster_raises_what_it_needs_and_says_so(told: SingleServer):
+    topology, instance = inherit(told, make_topology(told, 'settings.work_mem = "5MB"'))
+    changed = list_changes(told, instance, parse_settings(machine_files(topology, "pg1"), instance))
+    becomes = {change.name: change.becomes for change in changed}
+    wanted = {"max_wal_senders": "23", "max_worker_processes": "32", "work_mem": "5MB", "wal_log_hints": "on"}
+    assert wanted.items() <= becomes.items()
+    assert becomes.keys().isdisjoint({"search_path", "timezone", "shared_buffers"})
+    assert list_overruled(told, instance) == ["work_mem", "wal_sender_timeout"]
+
+
+def test_local_rules_precede_the_clusters_and_host_rules_follow_the_topologys(told: SingleServer):
+    own = "host shop clerk 10.1.1.0/24 reject"
+    topology, instance = inherit(told, make_topology(told, f'hba = ["{own}"]'))
+    text = machine_files(topology, "pg1")[f"{instance.paths.config}/pg_hba.conf"].content
+    rules = [" ".join(rule.split()) for rule in read_rules(text)]
+    wanted = ["local postgres,all postgres peer", RULES[0], "local all all peer", own, RULES[1]]
+    assert sorted(wanted, key=rules.index) == wanted
+
+
+def test_inherited_settings_are_no_keys_and_survive_in_the_state(told: SingleServer, tmp_path: Path):
+    plain = make_topology(told, 'extensions = ["pg_cron"]')
+    topology, instance = inherit(told, plain)
+    assert not differences(plain, topology)
+    assert instance.settings["shared_preload_libraries"] == "pg_stat_statements,pg_cron"
+    record = replace(derive_inheritance(told, instance, needs_hints=False), packages=("postgresql-{}-postgis-3",))
+    record_inheritance(tmp_path, {"shop": record})
+    assert read_inheritance(tmp_path) == {"shop": record}
+    packages = needs_of(with_inheritance(plain, {"shop": record}), "pg2").packages
+    assert f"postgresql-{told.version}-postgis-3" in packages
+
+
+def test_removing_data_from_needs_prune_and_keeps_the_hints(told: SingleServer):
+    was, _ = inherit(told, make_topology(told))
+    now, instance = inherit(told, make_topology(told, data_from=""))
+    assert instance.settings == {"wal_log_hints": "on"}
+    with pytest.raises(DeploymentError, match="loses the settings"):
+        decide_steps(Plan(), was, now)
+    decide_steps(Plan(), was, now, prune=True)
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        ({"in_recovery": True}, "is a standby"),
+        ({"is_fixed": True}, "could not rename"),
+        ({"wal": "/srv/wal"}, "the WAL is in /srv/wal"),
+        ({"roles": ("replicator",)}, "the role replicator exists"),
+        ({"databases": ("heartbeat",)}, "the database heartbeat exists"),
+        ({"hba": ("host all @admins 10.0.0.0/8 md5",)}, "reads another file"),
+        ({"errors": ("pg_hba.conf:3",)}, "pg_hba.conf:3 has an error"),
+        ({"senders": 9}, "max_wal_senders = 10 is too low"),
+        ({"running": {"wal_level": "minimal"}}, "permits no copy"),
+        ({"running": {"data_directory": "/srv/data"}}, "the data directory is /srv/data"),
+        ({"running": {"config_file": "/srv/data/postgresql.conf"}}, "doesn't manage"),
+        ({"running": {"max_connections": "500"}}, "lower max_connections"),
+        ({"configured": {"fsync": "off"}}, "fsync = off"),
+    ],
+)
+def test_what_conflicts_with_the_cluster_is_an_obstacle(told: SingleServer, change: dict[str, Any], words: str):
+    def find(server: SingleServer) -> list[str]:
+        topology, instance = inherit(server, make_topology(told))
+        return [obstacle.what for obstacle in conflicts.find_server_obstacles(topology, instance, server)]
+
+    merged = {key: getattr(told, key) | value if isinstance(value, dict) else value for key, value in change.items()}
+    assert find(told) == []
+    (what,) = find(replace(told, **merged))
+    assert words in what
+
+
+def test_the_other_nodes_are_compared(told: SingleServer):
+    needs = {"/usr/lib/packaged.so": "some-package", "/usr/lib/own.so": ""}
+    server = replace(told, locales=("en_US.UTF-8", "de_DE.UTF-8"), has_icu=True, needs=needs)
+    source = {"architecture": "x86_64", "glibc": "2.36", "ICU": "72"}
+    facts = source | {"glibc": "2.41", "ICU": "76", "locales": "C\nen_US.utf8", "missing": "\n".join(needs)}
+
+    def find(server: SingleServer, *, is_installed: bool) -> list[str]:
+        found = conflicts.compare_nodes(server, source, "pg2", facts, is_installed=is_installed)
+        return [obstacle.what.partition(",")[0] for obstacle in found]
+
+    lacking = ["lacks the locale de_DE.UTF-8", "lacks /usr/lib/own.so"]
+    assert find(server, is_installed=False) == ["has glibc 2.41", "has ICU 76", *lacking]
+    plain = replace(server, locales=(), has_icu=False)
+    assert find(plain, is_installed=True) == [f"lacks {path}" for path in needs]
+    (full,) = conflicts.check_room("pg2", {"occupied": "", "disks": "100 /\n100 /"}, [60, 60])
+    assert "the copy needs" in full.what
+
+
+def test_the_paths_of_an_archive_command_are_found():
+    command = "pgbackrest push %p && /opt/bin/copy %p /mnt/wal/db-%f.gz && rsync %p backup:/srv/wal/%f"
+    assert [*list_used_paths({"archive_command": command})] == ["pgbackrest", "rsync", "/opt/bin/copy", "/mnt/wal"]
+
+
+def test_adopt_prints_a_topology_that_lacks_only_the_marked_places(told: SingleServer):
+    text = render_topology("admin@pg1.example.com", None, IPv4Interface("10.77.0.11/24"), told, [5433])
+    with pytest.raises(TopologyError):
+        parse(text, "my.toml")
+    topology = parse(complete_topology(text), "my.toml")
+    instance = topology.clusters[0].instances[0]
+    assert (instance.data_from, instance.paths.data, instance.nodes) == ("pg1", told.data, ("pg1", "pg2"))
+    assert topology.ssh.hosts == {"pg1": "admin@pg1.example.com"}
+
+
+# --- No path of apply touches the server's data directory
+
+
+def test_the_data_directory_is_never_cleared_or_created(told: SingleServer, tmp_path: Path):
+    topology, instance = inherit(told, make_topology(told))
+    servers = cast("Any", Servers(replace(topology, clusters=()), copy=StateFolder(tmp_path)))  # it has no machine
+    changes.record_note(tmp_path, "instance", "shop", changes.BEGUN)
+    changes.record_note(tmp_path, "copy", "shop.pg1", instance.paths.data)
+    with pytest.raises(DeploymentError, match="data_from"):
+        asyncio.run(copies.clear_directories(servers, instance, 1))
+    asyncio.run(instances.setup(servers, instance))
+    assert not standbys.is_copy_begun(servers, instance, "pg1")
+
+
+def test_an_interrupted_creation_does_not_claim_another_directory(told: SingleServer, tmp_path: Path):
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data" / "PG_VERSION").touch()
+    instance = replace(make_topology(told, data_from="").clusters[0].instances[0], data_directory=f"{tmp_path}/data")
+    servers = cast("Any", SimpleNamespace(path=tmp_path, machine=ThisMachine))
+    changes.record_note(tmp_path, "instance", "shop", changes.BEGUN)
+    changes.record_note(tmp_path, "directory", "shop", "/var/lib/postgresql/17/shop")
+    with pytest.raises(DeploymentError, match="is not empty"):
+        asyncio.run(copies.refuse_occupied_directories(servers, instance, instance.nodes))
+
+
+def test_the_server_is_not_reset_to_measure_its_watchdog(told: SingleServer):
+    rated = tuple(cast("NodeWatchdog", SimpleNamespace(node=node, needs_measuring=True)) for node in ("pg1", "pg2"))
+    assert Survey(make_topology(told), Plan(bare=("pg1", "pg2")), rated).measurable == ("pg2",)
+
+
+# --- The restart, with stand-ins for systemd's two commands
+
+SYSTEMD = {
+    "systemctl": '[ "$1" != start ] || exec runuser -u postgres -- "$PROGRAMS/pg_ctl" start -s -D "$OWN" -l "$OWN/log"',
+    "systemd-run": 'until [ -x "$1" ]; do shift; done; exec runuser -u postgres -- "$@"',
+}
+
+
+@dataclass(frozen=True)
+class Restarted:
+    """A server with a directory for its own configuration, and one for the cluster's."""
+
+    server: Server
+
+    def configure(self, name: str, settings: str) -> None:
+        folder, data = self.server.folder, self.server.data
+        (folder / name).mkdir(exist_ok=True)
+        os.chown(folder / name, pwd.getpwnam("postgres").pw_uid, -1)
+        (folder / name / "postgresql.conf").write_text(
+            f"data_directory = '{data}'\nhba_file = '{data}/pg_hba.conf'\nport = {self.server.port}\nfsync = off\n"
+            f"unix_socket_directories = '{folder}'\nlisten_addresses = ''\ncluster_name = {name}\n{settings}\n"
+        )
+
+    def restart_as(self, role: str) -> int:
+        folder, programs = self.server.folder, self.server.programs
+        for name, text in SYSTEMD.items():
+            (folder / name).write_text(f"#!/bin/sh\nexec 9<&-\n{text}\n")
+            (folder / name).chmod(0o755)
+        script = with_variables(
+            exchange.SCRIPT,
+            own=folder / "own",
+            config=folder / "ours",
+            data=self.server.data,
+            log=folder / "ours/log",
+            unit="own",
+            programs=programs,
+            suffix=exchange.SUFFIX,
+            options="",
+            vips="",
+            overruled=exchange.join_names(["wal_sender_timeout"]),
+            of_cluster=exchange.join_names(exchange.OF_CLUSTER),
+        )
+        environment = {"PATH": f"{folder}:/usr/sbin:/usr/bin", "PROGRAMS": str(programs), "OWN": f"{folder}/own"}
+        argv = ["sh", "-ec", script, "restart", role]
+        return subprocess.run(argv, env=environment, timeout=HANGS_S, check=False).returncode
+
+    def show(self) -> tuple[str, ...]:
+        names = ("cluster_name", "wal_sender_timeout", "work_mem")
+        (row,) = self.server.sql(f"select {', '.join(f'current_setting({name!r})' for name in names)}")
+        return tuple(row)
+
+
+@pytest.fixture
+def restarted() -> Iterator[Restarted]:
+    if os.geteuid() != 0:
+        pytest.skip("the script runs as root")
+    with running_server() as server:
+        server.sql("alter system set wal_sender_timeout = '2min'", "alter system set work_mem = '12MB'")
+        try:
+            yield Restarted(server)
+        finally:
+            stop = [server.programs / "pg_ctl", "stop", "-s", "-m", "immediate", "-D", server.data]
+            subprocess.run(stop, cwd="/", timeout=HANGS_S, check=False, **server.account)
+
+
+def test_a_server_that_does_not_start_goes_back_and_a_repetition_restarts_nothing(restarted: Restarted):
+    alone, in_cluster = ("own", "2min", "12MB"), ("ours", "1min", "12MB")
+    server, own_file = restarted.server, restarted.server.folder / "own/postgresql.conf"
+    server.stop()
+    restarted.configure("own", "")
+    restarted.configure("ours", "shared_preload_libraries = missing")
+    assert (restarted.restart_as("cluster"), restarted.show(), own_file.exists()) == (1, alone, True)
+    restarted.configure("ours", "")
+    for role, shown in (("cluster", in_cluster), ("single", alone)):
+        assert (restarted.restart_as(role), restarted.show(), own_file.exists()) == (0, shown, role == "single")
+        started = server.sql("select pg_postmaster_start_time()")
+        assert (restarted.restart_as(role), server.sql("select pg_postmaster_start_time()")) == (0, started)

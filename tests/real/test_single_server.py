@@ -1,0 +1,173 @@
+"""A lived-in single server becomes a pair while a client writes, loses its power, and is handed back.
+
+SINGLE_MB sets the size of its data. With KEEP_BEDS=1 a bed that is there is used as it is, and stays.
+"""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.manage.apply.single_topology import complete_topology
+from tests.patience import HANGS_S, until
+from tests.real.test_adopt import BED, Bed, roles
+from tests.real.test_deploy import APPLY
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
+
+KINDS = {"pacemaker": (), "patroni": ("--data-checksums",)}
+"""The stack, and the options of the server's initdb."""
+SIZE_MB = int(os.environ.get("SINGLE_MB", "2048"))
+DATA, OWN = "/var/lib/postgresql/17/store", "/etc/postgresql/17/store"
+FILL = f"create table bulk as select n, repeat('x', 980) as filler from generate_series(1, {SIZE_MB * 1024}) n"
+OWN_FILES = f"cd {OWN}; cksum *.conf conf.d/*; sort {DATA}/postgresql.auto.conf | cksum"
+SETTINGS = (
+    "select name, setting from pg_settings where name in ('work_mem', 'search_path', 'TimeZone', 'ssl_cert_file')"
+)
+SETTINGS += " union select '', current_setting('shop.greeting') order by 1"
+CLIENT = {"user": "clerk", "password": "clerk", "dbname": "shop", "target_session_attrs": "read-write"}
+MOMENTS = (
+    ("pg2", "test -e /etc/tuchanka/tls.pem"),
+    ("pg2", "test -e /etc/postgresql/17/shop/pg_hba.conf && test -e /srv/pgwal/archive"),
+    ("pg1", f"grep -q tuchanka {OWN}/pg_hba.conf"),
+    ("pg1", "systemctl is-active --quiet tuchanka-hold-wal-shop"),
+    ("pg2", f"test -e {DATA}.copying/base -o -e {DATA}/base"),
+    ("pg2", f"test -e {DATA}/standby.signal"),
+    ("pg2", f"test -e {DATA}/postmaster.pid"),
+    ("pg1", f"test ! -e {OWN}/postgresql.conf"),
+    ("pg1", "runuser -u postgres -- psql -p 5432 -Atl | grep -q ^heartbeat"),
+    ("pg1", "systemctl is-active --quiet corosync etcd"),
+)
+"""Where ``apply`` is killed: as soon as the command succeeds on the node."""
+
+
+@dataclass
+class Written:
+    """What the client has seen: the acknowledged rows, and its longest wait in seconds."""
+
+    acknowledged: set[int]
+    longest_s: float = 0
+
+
+def ask(bed: Bed, node: str, query: str, database: str = "shop") -> str:
+    psql = ("runuser", "-u", "postgres", "--", "psql", "-XAt", "-p", "5432", "-d", database, "-c", query)
+    return bed.run(*BED, "console", node, *psql).stdout.strip()
+
+
+def find_lost(bed: Bed, node: str, written: Written) -> set[int]:
+    return written.acknowledged - {*map(int, ask(bed, node, "select seq from written").split())}
+
+
+@contextmanager
+def writing(bed: Bed, *hosts: str) -> Iterator[Written]:
+    argv, pipe = [*BED, "inside", sys.executable, str(Path(__file__).with_name("writer.py"))], subprocess.PIPE
+    written = Written(set())
+    with subprocess.Popen(
+        argv, cwd=ROOT, env=os.environ | {"BED": bed.name}, stdin=pipe, stdout=pipe, text=True
+    ) as client:
+        assert client.stdin
+        assert client.stdout
+        try:
+            client.stdin.write(json.dumps(CLIENT | {"hosts": hosts}) + "\n")
+            client.stdin.flush()
+            assert client.stdout.readline() == '"ready"\n'
+            yield written
+        finally:
+            client.terminate()
+        told = json.loads(client.stdout.readline())
+    written.acknowledged, written.longest_s = {*told["acknowledged"]}, told["longest_s"]
+    sys.stdout.write(f"{len(written.acknowledged)} commits, longest wait {written.longest_s:.2f} s\n")
+
+
+def kill_when(bed: Bed, is_reached: Callable[[], object], *words: str) -> None:
+    command = [str(Path(sys.executable).with_name("tuchanka")), "--topology", str(bed.file), *words]
+    environment = os.environ | {"XDG_STATE_HOME": str(bed.file.parent)}
+    with subprocess.Popen(
+        command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+    ) as run:
+        try:
+            until(lambda: run.poll() is not None or is_reached(), "the moment to kill the command")
+            assert run.poll() is None, run.communicate(timeout=HANGS_S)[1]
+        finally:
+            run.kill()
+
+
+def holds(bed: Bed, node: str, test: str) -> Callable[[], bool]:
+    script = f"cd /; for try in $(seq 40); do if {test}; then echo yes; break; fi; sleep 0.05; done 2> /dev/null"
+    return lambda: bool(bed.on(node, script))
+
+
+def count_starts(bed: Bed) -> int:
+    """Count by the server's own log, and by the journal, to which it logs in the cluster."""
+    logs = "cat /var/log/postgresql/postgresql-17-store.log; journalctl -t postgres-shop"
+    return int(bed.on("pg1", f"{{ {logs}; }} | grep -c 'LOG:  starting PostgreSQL'"))
+
+
+@pytest.fixture(scope="module", params=KINDS)
+def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bed]:
+    if os.geteuid() != 0 or not shutil.which("socat"):
+        pytest.skip("the servers need root and socat")
+    made, keep = (
+        Bed(f"single-{request.param}", tmp_path_factory.mktemp("bed") / "my.toml"),
+        os.environ.get("KEEP_BEDS"),
+    )
+    try:
+        is_new = not made.config.exists()
+        made.run(*BED, "up", "--lived-in", "pg1", "pg2", "qw")
+        if is_new:
+            script = (ROOT / "tests/real/bed/single.sh").read_text()
+            made.run(*BED, "console", "pg1", "bash", "-c", script, "single", *KINDS[request.param])
+            ask(made, "pg1", FILL)
+            ask(made, "pg1", "select pg_replication_slot_advance('reader', pg_current_wal_lsn())")
+        text = complete_topology(made.tuchanka("adopt", "--ssh-config", str(made.config), "pg1").stdout)
+        made.file.write_text(text.replace('stack = "pacemaker"', f'stack = "{request.param}"'))
+        yield made
+    finally:
+        if not keep:
+            made.run(*BED, "down")
+
+
+def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
+    files, settings, starts = bed.on("pg1", OWN_FILES), ask(bed, "pg1", SETTINGS), count_starts(bed)
+    bed.on("pg2", "rm -rf /srv/pgwal/archive")
+    assert [one["what"] for one in bed.json("plan")["obstacles"]] == [
+        "lacks /srv/pgwal/archive, which the server uses"
+    ]
+    bed.on("pg2", "install -d -o postgres /srv/pgwal/archive")
+    with writing(bed, "10.77.0.11") as written:
+        for node, test in MOMENTS:
+            kill_when(bed, holds(bed, node, test), *APPLY)
+        bed.tuchanka(*APPLY)
+    assert (count_starts(bed), find_lost(bed, "pg1", written)) == (starts + 1, set())
+    assert roles(bed) == {"pg1": "primary", "pg2": "standby"}
+    assert bed.json("plan")["differences"] == []
+    assert [ask(bed, node, SETTINGS) for node in ("pg1", "pg2")] == [settings, settings]
+    assert bed.on("pg2", "psql -p 5432 -U clerk -Atc 'select current_user' shop") == "clerk\n"
+    assert ask(bed, "pg1", "select count(*) from pg_replication_slots where slot_name in ('reader', 'barman')") == "2"
+
+    bed.run(*BED, "off", "pg1")
+    until(lambda: ask(bed, "pg2", "select pg_is_in_recovery()") == "f", "the failover")
+    assert (find_lost(bed, "pg2", written), ask(bed, "pg2", "select count(*) from goods")) == (set(), "100000")
+    bed.run(*BED, "on", "pg1")
+    until(lambda: not bed.tuchanka("exec", "pg1", "--", "true", check=False).returncode, "the boot")
+    assert bed.on("pg1", "systemctl is-active postgresql@17-store; true") == "inactive\n"
+    bed.tuchanka("restore", "pg1")
+    assert "is not the only primary" in bed.tuchanka("hand-back", "--yes", "prod", check=False).stderr
+    bed.tuchanka("switchover", "shop", "--to", "pg1")
+
+    with writing(bed, "10.77.0.11") as written:
+        kill_when(bed, holds(bed, "pg1", "! systemctl is-active --quiet corosync etcd"), "hand-back", "--yes", "prod")
+        bed.tuchanka("hand-back", "--yes", "prod")
+    assert (find_lost(bed, "pg1", written), bed.on("pg1", OWN_FILES)) == (set(), files)
+    bed.run(*BED, "cycle", "pg1")
+    until(holds(bed, "pg1", "systemctl is-active --quiet postgresql@17-store"), "Debian's unit")
+    assert ask(bed, "pg1", SETTINGS) == settings
+    assert ask(bed, "pg1", "select count(*) from pg_roles where rolname ~ 'replicator|heartbeat|rewinder'") == "0"
