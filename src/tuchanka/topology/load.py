@@ -1,7 +1,6 @@
 """Reads a topology file. Whatever is wrong with it becomes one TopologyError of one line."""
 
 import re
-import tomllib
 from collections.abc import Iterator, Mapping
 from dataclasses import fields
 from functools import lru_cache
@@ -13,6 +12,7 @@ from pydantic import ValidationError
 
 from tuchanka.errors import InputError, TopologyError
 from tuchanka.files import printable, read_text
+from tuchanka.limits import parse_toml
 from tuchanka.system_paths import PATHS
 from tuchanka.topology.explain import Problem, dotted, problems, shown
 from tuchanka.topology.failover import BMC_USER, STOCK, Fencing, FencingDevice, Helpers, Patroni
@@ -134,7 +134,7 @@ def parse(text: str, source: str, relative_to: Path | None = None, *, existing: 
 def _parsed(text: str, source: str, folder: Path, existing: bool) -> Topology:
     try:
         text.encode("utf-8")
-        document = tomllib.loads(text)
+        document = parse_toml(text)
     except RecursionError as error:
         raise TopologyError("is nested too deeply", where=source, hint="use flat tables") from error
     except ValueError as error:  # TOMLDecodeError, a number out of bounds, half a surrogate pair

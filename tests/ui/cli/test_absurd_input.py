@@ -64,6 +64,8 @@ ABSURD += [[[0, 10**15]], {"": {}}]
         ("report", "history.jsonl", '{"kind": ' + DEEP + "}\n", 2),
         ("report", "history.jsonl", '{"kind": "clock", "t": 1, "wall": ' + "9" * 400 + "}\n", 2),
         ("report", "history.jsonl", None, 2),
+        ("check --topology", "dots.toml", "a" + ".a" * 40000 + " = 1\n", 2),
+        ("check --topology", "quoted.toml", "[a" + ' . "a"' * 40000 + "]\n", 2),
     ],
     ids=lambda value: str(value)[:16],
 )
