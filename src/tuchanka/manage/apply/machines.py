@@ -33,37 +33,36 @@ from tuchanka.waiting import together
 
 
 async def install_machines(deployment: Deployment, names: Sequence[str], progress: Progress) -> None:
-    """Install the packages, files and secrets of their roles on bare machines."""
+    """Install the packages, files and secrets of their roles on bare machines.
+
+    A lab first creates its new machines, and installs them with a snapshot of each stage. Servers, and lab machines
+    that have lost their installation, are installed in place.
+    """
     for name in names:
         changes.record_note(deployment.path, "machine", name, changes.BEGUN)
+    in_place = names
     if isinstance(deployment, Lab):
-        emptied = [name for name in names if "install" in deployment.stages(name)]
+        in_place = [name for name in names if "install" in deployment.stages(name)]
         await pipeline.make_machines(deployment, names, progress)
         await together(*(make_ready(deployment.machine(name)) for name in names))
-        for name in emptied:
-            with progress.step("install", name) as note:
-                await machines.install(deployment, deployment.machine(name), note)
-        await together(
-            *(
-                up.start_service_machine(deployment, one.name, progress)
-                for one in deployment.topology.services
-                if one.name in names
-            )
-        )
-    else:
-        await together(*(_install(deployment, name, progress) for name in names))
-        await open_shared_directory(deployment, names)
+    await together(*(_install_in_place(deployment, name, progress) for name in in_place))
+    await open_shared_directory(deployment, names)
+    if isinstance(deployment, Lab):  # a lab owns its S3 store, KDC and Zabbix server, so it waits for them
+        services = [machine.name for machine in deployment.topology.services if machine.name in names]
+        await together(*(up.start_service_machine(deployment, name, progress) for name in services))
 
 
-async def _install(servers: Deployment, name: str, progress: Progress) -> None:
-    """Install a server; where a lab takes a snapshot, a server writes everything to its disks."""
-    servers.keep_stages(name, servers.stages(name) or ("create",))
+async def _install_in_place(deployment: Deployment, name: str, progress: Progress) -> None:
+    """Install a running machine. No snapshot or boot follows, so start its units and flush its disks."""
+    machine = deployment.machine(name)
+    deployment.keep_stages(name, deployment.stages(name) or ("create",))
     with progress.step("install", name) as note:
-        await machines.install(servers, servers.machine(name), note)
-        if units := registry.units(servers.topology, name):
-            await servers.machine(name).run(["systemctl", "start", "--no-block", *units])
-        await sync_disks(servers.machine(name))
-    servers.keep_stages(name, (*servers.stages(name), "install"))
+        await machines.install(deployment, machine, note)
+        if units := registry.units(deployment.topology, name):
+            await machine.run(["systemctl", "start", "--no-block", *units])
+        await sync_disks(machine)
+    if "install" not in deployment.stages(name):
+        deployment.keep_stages(name, (*deployment.stages(name), "install"))
 
 
 async def sync_disks(machine: Node) -> None:
@@ -73,6 +72,10 @@ async def sync_disks(machine: Node) -> None:
 
 async def create_cluster(deployment: Deployment, cluster: Cluster, change: int, progress: Progress) -> None:
     """Create a cluster on installed machines, and start it.
+
+    The stack's ``setup`` is the same for labs and servers. Only its surroundings differ: a lab undoes an interrupted
+    setup by a rollback, but a server has no snapshot and may hold its owner's data, so its directories are checked
+    and set aside. A lab's network can't reach a real fencing device, so only servers query theirs.
 
     Raises:
         DeploymentError: a data directory isn't empty, or a fencing device doesn't say that its node is on.
@@ -135,7 +138,7 @@ async def equip_machine(
 ) -> None:
     """Give a running machine the packages, secrets and units of its changed role, and write these files."""
     topology, machine = deployment.topology, deployment.machine(name)
-    if topology.on_servers:
+    if topology.on_servers:  # a lab's machines can't reach a mirror, and keep the packages of their image
         await SYSTEM.installer.install(
             machine, await SYSTEM.installer.find_missing(machine, needs_of(topology, name).packages)
         )
