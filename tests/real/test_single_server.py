@@ -27,7 +27,7 @@ KINDS = {"pacemaker": (), "patroni": ("--data-checksums",)}
 """The stack, and the options of the server's initdb."""
 SIZE_MB = int(os.environ.get("SINGLE_MB", "2048"))
 DATA, OWN = "/var/lib/postgresql/17/store", "/etc/postgresql/17/store"
-FILL = f"create table bulk as select n, repeat('x', 980) as filler from generate_series(1, {SIZE_MB * 1024}) n"
+FILL = f"create table bulk as select n, repeat('x', 980) as filler from generate_series(1, {SIZE_MB << 10}) n"  # noqa: S608
 OWN_FILES = f"cd {OWN}; cksum *.conf conf.d/*; sort {DATA}/postgresql.auto.conf | cksum"
 SETTINGS = (
     "select name, setting from pg_settings where name in ('work_mem', 'search_path', 'TimeZone', 'ssl_cert_file')"

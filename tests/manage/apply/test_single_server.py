@@ -271,7 +271,7 @@ def test_the_server_is_not_reset_to_measure_its_watchdog(told: SingleServer):
 # --- The restart, with stand-ins for systemd's two commands
 
 SYSTEMD = {
-    "systemctl": '[ "$1" != start ] || exec runuser -u postgres -- "$PROGRAMS/pg_ctl" start -s -D "$OWN" -l "$OWN/log"',
+    "systemctl": '[ "$1" != start ] || runuser -u postgres -- "$PROGRAMS/pg_ctl" start -s -D "$OWN" -l "$OWN/log"',
     "systemd-run": 'until [ -x "$1" ]; do shift; done; exec runuser -u postgres -- "$@"',
 }
 
