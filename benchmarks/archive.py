@@ -164,7 +164,7 @@ def away(lab: Lab) -> tuple[str, str]:
     lab.run("power-on", other)
     plan = lab.run("restore", other, "--dry-run")
     took = timed(lambda: lab.run("restore", other))
-    how = "WAL from the archive" if "the archive has what the primary no longer has" in plan else "another way"
+    how = "WAL from the archive" if "the archive has the WAL that the primary has removed" in plan else "another way"
     measured = f"streaming {replay_s(lab, other):.1f} s after its start, by {how}; healthy after {took:.1f} s"
     return "restore of a standby that missed 512 MiB of WAL, with `wal_keep_size` 256 MiB", measured
 

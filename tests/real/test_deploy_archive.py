@@ -175,7 +175,7 @@ def test_a_standby_catches_up_from_the_archive(bed: Bed) -> None:
     until(lambda: not bed.run("ssh", "-F", bed.config, away, "true", check=False).returncode)
     if not has_host(bed):
         mount(bed, away)
-    assert "the archive has what the primary no longer has" in bed.tuchanka("restore", away, "--yes").stderr
+    assert "the archive has the WAL that the primary has removed" in bed.tuchanka("restore", away, "--yes").stderr
 
 
 def test_the_archive_outlives_all_data(bed: Bed) -> None:

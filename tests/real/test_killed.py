@@ -90,7 +90,7 @@ def test_up_completes_after_a_test_was_killed_in_its_restore(healthy: RealLab, t
     # Whichever way the restore has chosen, it comes by here.
     kill_at(
         healthy,
-        says("forget the promotion score"),
+        says("delete Pacemaker's promotion score"),
         "test",
         CLUSTER,
         "--fault",
@@ -110,7 +110,7 @@ def test_up_completes_after_a_restore_was_killed_twice(healthy: RealLab) -> None
     healthy.run("power-off", node)
     kill_at(healthy, on(COPYING, node), "restore", node)
     # A restore that was killed is done again from its beginning.
-    kill_at(healthy, says("clean up its failures"), "restore", node)
+    kill_at(healthy, says("reset Pacemaker's fail count"), "restore", node)
     healthy.up()
     assert healthy.state()["problems"] == []
     assert healthy.standby == node

@@ -55,6 +55,8 @@ def test_only_one_node_is_left(reader: Reader, lab: RealLab, primary: str):
         assert status == 0, shown
         if "pg_promote" in command:
             lab.sql(left, "create table written_alone as select 1")
-            assert any(f"on {left} takes writes" in problem for problem in lab.state()["problems"])
+            assert any(
+                f"on {left} " in problem and "accepts writes" in problem for problem in lab.state()["problems"]
+            )
     assert lab.primary == left
     lab.sql(left, "drop table written_alone")

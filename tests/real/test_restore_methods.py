@@ -82,7 +82,7 @@ def test_without_the_log_that_pg_rewind_needs_the_data_is_copied(disturbed: Real
     # An unfinished pg_rewind looks like this, and so the data is worth nothing.
     lab.execute(node, "touch", f"/{DATA}.rewinding")
     steps = lab.run("restore", node, "--dry-run").stdout
-    assert "did not come to its end" in steps
+    assert "an interrupted restore" in steps
     assert "copy the data from" in steps
     assert "the old data is kept until the standby streams" in steps
     restore = lab.start("restore", node)

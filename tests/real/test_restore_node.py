@@ -50,8 +50,8 @@ def test_a_node_deals_with_an_unfinished_rewind_and_keeps_the_old_data_until_it_
     lab.execute(node, *AS_POSTGRES, "mkdir", f"/{DATA}.old")
     lab.execute(node, *AS_POSTGRES, "touch", f"/{DATA}.old/precious")
     steps = lab.execute(node, "restore", "--dry-run")
-    assert "did not come to its end" in steps
-    assert "stays kept" in steps
+    assert "an interrupted restore" in steps
+    assert "is still kept" in steps
     # A base backup that comes to nothing changes nothing of it.
     for file in (PGPASS, SPARE_PGPASS):
         lab.execute(node, "mv", file, f"{file}.away")

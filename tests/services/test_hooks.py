@@ -273,4 +273,4 @@ def test_a_service_that_sets_what_guarantees_depend_on_is_an_error(monkeypatch: 
     monkeypatch.setattr(Store, "settings", weaken)
     errors = [one for one in lint(WITH) if one.severity == "error"]
     assert len(errors) == sum(len(cluster.instances) for cluster in WITH.clusters)
-    assert errors[0].what == "a service of the topology sets fsync, which guarantees depend on"
+    assert errors[0].what == "a service of the topology sets fsync, and the service's guarantees depend on that value"

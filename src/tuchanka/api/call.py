@@ -67,7 +67,7 @@ class Call:
 def by_hand(text: str) -> str:
     """Rewrite a message for an adopted cluster, which tuchanka's commands can't repair."""
     text = re.sub(r"'tuchanka logs [^']+'", "its journal", text)
-    text = re.sub(r"^a server that failed is tried again[^;]*; ", "", text)  # by a lab's failure-timeout
+    text = re.sub(r"^Pacemaker retries a failed server[^;]*; ", "", text)  # by a lab's failure-timeout
     return re.sub(
         r"(?:\brun )?'tuchanka (?:restore|up|unstandby|maintenance|switchover|fence)\b[^']*'[^;\n]*",
         "fix that manually",

@@ -40,7 +40,7 @@ HELP = {
     "tuchanka_node_failures": "Failed resources on the node that have not recovered, or would soon move.",
     "tuchanka_instance_primaries": "Nodes that accept writes; should be 1.",
     "tuchanka_instance_standbys_missing": "Standbys in the topology that are not streaming.",
-    "tuchanka_copy_ready": "1 if the server could take over now, and would start after a restart.",
+    "tuchanka_copy_ready": "1 if the standby could be promoted now, and would start after a restart.",
     "tuchanka_instance_standbys_ahead": "Standbys with WAL that the primary lacks.",
     "tuchanka_instance_other_servers": "Nodes on which another PostgreSQL server has the instance's port.",
     "tuchanka_instance_lag_bytes": "Replication lag of the slowest standby, in bytes.",
@@ -213,8 +213,7 @@ ALARMS = (
         *("StandbyMissing", "warning", "tuchanka_instance_standbys_missing", ">", 0, 300),
         says="is missing a standby: the next fault may cause an outage",
         todo=(
-            "a server that failed is tried again after a minute; run 'tuchanka restore NODE' to bring back a "
-            "lost node"
+            "Pacemaker retries a failed server after a minute; run 'tuchanka restore NODE' to bring back a lost node"
         ),
         unless=("NoQuorum", "NoPrimary"),
     ),

@@ -46,7 +46,7 @@ def _serving_alone(state: ClusterState, cluster: Cluster) -> Iterator[str]:
         for copy in instance.copies:
             if copy.writes_outside:
                 yield (
-                    f"the cluster is not running on any node, and {instance.name} on {copy.node} takes writes "
+                    f"the cluster is not running on any node, and {instance.name} on {copy.node} accepts writes "
                     f"without it: no standby would be promoted; stop that server before 'tuchanka up {cluster.name}'"
                 )
 
@@ -57,7 +57,7 @@ def _runs_nowhere(state: ClusterState, cluster: Cluster) -> str:
     since = f"; the last write was at {when:%Y-%m-%d %H:%M:%S} UTC" if when else ""
     back = f"'tuchanka up {cluster.name}' starts it"
     if cluster.start_on_boot:
-        back = f"it starts by itself when all of its nodes have booted, or by 'tuchanka up {cluster.name}'"
+        back = f"it starts when all of its nodes have booted, or when you run 'tuchanka up {cluster.name}'"
     return f"the cluster is not running on any node{since}: {back}"
 
 
@@ -70,7 +70,7 @@ def _of_nodes(state: ClusterState, cluster: Cluster) -> Iterator[str]:
         elif node.silent:
             yield node.silence
         elif not node.stack_running:
-            yield f"{node.name} does not run the cluster: 'tuchanka restore {node.name}' brings it back"
+            yield f"{node.name} does not run the cluster: run 'tuchanka restore {node.name}' to bring it back"
         elif not node.online:
             yield f"{node.name} is not online"
         elif node.unclean:
@@ -81,7 +81,7 @@ def _of_nodes(state: ClusterState, cluster: Cluster) -> Iterator[str]:
             yield f"the watchdog of {node.name} is {node.watchdog}"
         for resource, count in node.lasting.items():
             why = node.reasons.get(resource, "")
-            again = "; it is tried again after a minute" if node.online and (resource, node.name) in stopped else ""
+            again = "; Pacemaker retries after a minute" if node.online and (resource, node.name) in stopped else ""
             yield f"{resource} failed on {node.name} ({count}){why and f': {why}'}{again}"
 
 
@@ -92,8 +92,8 @@ def _of_quorum(state: ClusterState) -> Iterator[str]:
         yield "the quorum device gives no vote"
     for name in state.quorum.without:
         yield (
-            f"{name} gets no vote from the quorum device, and would give itself up without the other nodes: see "
-            "'journalctl -t corosync-qdevice' there"
+            f"{name} gets no vote from the quorum device, and would lose quorum without the other nodes: run "
+            "'journalctl -t corosync-qdevice' on that node"
         )
     if state.coordinator is None:
         yield f"no {state.COORDINATOR} is elected"
@@ -109,8 +109,8 @@ def _of_devices(state: ClusterState, cluster: Cluster) -> Iterator[str]:
             yield f"the fencing device of {device.node} doesn't answer ('{device.resource}')"
             if state.node(device.node).unclean and not cluster.fencing.watchdog:
                 yield (
-                    f"nothing but that device fences {device.node}, so all wait: once you have made sure "
-                    f"that it is off, 'stonith_admin --confirm {device.node}' on another node says so"
+                    f"only that device can fence {device.node}, so the failover waits: make sure that the node "
+                    f"is off, then run 'stonith_admin --confirm {device.node}' on another node"
                 )
 
 
@@ -148,11 +148,17 @@ def _of_copy(copy: Copy, instance: InstanceState) -> str:
     reasons = (
         (copy.other_server, copy.refused),
         (copy.diverged, f"{copy.diverged}; {KEEP_IT.format(copy.node)}"),
-        (copy.writes_outside, "takes writes outside of the cluster, a second primary: stop that server"),
+        (
+            copy.writes_outside,
+            "is a second primary that accepts writes outside the cluster's control: stop that server",
+        ),
         (copy.role == "stopped", copy.stopped),
         (copy.in_recovery is None, copy.refused or "does not answer"),
-        (copy.role == "primary" and copy.in_recovery, "is called primary but is in recovery"),
-        (standby and not copy.in_recovery, "is called standby but accepts writes"),
+        (
+            copy.role == "primary" and copy.in_recovery,
+            "is in recovery, although the cluster manager considers it the primary",
+        ),
+        (standby and not copy.in_recovery, "accepts writes, although the cluster manager considers it a standby"),
         (behind_a_primary and copy.state != "streaming", f"is {copy.state or 'not streaming'}"),
         (behind_a_primary and is_catching_up(copy), "is catching up"),
         (behind_a_primary and copy.unelectable is not None, copy.unelectable.says if copy.unelectable else ""),
@@ -190,7 +196,7 @@ def restarts(state: ClusterState) -> Iterator[str]:
         for copy in instance.copies:
             if copy.pending:
                 names = ", ".join(sorted(copy.pending))
-                yield f"{instance.name} on {copy.node} has settings that wait for its restart: {names}"
+                yield f"{instance.name} on {copy.node} has settings that are pending a restart: {names}"
 
 
 def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = False) -> Iterator[Reason]:
@@ -199,7 +205,7 @@ def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = F
     ``planned``: in a switchover, while the primary's node goes on.
     """
     node, seen = state.node(copy.node), state.instance(instance)
-    back = f"'tuchanka restore {copy.node}' brings it back"
+    back = f"run 'tuchanka restore {copy.node}' to bring it back"
     plain = (
         (node.power == "off", "is off", back),
         (node.silent, "does not answer", f"look at {copy.node}"),
@@ -210,8 +216,12 @@ def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = F
         (node.maintenance, "is in maintenance", "end it"),
         (copy.role != "standby", f"is {copy.role}", back),
         (instance in node.lasting, f"has failed ({node.lasting.get(instance)})", back),
-        (copy.in_recovery is None, copy.refused or "does not answer", f"'tuchanka logs {copy.node}' may say why"),
-        (copy.in_recovery is False, "is called standby but accepts writes", back),
+        (
+            copy.in_recovery is None,
+            copy.refused or "does not answer",
+            f"run 'tuchanka logs {copy.node}' for the cause",
+        ),
+        (copy.in_recovery is False, "accepts writes, although the cluster manager considers it a standby", back),
         (
             seen.primary is not None and copy.state != "streaming",
             f"is not streaming ({copy.state or 'not connected'})",
@@ -237,7 +247,7 @@ def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = F
         yield Reason(
             "quorum",
             "would have no quorum without the primary's node",
-            "bring back the nodes, or the witness, that are away",
+            "start the missing nodes or the witness",
         )
 
 

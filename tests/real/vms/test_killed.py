@@ -51,7 +51,7 @@ def test_up_completes_after_a_test_was_killed_at(victim: VirtualLab, point: str,
     moments = {
         "a steady heartbeat": beats(tmp_path),
         "the power cut": power_cut(victim),
-        "the restore": says("forget the promotion score"),
+        "the restore": says("delete Pacemaker's promotion score"),
     }
     kill_at(victim, moments[point], "test", CLUSTER, "--fault", "power-off", "--out", str(tmp_path))
     victim.up()
@@ -61,7 +61,7 @@ def test_up_completes_after_a_test_was_killed_at(victim: VirtualLab, point: str,
 def test_up_completes_after_a_restore_was_killed(victim: VirtualLab) -> None:
     node = victim.standby
     victim.run("power-off", node)
-    kill_at(victim, says("clean up its failures"), "restore", node)
+    kill_at(victim, says("reset Pacemaker's fail count"), "restore", node)
     victim.up()
     assert victim.is_healthy()
 

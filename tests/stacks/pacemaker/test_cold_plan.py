@@ -101,7 +101,7 @@ def test_two_copies_that_were_both_promoted_to_one_timeline_are_told_apart():
     }
     plan = make_cold_plan(TWO, found)
     assert (plan.start, plan.behind, plan.parted) == (("tuchanka2a",), ("tuchanka2b",), ("krogan2",))
-    assert "tuchanka2b has a timeline 2 of its own, last written at 2026-12-20 20:41:07 UTC" in plan.why["krogan2"]
+    assert "tuchanka2b has its own timeline 2, last written at 2026-12-20 20:41:07 UTC" in plan.why["krogan2"]
     level = {key: replace(one, common="1") for key, one in found.items()}
     assert not make_cold_plan(TWO, level).parted
 
@@ -112,7 +112,7 @@ def test_a_copy_that_pg_resetwal_moved_forward_does_not_go_first():
     plan = make_cold_plan(TWO, found)
     assert (plan.best, plan.start, plan.parted) == ({"krogan2": "tuchanka2a"}, ("tuchanka2a",), ("krogan2",))
     assert (
-        "tuchanka2b was given a new log at 0/6000028 by pg_resetwal, last written at 2026-12-20"
+        "tuchanka2b had its WAL reset to 0/6000028 by pg_resetwal, and was last written at 2026-12-20"
         in plan.why["krogan2"]
     )
     alone = make_cold_plan(TWO, {**found, ("krogan2", "tuchanka2a"): Found()})
@@ -138,6 +138,6 @@ def test_a_copy_that_was_promoted_by_hand_beside_the_primary_goes_first_only_whe
     found = {("krogan2", "tuchanka2a"): at(2, "0/5000000"), ("krogan2", "tuchanka2b"): stray}
     plan = make_cold_plan(TWO, found)
     assert (plan.best, plan.start) == ({"krogan2": "tuchanka2a"}, ("tuchanka2a",))
-    assert "tuchanka2b has a timeline 3 of its own" in plan.why["krogan2"]
+    assert "tuchanka2b has its own timeline 3" in plan.why["krogan2"]
     alone = make_cold_plan(TWO, {**found, ("krogan2", "tuchanka2a"): Found()})
     assert alone.best == {"krogan2": "tuchanka2b"}

@@ -131,4 +131,4 @@ def test_a_server_that_failed_and_is_tried_again_is_told_so():
     roles = {key: role for key, role in read.roles.items() if key != ("krogan2", B)}
     failed = replace(read, roles=roles, fail_counts={("krogan2", B): "1"})
     state = join_reports(CLUSTER, {name: replace(look, crm=failed) for name, look in healthy().items()})
-    assert f"krogan2 failed on {B} (1); it is tried again after a minute" in problems(state, CLUSTER)
+    assert f"krogan2 failed on {B} (1); Pacemaker retries after a minute" in problems(state, CLUSTER)

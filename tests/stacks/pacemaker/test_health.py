@@ -64,14 +64,14 @@ def test_a_healthy_cluster_has_no_problems():
     assert problems(join_reports(CLUSTER, healthy()), CLUSTER) == ()
 
 
-JOURNAL = "see 'journalctl -t corosync-qdevice' there"
+JOURNAL = "run 'journalctl -t corosync-qdevice' on that node"
 
 
 @pytest.mark.parametrize(
     ("harm", "expected"),
     [
         (on(B, power="off", stack_running=False, watchdog="absent"), f"{B} is off"),
-        (on(B, stack_running=False), f"{B} does not run the cluster: 'tuchanka restore {B}' brings it back"),
+        (on(B, stack_running=False), f"{B} does not run the cluster: run 'tuchanka restore {B}' to bring it back"),
         (of_node(B, online=False), f"{B} is not online"),
         (of_node(B, unclean=True), f"{B} waits to be fenced"),
         (of_node(B, standby=True), f"{B} is in standby"),
@@ -92,7 +92,7 @@ JOURNAL = "see 'journalctl -t corosync-qdevice' there"
         ),
         (
             quorum("A,V,NMW tuchanka2b", "A,NV,NMW tuchanka2b"),
-            f"{B} gets no vote from the quorum device, and would give itself up without the other nodes: {JOURNAL}",
+            f"{B} gets no vote from the quorum device, and would lose quorum without the other nodes: {JOURNAL}",
         ),
         (crm(coordinator=None), "no DC is elected"),
         (crm(fencing=False), "fencing is disabled"),
@@ -102,8 +102,14 @@ JOURNAL = "see 'journalctl -t corosync-qdevice' there"
         (roles("krogan2", a="Promoted"), f"krogan2 on {B} is stopped"),
         (on(B, sql={}), f"krogan2 on {B} does not answer"),
         (on(A, sql={}), f"krogan2 on {A} does not answer"),
-        (on(A, sql={"krogan2": standby()}), f"krogan2 on {A} is called primary but is in recovery"),
-        (on(B, sql={"krogan2": primary()}), f"krogan2 on {B} is called standby but accepts writes"),
+        (
+            on(A, sql={"krogan2": standby()}),
+            f"krogan2 on {A} is in recovery, although the cluster manager considers it the primary",
+        ),
+        (
+            on(B, sql={"krogan2": primary()}),
+            f"krogan2 on {B} accepts writes, although the cluster manager considers it a standby",
+        ),
         (on(A, sql={"krogan2": primary(state="catchup")}), f"krogan2 on {B} is catchup"),
         (on(A, sql={"krogan2": {**primary(), "standbys": {}}}), f"krogan2 on {B} is not streaming"),
         (on(A, sql={"krogan2": primary(lag=CAUGHT_UP_BYTES + 1)}), f"krogan2 on {B} is catching up"),
@@ -131,7 +137,7 @@ def test_a_server_that_takes_writes_without_its_cluster_is_named():
     (instance,) = state.instances
     copies = (instance.copies[0], replace(instance.copies[1], in_recovery=False))
     (problem,) = problems(replace(state, instances=(replace(instance, copies=copies),)), CLUSTER)
-    assert f"krogan2 on {B} takes writes without it" in problem
+    assert f"krogan2 on {B} accepts writes without it" in problem
 
 
 def test_a_cluster_that_runs_nowhere_is_one_problem():
@@ -140,7 +146,7 @@ def test_a_cluster_that_runs_nowhere_is_one_problem():
     assert problems(join_reports(CLUSTER, looks), CLUSTER) == (f"{says}: 'tuchanka up tuchanka2' starts it",)
     looks[A] = replace(looks[A], written=1797787535)
     since = "; the last write was at 2026-12-20 17:25:35 UTC"
-    itself = "it starts by itself when all of its nodes have booted, or by 'tuchanka up tuchanka2'"
+    itself = "it starts when all of its nodes have booted, or when you run 'tuchanka up tuchanka2'"
     on_boot = replace(CLUSTER, start_on_boot=True)
     assert problems(join_reports(CLUSTER, looks), on_boot) == (f"{says}{since}: {itself}",)
 

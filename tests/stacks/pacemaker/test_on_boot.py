@@ -75,7 +75,7 @@ def test_nobody_begins_before_all_are_there_and_then_with_the_best(monkeypatch: 
     done, said, provider = begin(monkeypatch, lambda look: f"5432\n1:{0x4000000}:{SYSTEM}" if look > 3 else "")
     assert done == "begun"
     assert said == [
-        f"waits for {B}, where there may be newer data",
+        f"waiting for {B}, which may have newer data",
         f"krogan2: {A} has all commits, up to 0/5000028",
     ]
     ran = provider.commands(A)
@@ -99,5 +99,5 @@ def test_who_is_behind_or_late_does_not_begin(monkeypatch: pytest.MonkeyPatch, s
 
 
 def test_data_of_another_database_cluster_is_left_to_a_person(monkeypatch: pytest.MonkeyPatch):
-    with pytest.raises(DeploymentError, match="either may have the only copy"):
+    with pytest.raises(DeploymentError, match="either node may have the only copy"):
         begin(monkeypatch, lambda _: f"5432\n1:{0x4000000}:1")

@@ -347,7 +347,7 @@ def test_a_refusal_is_told_in_the_server_s_words(text: str, words: str):
 
 def test_settings_that_wait_for_a_restart_are_named_and_are_no_fault():
     waits = seen(B, inspected(B, [], [], pending=["shared_buffers", "max_connections"]))
-    said = "krogan2 on tuchanka2b has settings that wait for its restart: max_connections, shared_buffers"
+    said = "krogan2 on tuchanka2b has settings that are pending a restart: max_connections, shared_buffers"
     assert [*restarts(waits)] == [said]
     assert not problems(waits, CLUSTER)
     assert [*restarts(with_findings_of(waits, join_reports(CLUSTER, healthy())))] == [said]

@@ -20,11 +20,11 @@ GONE = changed(DIVERGED, primary_segments=(Segment(2, 5), Segment(2, 6)), archiv
 NO_CHECKPOINT = changed(DIVERGED, log=replace(DIVERGED.copy.log, checkpoints=()), archive=ARCHIVE)
 
 CHOICES = {
-    "behind, the primary has it": (changed(BEHIND, archive=ARCHIVE), "restart", "have to be caught up"),
+    "behind, the primary has it": (changed(BEHIND, archive=ARCHIVE), "restart", "remain to be replayed"),
     "behind, the archive has it": (
         LATE,
         "restart",
-        "the archive has what the primary no longer has (000000010000000000000005 and on)",
+        "the archive has the WAL that the primary has removed (from 000000010000000000000005 on)",
     ),
     "behind, nobody has it": (
         changed(LATE, archive=replace(ARCHIVE, segments=frozenset())),
@@ -73,7 +73,7 @@ def test_a_delta_restore_keeps_a_copy_of_what_it_changes():
     assert [step.action for step in steps] == [
         *("save-wal", "keep-copy", "delta", "forget-score", "clean-up", "start-cluster", "drop-old")
     ]
-    assert "change the data to that of the archive's last backup (discards at least 256 bytes" in steps[2].text
+    assert "restore the data from the archive's last backup (discards at least 256 bytes" in steps[2].text
 
 
 def test_one_that_gets_on_without_streaming_is_not_given_up():

@@ -51,7 +51,7 @@ def words(seen: Seen) -> str:
 PROMOTED = changed(DIVERGED, data=replace(DATA, timeline=3), history={1: FORK, 2: "0/6000060"}, segments=())
 
 CHOICES = {
-    "diverged": (DIVERGED, "rewind", "reaches 0/5000148, the primary left it at 0/5000048"),
+    "diverged": (DIVERGED, "rewind", "ends at 0/5000148, but the primary left that timeline at 0/5000048"),
     "a part of the past": (BEHIND, "restart", "part of the primary's history"),
     "the same timeline": (
         changed(BEHIND, primary_timeline=1, primary_history={}, primary_segments=(Segment(1, 5), Segment(1, 6))),
@@ -65,7 +65,7 @@ CHOICES = {
     ),
     "a record right at the divergence": (changed(DIVERGED, log=replace(DIVERGED.copy.log, last=FORK)), "rewind", ""),
     "no data": (changed(DIVERGED, data=None), "base-backup", "no readable data"),
-    "half rewound": (changed(DIVERGED, half_rewound=True), "base-backup", "did not come to its end"),
+    "half rewound": (changed(DIVERGED, half_rewound=True), "base-backup", "an interrupted restore"),
     "no checksums": (changed(DIVERGED, data=replace(DATA, traceable=False)), "base-backup", "wal_log_hints"),
     "no checkpoint left": (
         changed(DIVERGED, log=replace(DIVERGED.copy.log, checkpoints=(("0/5000080", "0/5000050"),))),
@@ -92,8 +92,8 @@ CHOICES = {
     "promoted by hand, primary's log gone": (changed(PROMOTED, primary_segments=()), "base-backup", "timeline 2"),
     "promoted by hand, rewind failed": (changed(PROMOTED, tried=frozenset({"rewind"})), "base-backup", "timeline 2"),
     "rewind failed": (changed(DIVERGED, tried=frozenset({"rewind"})), "base-backup", "pg_rewind failed"),
-    "restart failed": (changed(BEHIND, tried=frozenset({"restart"})), "base-backup", "after a mere restart"),
-    "another database": (changed(DIVERGED, primary_system="8"), "base-backup", "nothing in common"),
+    "restart failed": (changed(BEHIND, tried=frozenset({"restart"})), "base-backup", "after a restart"),
+    "another database": (changed(DIVERGED, primary_system="8"), "base-backup", "shares no history"),
 }
 
 

@@ -221,7 +221,7 @@ def test_a_node_accepts_refuses_and_keeps_what_tuchanka_does(copy: Copy, streams
     [
         (Copy(timeline=3), False, "only copy"),
         (Copy(timeline=3, in_recovery=False), True, "stop that server first; --force does not help"),
-        (Copy(system="8"), False, "another database cluster"),
+        (Copy(system="8"), False, "another system identifier"),
         (Copy(primary=False), True, "no primary to copy from"),
     ],
 )
@@ -303,7 +303,7 @@ def test_a_restart_that_does_not_stream_is_followed_by_a_base_backup(monkeypatch
     acted = Acted(Copy(timeline=2, state="in archive recovery"), streams_after=("pg_basebackup",))
     acted.run()
     assert [text for text in acted.said if "keep the data as it is" in text]
-    assert [text for text in acted.said if "it did not stream after a mere restart" in text]
+    assert [text for text in acted.said if "the standby did not stream after a restart" in text]
     assert acted.said[-1] == "krogan2: streams"
 
 

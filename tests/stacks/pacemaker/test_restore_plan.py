@@ -102,7 +102,7 @@ def test_what_would_go_is_counted():
         make_plan((changed(LOST, tail=AGAIN),), NODE, force=False)
     assert str(refused.value) == (
         "tuchanka2a: krogan2: it was started again after the failover, and took 2 transactions with 1000 rows, "
-        "the last at 2026-12-20 20:25:18 UTC (256 B of WAL), so it may hold the only copy of something; save its "
+        "the last at 2026-12-20 20:25:18 UTC (256 B of WAL), so it may have the only copy of some commits; save its "
         "data directory first, then use --force"
     )
     running = changed(LOST, tail=AGAIN, server_runs=True, takes_writes=True)

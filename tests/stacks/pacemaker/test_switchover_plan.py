@@ -91,7 +91,7 @@ def test_a_node_may_be_named():
         (copy(STATE, B, state="catchup"), "is not streaming (catchup)"),
         (copy(STATE, B, role="stopped"), "tuchanka2b is stopped"),
         (copy(STATE, B, in_recovery=None), "tuchanka2b does not answer"),
-        (copy(STATE, B, in_recovery=False), "is called standby but accepts writes"),
+        (copy(STATE, B, in_recovery=False), "accepts writes, although the cluster manager considers it a standby"),
         (node(STATE, B, standby=True), "tuchanka2b is in standby"),
         (node(STATE, B, maintenance=True), "tuchanka2b is in maintenance"),
         (node(STATE, B, power="off"), "tuchanka2b is off"),
@@ -163,8 +163,13 @@ SYNCHRONOUS = replace(KROGAN2, synchronous=Synchronous("FIRST", 1))
         (copy(STATE, B, state=None), A, KROGAN2, "krogan2 would stop: no standby could take over (tuchanka2b"),
         (copy(STATE, B, state=None), B, KROGAN2, ""),
         (copy(STATE, A, role="stopped"), A, KROGAN2, ""),
-        (STATE, A, SYNCHRONOUS, "commits of krogan2 would wait without end"),
-        (STATE, B, SYNCHRONOUS, "commits of krogan2 would wait without end: 0 synchronous standbys would be left"),
+        (STATE, A, SYNCHRONOUS, "commits of krogan2 would block indefinitely"),
+        (
+            STATE,
+            B,
+            SYNCHRONOUS,
+            "commits of krogan2 would block indefinitely: only 0 synchronous standbys would be left",
+        ),
         (replace(STATE, quorum=replace(STATE.quorum, quorate=False)), B, KROGAN2, "no quorum"),
         (four(), NODES4[1], KROGAN4, ""),
         (four(), NODES4[0], KROGAN4, ""),
@@ -183,5 +188,5 @@ def test_a_node_is_away_when_all_it_had_is_served_elsewhere():
     assert left_on(gone, B) == "krogan2s1 is on tuchanka2b"
     moved = replace(gone, vips=tuple(replace(vip, nodes=(A,)) for vip in gone.vips))
     assert left_on(moved, B) == ""
-    assert "no primary that takes writes" in left_on(copy(moved, A, in_recovery=True), B)
+    assert "no primary that accepts writes" in left_on(copy(moved, A, in_recovery=True), B)
     assert "is on 0 nodes" in left_on(replace(moved, vips=(replace(moved.vips[0], nodes=()), moved.vips[1])), B)

@@ -53,4 +53,4 @@ def test_a_node_that_cannot_stop_is_switched_off_when_the_stop_has_failed(reacti
 
 def test_a_pacemaker_that_can_not_be_woken_is_said_to_ask_later():
     (phase,) = (one for one in predict_power_off(FAST).phases if one.name == "fenced")
-    assert "0.3 s until Pacemaker asks for it (from 3.0.2 on up to 2.1 s)" in phase.rule
+    assert "0.3 s until Pacemaker requests the fencing (from 3.0.2 on up to 2.1 s)" in phase.rule

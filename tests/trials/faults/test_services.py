@@ -179,7 +179,7 @@ def test_damage_that_the_store_serves_as_sound_is_told(objects: dict[str, Path],
     assert objects[OLD_LOG].read_bytes() == OLD_LOG.encode()
 
 
-@pytest.mark.parametrize(("status", "why"), [(3, "has no log of an archive"), (4, "as if it were sound"), (1, "why")])
+@pytest.mark.parametrize(("status", "why"), [(3, "has no archived WAL"), (4, "without an error"), (1, "why")])
 def test_an_object_that_can_not_be_damaged_is_one_line(tmp_path: Path, status: int, why: str):
     provider, fault = (
         FakeProvider([("python3 -", Completed(status, "", "Traceback\nwhy"))]),

@@ -72,7 +72,7 @@ SILENT = {
     "labels": {"severity": "critical"},
     "annotations": {
         "summary": "no cluster is being monitored: a fault would go unnoticed",
-        "description": "look at 'tuchanka metrics --listen', and at the way there",
+        "description": "check that 'tuchanka metrics --listen' is running, and that Prometheus can reach it",
     },
 }
 """The alert that no figure can raise: there is none."""

@@ -90,7 +90,9 @@ def _weaknesses(key: str, instance: Instance) -> Iterator[Remark]:
         name = weakness.parameter
         where, what = f"{key}.settings.{name}", f"{weakness.consequence} ({name} = {weakness.value})"
         remove = (
-            "remove it" if name in GUARDED else "remove it: the topology can't hold settings of a role or database"
+            "remove it"
+            if name in GUARDED
+            else "remove the setting, because the topology can't hold settings of a role or database"
         )
         if not weakness.guarantees:
             if name not in instance.accept:
@@ -154,7 +156,7 @@ def services_leave_guarantees_alone(topology: Topology) -> Iterator[Remark]:
         for instance in cluster.instances:
             taken = {name for node in instance.nodes for name in registry.settings(topology, cluster, instance, node)}
             for name in sorted(filter(guarded, taken)):
-                what = f"a service of the topology sets {name}, which guarantees depend on"
+                what = f"a service of the topology sets {name}, and the service's guarantees depend on that value"
                 yield Remark("error", instance_key(cluster, instance), what, "remove the service")
 
 
@@ -188,8 +190,8 @@ def archive_is_of_use(topology: Topology) -> Iterator[Remark]:
     if machine := archive.store or archive.host:
         site = topology.machine(machine).site
         if any(node.site == site for cluster in topology.clusters for node in cluster.nodes):
-            what = f"the store shares the site {site} with nodes, and would be lost together with them"
-            yield Remark("warning", f"services.{machine}.site", what, "move the store to a separate site")
+            what = f"the S3 store shares the site {site} with nodes, and would be lost together with them"
+            yield Remark("warning", f"services.{machine}.site", what, "move the S3 store to a separate site")
     elif archive.directory:
         for instance in (instance for cluster in topology.clusters for instance in cluster.instances):
             if any(overlap(archive.path, path) for path in instance.paths.storage):

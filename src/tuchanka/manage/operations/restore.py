@@ -148,5 +148,8 @@ async def reinitialise_standby(
 def _must_plan_restores(deployment: Deployment, request: RestoreRequest) -> None:
     if not deployment.stack_of(request.cluster).plans_restores:
         name = request.node or request.cluster.name
-        what = f"{request.cluster.stack.capitalize()} itself chooses how it restores a copy"
-        raise InputError(what, where=name, hint=f"tuchanka restore {name}")
+        what = (
+            f"{request.cluster.stack.capitalize()} itself chooses the method of a restore, "
+            "so this option is not supported"
+        )
+        raise InputError(what, where=name, hint=f"run 'tuchanka restore {name}'")

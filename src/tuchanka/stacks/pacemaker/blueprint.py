@@ -74,10 +74,13 @@ class PacemakerBlueprint:
 
 def _uncertainties(timing: Timing) -> Iterator[str]:
     """Yield what can make a failover on servers longer than its prediction."""
-    yield "not counted: busy nodes, the agents of other resources, a slow BMC"
+    yield "the prediction ignores busy nodes, the agents of other resources, and a slow BMC"
     if timing.synchronous:
         most = (timing.wal_receiver_timeout_ms + timing.wal_retrieve_retry_interval_ms) / 1000
-        yield f"counted as an average: commits wait until a standby follows, at most until {most:g} s after the fault"
+        yield (
+            "the prediction uses an average for the time until a standby reconnects; "
+            f"commits can wait until {most:g} s after the fault"
+        )
 
 
 def _margins(timing: Timing) -> tuple[str, ...]:
@@ -86,8 +89,8 @@ def _margins(timing: Timing) -> tuple[str, ...]:
     if timing.fencing.device:
         promoted = next(phase for phase in predict_power_off(timing).phases if phase.name == "promoted")
         lines.append(
-            f"safety margin where a device switches the primary off: {promoted.seconds:.1f} s (the promotion, which "
-            "begins when the device says that the node is off)"
+            f"safety margin if a fencing device powers the primary off: {promoted.seconds:.1f} s (the promotion, "
+            "which begins when the device reports the node as off)"
         )
     if timing.fencing.watchdog:
         margin = safety_margin_s(timing)

@@ -17,7 +17,7 @@ def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Rema
         yield from _etcd(topology, cluster)
     witnesses = [cluster.name for cluster in clusters if cluster.witness]
     if len(witnesses) > 1:
-        what = f"would be a member of etcd for {' and '.join(witnesses)}, but a machine runs only one etcd"
+        what = f"would be an etcd member for {' and '.join(witnesses)}, but a machine runs only one etcd"
         yield Remark(
             "error", "witness", what, "set witness = false in the other clusters, and add a third node to each"
         )
@@ -46,7 +46,7 @@ def _etcd(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
     """An etcd goes on as long as more than half of its members hear each other."""
     key = f"clusters.{cluster.name}.witness"
     if cluster.witness and topology.witness is None:
-        yield Remark("error", key, "asks for a third member of etcd, but there is no [witness]", "add [witness]")
+        yield Remark("error", key, "requires a third etcd member, but there is no [witness]", "add [witness]")
         return
     if cluster.found:
         if 0 < len(cluster.found.etcd) < LEAST_MEMBERS:
@@ -127,7 +127,7 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
         )
     elif not settings.synchronous_mode_strict:
         what = (
-            "without a standby the primary goes on alone: what is written then is on one node, and no other is "
-            "promoted until that one is back"
+            "without a standby the primary continues alone: its commits are then on one node only, and no other "
+            "node is promoted until that node is back"
         )
         yield Remark("warning", f"{key}.synchronous", what, "accept the risk, or set synchronous_mode_strict = true")

@@ -39,7 +39,7 @@ class Settings:
         False
     )
     synchronous_mode_strict: Annotated[bool, "without a synchronous standby, commits wait"] = False
-    watchdog: Annotated[str, "whether a watchdog resets a primary's node whose Patroni hangs"] = "automatic"
+    watchdog: Annotated[str, "whether a watchdog resets the primary's node if Patroni hangs"] = "automatic"
     safety_margin: int = WATCHDOG_S
 
     @property
@@ -111,7 +111,11 @@ def rules(settings: Settings) -> tuple[RuleResult, ...]:
             name="cut-off primary stops first",
             holds=margin >= least,
             text=f"ttl {ttl} s - loop_wait {loop_wait} s - retry_timeout {retry} s = {margin} s >= {SLACK_S} s"
-            + (f" + {WATCHDOG_S} s, by which the watchdog comes before the end of the lease" if watched else ""),
+            + (
+                f" + {WATCHDOG_S} s, the time between the watchdog's reset and the end of the lease"
+                if watched
+                else ""
+            ),
             source='Patroni, "Watchdog support": the time to end all client connections',
             key="ttl",
             instead=f"set at least {loop_wait + retry + least}",
@@ -148,12 +152,16 @@ def _failover(settings: Settings) -> tuple[Phase, ...]:
         Phase(
             "detected",
             left + EXPIRES_S,
-            f"ttl {settings.ttl} s, of which half a loop_wait of {settings.loop_wait} s was over, and {EXPIRES_S:g} "
-            "s until etcd ends it (calibrated); where etcd's leader is lost, too, the new one begins all leases anew",
+            f"ttl {settings.ttl} s, less half of loop_wait {settings.loop_wait} s, plus {EXPIRES_S:g} s until etcd "
+            "revokes the lease (calibrated); if etcd's leader is also lost, the new leader restarts all leases",
         ),
-        Phase("quorum decided", RACE_S, "calibrated: the standby asks the lost node in vain, and takes the lease"),
+        Phase(
+            "quorum decided",
+            RACE_S,
+            "measured time for the standby to query the lost node, and to acquire the leader key",
+        ),
         Phase("promoted", PROMOTED_S, "calibrated"),
-        Phase("VIP up", VIP_S, "calibrated: vip-manager sees the new holder"),
+        Phase("VIP up", VIP_S, "measured time until vip-manager moves the virtual IP address to the new primary"),
         Phase("first write", WRITE_S, "calibrated: clients reconnect"),
     )
 
@@ -162,6 +170,6 @@ def _crash(settings: Settings) -> tuple[Phase, ...]:
     """Patroni starts the server again where it was, within primary_start_timeout."""
     return (
         Phase("detected", settings.loop_wait / 2, f"half a loop_wait of {settings.loop_wait} s"),
-        Phase("recovered", RECOVERED_S, "calibrated: start, crash recovery, promotion"),
+        Phase("recovered", RECOVERED_S, "measured time for PostgreSQL's start, crash recovery and promotion"),
         Phase("first write", WRITE_S, "calibrated: clients reconnect"),
     )

@@ -81,7 +81,7 @@ FAULTS = (
         needs=(Power,),
         does="cuts a standby's power, starts restoring that standby, and cuts the primary's power meanwhile",
         expect="the partly restored node is never promoted; another standby is promoted if the cluster has one",
-        proves="that a restore that is cut short leaves nothing that could be taken for good data",
+        proves="An interrupted restore leaves no data directory that could be mistaken for valid data.",
         apply=primary_during_restore,
         heal=power_on,
         heal_rank=HealRank.POWER,
@@ -96,7 +96,10 @@ FAULTS = (
         needs=(Power,),
         does="cuts a standby's power, waits until the cluster has settled, and cuts the primary's power",
         expect="another standby is promoted if quorum remains; a pair recovers only after the healing",
-        proves="what the second fault costs, and that no copy serves without the promised commits",
+        proves=(
+            "The trial measures the outage of a second failure, "
+            "and checks that no server is promoted without the guaranteed commits."
+        ),
         apply=standby_then_primary,
         heal=power_on,
         heal_rank=HealRank.POWER,

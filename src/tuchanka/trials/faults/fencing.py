@@ -196,28 +196,31 @@ FAULTS = (
         "bmc-forgot",
         set_behaviour("forgot"),
         does="makes a node's BMC always report 'off', as if the server had been moved to another slot",
-        alone="that a wrong answer does no harm as long as no node is fenced",
+        alone="A BMC's wrong power state does no harm until a node is fenced.",
         loss=NEIGHBOURS,
         expect="the node counts as fenced but keeps running: two primaries until its watchdog fires",
-        proves="that a node which is 'off already' must be known to be the right one; the verdict shows the harm",
+        proves="A BMC that wrongly reports a running node as off causes two primaries, and the trial detects them.",
     ),
     *device_fault(
         "bmc-lies",
         set_behaviour("lies"),
         does="makes a node's BMC ignore commands, but report 'off' after a power-off command",
-        alone="that a lie does no harm as long as no node is fenced",
+        alone="A BMC that falsely confirms commands does no harm until a node is fenced.",
         loss=NEIGHBOURS,
         expect="a standby is promoted beside the old primary: two primaries until the old node's watchdog fires",
-        proves="that fencing is worth what the device's word is worth, and that the verdict shows the harm",
+        proves=(
+            "Fencing is only as reliable as the fencing device's confirmation, "
+            "and the trial detects the resulting two primaries."
+        ),
     ),
     *device_fault(
         "bmc-off",
         set_behaviour("off"),
         does="cuts the power of a node's BMC",
-        alone="that a dead device stops nothing before it is needed",
+        alone="A dead fencing device does not affect clients until a node has to be fenced.",
         loss=POWER,
         expect="the other nodes wait for the watchdog's timeout, and promote a standby",
-        proves="what a device that died with its node costs: not more than to have none",
+        proves="A failover with a dead fencing device takes no longer than a failover without a device.",
         returns=survives_without_device,
         predicts="failover without device",
     ),
@@ -225,13 +228,16 @@ FAULTS = (
         "bmc-refuses",
         set_behaviour("refuses"),
         does="makes a node's BMC report the true power state, but reject every command",
-        alone="that a right that was taken from the agent's user shows in no service",
+        alone="A fencing account that has lost its privileges does not affect clients.",
         # Of a node without power it would say, truly, that it is off: then there is nothing to refuse.
         loss=LINK,
         expect=(
             "the isolated node resets itself; the other nodes wait for the watchdog's timeout, and promote a standby"
         ),
-        proves="that a refusal is no fencing, and costs not more than to have no device",
+        proves=(
+            "A refused power-off does not count as fencing, "
+            "and the failover takes no longer than without a fencing device."
+        ),
         returns=survives_without_device,
         predicts="failover without device",
     ),
@@ -239,10 +245,12 @@ FAULTS = (
         "bmc-slow",
         set_behaviour("slow"),
         does="makes a node's BMC answer more slowly than any fencing timeout allows",
-        alone="that the cluster does not wait for a device that isn't needed",
+        alone="The cluster does not wait for a slow fencing device while no node has to be fenced.",
         loss=POWER,
         expect="the other nodes wait for the watchdog's timeout, and promote a standby",
-        proves="that the watchdog's time counts from when the device is asked, and not from its deadline",
+        proves=(
+            "The wait for the watchdog starts when the fencing device is called, and not after the device's timeout."
+        ),
         returns=survives_without_device,
         predicts="failover without device",
     ),
@@ -252,10 +260,13 @@ FAULTS = (
             "bmc-unreachable", lambda target: (c for pair in hit_nodes(target) for c in from_the_other_side(*pair))
         ),
         does="cuts a node's BMC off from the nodes in other sites, or from all other nodes if there is one site",
-        alone="that a broken network of the BMCs shows in no service",
+        alone="A failure of the BMCs' network does not affect clients.",
         loss=POWER,
         expect="a node in the BMC's site fences the node; without such a node, the cluster waits for the watchdog",
-        proves="that what only one side can reach is asked from there, or costs not more than to have no device",
+        proves=(
+            "A node that can reach the BMC does the fencing; "
+            "otherwise the failover takes no longer than without a fencing device."
+        ),
         returns=survives_without_device,
         predicts="failover without device",
         needs=Traffic,
@@ -265,10 +276,12 @@ FAULTS = (
         "bmc-wrong-node",
         mix_bmcs_up,
         does="connects a node's BMC to a standby instead, as if two addresses had been swapped",
-        alone="that addresses which were mixed up show in nothing before they are used",
+        alone="Swapped BMC addresses cause no symptom until a node is fenced.",
         loss=POWER,
         expect="a healthy standby is powered off instead of the lost node; a pair has no node left until the healing",
-        proves="that a device has to be tried on its own node, and that the verdict names the bystander",
+        proves=(
+            "A fencing device that controls the wrong node powers off a healthy node, and the trial names that node."
+        ),
         returns=rest_serves,
         predicts=None,
         unfit=fenced_by_one_of_two_bmcs,
@@ -281,7 +294,7 @@ FAULTS = (
         needs=(Traffic,),
         does="cuts the links between the sites' nodes; the BMCs, the witness and the clients stay reachable",
         expect="the side with quorum powers off the other side's nodes, and provides the service",
-        proves="that of two sides which could shoot each other exactly one survives",
+        proves="If two sites can fence each other, exactly one site survives.",
         apply=block_with(
             "fence-race", lambda target: (cut for cluster in target.clusters for cut in between_nodes(cluster))
         ),
@@ -296,10 +309,13 @@ FAULTS = (
         "watchdog-dead",
         disable_watchdogs,
         does="makes a node's watchdog accept keepalives, but never fire",
-        alone="that a dead watchdog goes unnoticed until it is needed",
+        alone="A dead watchdog causes no symptom until its node has to be reset.",
         loss=NEIGHBOURS,
         expect="a fencing device powers the node off; without a device, the node counts as fenced but keeps running",
-        proves="what rests on the watchdog alone, and that a device before it needs none; the verdict shows the harm",
+        proves=(
+            "With a dead watchdog, only a fencing device prevents two primaries, "
+            "and the trial detects them otherwise."
+        ),
         needs=WatchdogFailure,
         unfit=fenced_by_watchdogs,
         heal=restore_watchdogs,
@@ -312,7 +328,7 @@ FAULTS = (
         needs=(Runner, *NEIGHBOURS.needs),
         does=f"sends SIGSTOP to Pacemaker's controller and to sbd; then {NEIGHBOURS.does}",
         expect="the primary accepts writes until its watchdog resets the node; a standby is promoted afterwards",
-        proves="that the wait for a lost node outlasts its watchdog, also a watchdog that resets late",
+        proves="No standby is promoted before the old primary's watchdog has fired, even if the watchdog fires late.",
         apply=cut_off_with_frozen_sbd,
         heal=reconnect_and_wake,
         heal_rank=None,

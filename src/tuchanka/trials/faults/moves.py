@@ -77,7 +77,9 @@ async def wait_for_middle(lab: Lab, name: str, copying: asyncio.Task[Move]) -> N
 
     async def middle() -> bool:
         if copying.done():
-            raise DeploymentError("was copied before the fault could come", where=copying.result().name)
+            raise DeploymentError(
+                "was copied completely before the fault could be injected", where=copying.result().name
+            )
         if (move := record.known(lab.path, name)) is None:
             return False
         seen = await engine.standing(lab, move)
@@ -191,7 +193,7 @@ def _loss_of(
         needs=(Runner, Power),
         does=f"starts moving a database to another instance, and cuts the power of the {side} instance's primary",
         expect="a standby is promoted; the copy restarts between the current primaries, and the cutover succeeds",
-        proves=f"that a move outlives a failover of its {side}, with every row, once",
+        proves=f"A database move survives a failover of its {side} instance, and no row is lost or duplicated.",
         apply=apply,
         heal=heal,
         heal_rank=None,
@@ -212,7 +214,7 @@ FAULTS = (
         expect=(
             "the cutover is cancelled after its budget of one second; the source stays in service without data loss"
         ),
-        proves="that a cut that would take too long doesn't happen at all",
+        proves="A cutover that would exceed its time limit is cancelled.",
         apply=refuse_cut,
         heal=remove_database,
         heal_rank=HealRank.DATA,

@@ -108,7 +108,7 @@ FAULTS = (
         needs=(Power,),
         does=f"cuts the power of all nodes and BMCs, the primary's {STALE_S:g} s later; the nodes boot one at a time",
         expect="the service is down until the cluster is started; the most advanced server then becomes the primary",
-        proves="that a cold start never makes a stale node primary, whichever is back first",
+        proves="After a blackout, an outdated node never becomes the primary, whichever node boots first.",
         apply=black_out,
         heal=power_on_staggered,
         heal_rank=None,
@@ -121,7 +121,7 @@ FAULTS = (
         needs=(Power,),
         does="takes a node's network link down and kills the machine, so that no connection is closed cleanly",
         expect="the cluster detects the loss, waits for the watchdog's timeout, and promotes a standby",
-        proves="what a power loss costs: the time until a standby serves, and the commits it never received",
+        proves="The trial measures the write outage and the lost commits of a power loss.",
         apply=power_off,
         heal=power_on,
         heal_rank=HealRank.POWER,
@@ -135,7 +135,10 @@ FAULTS = (
         needs=(Power,),
         does="reboots the standbys, and reboots the primary as soon as the standbys' machines respond",
         expect="with start_on_boot, the cluster starts once all nodes are back; otherwise it must be started by hand",
-        proves="that nodes which aren't restored yet take over nothing, and what it costs not to wait for them",
+        proves=(
+            "A rebooted node is not promoted before it has been restored, "
+            "and the trial measures the resulting outage."
+        ),
         apply=reboot_in_turn,
         heal=power_on,
         heal_rank=None,
@@ -148,7 +151,7 @@ FAULTS = (
         needs=(Power,),
         does="cuts a node's power, and powers the node on again immediately",
         expect="a standby is promoted as after a power loss; the rebooted node waits for a restore",
-        proves="that a node which comes back during the failover does not disturb it",
+        proves="A node that reboots during the failover does not disturb the failover.",
         apply=reset,
         heal=power_on,
         heal_rank=HealRank.POWER,
@@ -162,7 +165,10 @@ FAULTS = (
         needs=(Power,),
         does="cuts the power of a site's machines and their BMCs",
         expect="the other nodes wait for the watchdogs' timeout, and promote a standby",
-        proves="that devices which die with their nodes cost no more than to have none",
+        proves=(
+            "If the fencing devices fail together with their nodes, "
+            "the failover takes no longer than without devices."
+        ),
         apply=site_power_off,
         heal=site_power_on,
         heal_rank=None,

@@ -82,7 +82,7 @@ PROGRAMS = (
         processes_of("/usr/sbin/corosync"),
         killed=Expected(SELF_FENCE, "failover"),
         frozen=Expected(SELF_FENCE, "failover"),
-        proves="that a node without membership can't go on as a primary",
+        proves="A node that has lost its cluster membership cannot remain the primary.",
         stack="pacemaker",
     ),
     Program(
@@ -96,7 +96,7 @@ PROGRAMS = (
         frozen=Expected(
             "pacemaker-watch kills the hung daemon; the result is that of kill-pacemaker-based", "controller hung"
         ),
-        proves="that a node whose Pacemaker has no configuration any more is given up, frozen or dead",
+        proves="A node is fenced if Pacemaker's configuration manager crashes or hangs.",
         stack="pacemaker",
     ),
     # The other daemons: pacemakerd looks after them, and clients should notice nothing.
@@ -109,7 +109,7 @@ PROGRAMS = (
             frozen=Expected(
                 "pacemakerd kills the hung daemon after about 30 s; clients are not affected", "daemon hung"
             ),
-            proves="that Pacemaker heals or gives up a node whose daemon is dead or hangs",
+            proves="Pacemaker restarts a crashed or hung daemon, or fences the daemon's node.",
             stack="pacemaker",
         )
         for name, part, killed in (
@@ -135,7 +135,7 @@ PROGRAMS = (
             ),
             "supervisor hung",
         ),
-        proves="that the one who watches the daemons is watched",
+        proves="A failure of pacemakerd, which supervises the other daemons, is itself detected.",
         stack="pacemaker",
     ),
     Program(
@@ -146,7 +146,10 @@ PROGRAMS = (
         frozen=Expected(
             "connections hang until postgres-watch kills PostgreSQL and restarts it on the same node", "hang"
         ),
-        proves="what a dead or hanging database costs, and that clients on hanging connections get away",
+        proves=(
+            "The trial measures the outage of a crashed or hung PostgreSQL server, "
+            "and checks that blocked clients are disconnected."
+        ),
     ),
     Program(
         "postmaster",
@@ -156,7 +159,7 @@ PROGRAMS = (
         frozen=Expected(
             "open sessions keep working and new connections hang, until postgres-watch restarts PostgreSQL", "hang"
         ),
-        proves="that a database which only serves old sessions is found",
+        proves="A server that serves existing sessions but accepts no new connections is detected.",
     ),
     Program(
         "qdevice",
@@ -166,7 +169,7 @@ PROGRAMS = (
             "systemd restarts corosync-qdevice; meanwhile the nodes' own votes provide quorum", "unnoticed"
         ),
         frozen=Expected("the nodes' own votes provide quorum; clients are not affected", "unnoticed"),
-        proves="that the quorum device isn't a single point of failure",
+        proves="The quorum device is not a single point of failure.",
         stack="pacemaker",
     ),
     Program(
@@ -180,7 +183,7 @@ PROGRAMS = (
             "the clusters continue without the witness's vote; clients are not affected unless a node also fails",
             "unnoticed",
         ),
-        proves="that the witness isn't a single point of failure",
+        proves="The machine with the tie-breaking vote is not a single point of failure.",
         scope="witness",
         stack="pacemaker",
     ),
@@ -193,7 +196,7 @@ PROGRAMS = (
             "self-fence",
         ),
         frozen=Expected(f"sbd stops feeding the watchdog; {SELF_FENCE}", "self-fence"),
-        proves="that no node goes on without sbd; frozen, that the watchdog is armed and fires by itself",
+        proves="No node keeps running without sbd; if sbd is frozen, the watchdog resets the node.",
         stack="pacemaker",
     ),
     Program(
@@ -202,7 +205,10 @@ PROGRAMS = (
         processes_of(PYTHON, "/usr/bin/patroni "),
         killed=Expected(RESET_FIRST, "self-fence"),
         frozen=Expected(RESET_FIRST, "self-fence"),
-        proves="that no primary outlives its lease; without a watchdog, what that costs",
+        proves=(
+            "With a watchdog, no primary outlives its leader key; without a watchdog, "
+            "the trial measures the lost commits."
+        ),
         stack="patroni",
     ),
     Program(
@@ -215,7 +221,7 @@ PROGRAMS = (
         frozen=Expected(
             "the other members elect a leader, and Patroni uses another member; clients are not affected", "unnoticed"
         ),
-        proves="that no member of etcd is a single point of failure",
+        proves="No etcd member is a single point of failure.",
         stack="patroni",
     ),
     Program(
@@ -224,7 +230,7 @@ PROGRAMS = (
         processes_of("/usr/bin/vip-manager"),
         killed=Expected("systemd restarts vip-manager, and the VIP stays on its node", "unnoticed"),
         frozen=Expected("the VIP stays on its node, even if the primary moves", "unnoticed"),
-        proves="that the service doesn't need it for as long as the primary stays",
+        proves="Clients do not depend on vip-manager while the primary stays on its node.",
         stack="patroni",
     ),
     Program(
@@ -238,7 +244,7 @@ PROGRAMS = (
             "the primary drops the standby after wal_sender_timeout; first aid then restarts the standby",
             None,
         ),
-        proves="how long replication, and with synchronous replication every commit, waits for a broken receiver",
+        proves="The trial measures how long a failed walreceiver delays replication and synchronous commits.",
         role="standby",
     ),
 )

@@ -75,7 +75,9 @@ async def primary_machine(target: Target, machine: Machine, instance: Instance) 
             status, text = await ask(node, instance, "SELECT pg_is_in_recovery()", check=False)
             if status == 0 and text == "f":
                 return node
-    raise DeploymentError(f"{instance.name} has no primary", where=machine.name, hint="see 'tuchanka status'")
+    raise DeploymentError(
+        f"{instance.name} has no primary", where=machine.name, hint="run 'tuchanka status' for details"
+    )
 
 
 async def heal(target: Target) -> None:
@@ -196,7 +198,7 @@ FAULTS = (
         needs=(DiskHang,),
         does="blocks every write to the data disk without an error, like unresponsive storage",
         expect="the monitor's test write times out; PostgreSQL cannot be stopped, so the node is fenced",
-        proves="that storage which neither works nor fails is noticed, though who waits for it can't be killed",
+        proves="Unresponsive storage is detected, although processes that wait for it cannot be killed.",
         apply=hang_disk,
         heal=release_disk,
         heal_rank=HealRank.DISK,
@@ -210,7 +212,7 @@ FAULTS = (
         needs=(DiskFaults, *NEEDS),
         does="makes every access to the data disk fail with an I/O error (EIO), like a dead disk",
         expect="the primary cannot write WAL, exits and cannot restart; a standby is promoted",
-        proves="that a copy whose disk has died is given up, and nothing is acknowledged that isn't written",
+        proves="A primary with a dead disk is replaced, and acknowledges no commit that it has not written.",
         apply=fail_disk,
         heal=heal_disks,
         heal_rank=HealRank.DISK,
@@ -223,7 +225,7 @@ FAULTS = (
         needs=(DiskFaults, *NEEDS),
         does=f"adds {DELAY_MS} ms to every read, write and flush of the data disk",
         expect="commits are slower, and there is no failover",
-        proves="that the timeouts leave room for storage that is busy",
+        proves="The cluster's timeouts tolerate slow storage.",
         apply=slow_disk,
         heal=heal_disks,
         heal_rank=HealRank.DISK,
@@ -235,7 +237,7 @@ FAULTS = (
         needs=NEEDS,
         does="deletes the data directory while PostgreSQL is running",
         expect="the monitor's test write fails, and the primary moves to another node",
-        proves="that a primary without data is given up, and a node without any can be restored",
+        proves="A primary without a data directory is replaced, and its node can be restored.",
         apply=on_data('rm -rf "$@"'),
         heal=heal,
         heal_rank=HealRank.DATA,
@@ -248,7 +250,7 @@ FAULTS = (
         needs=NEEDS,
         does="makes every file and directory in the data directory immutable",
         expect="PostgreSQL's writes and the monitor's test write fail, and the primary moves to another node",
-        proves="that storage which refuses to write is noticed, also by a server that could still read",
+        proves="Read-only storage is detected, even if the server can still answer queries.",
         apply=on_data('chattr -R +i "$@"'),
         heal=heal,
         heal_rank=HealRank.DATA,
@@ -261,7 +263,7 @@ FAULTS = (
         needs=NEEDS,
         does="corrupts one page of a test table on disk, and reads that page",
         expect="the read fails with a checksum error, which PostgreSQL counts; other clients are not affected",
-        proves="that wrong data isn't served, and that a damaged page doesn't bring the service down",
+        proves="A corrupted page is not returned to clients, and causes no outage.",
         apply=corrupt,
         heal=heal,
         heal_rank=HealRank.DATA,

@@ -122,7 +122,9 @@ def _node(cluster: Cluster, instance: str, wanted: str, roles: Mapping[str, str]
         return wanted
     kept = [name for name in cluster.instance(instance).nodes if wanted in {"random", roles.get(name)}]
     if not kept:
-        raise DeploymentError(f"{instance} has no {wanted}", where=cluster.name, hint="see 'tuchanka status'")
+        raise DeploymentError(
+            f"{instance} has no {wanted}", where=cluster.name, hint="run 'tuchanka status' for details"
+        )
     return random.choice(kept)
 
 

@@ -8,7 +8,7 @@
 # - A server that has crashed is started again where it was, in its role: PostgreSQL's own recovery loses nothing, and is
 #   over in a fraction of the time that demoting, stopping, starting and promoting take.
 # - A server that does not answer for FIRST_AID_HANG_S is killed, every process of it, and then started again as above.
-# - A server whose own shared memory somebody has removed lets nobody in any more, and is started again in the same way.
+# - A server whose shared memory was removed rejects all connections, and is started again in the same way.
 # - A standby whose walreceiver has heard nothing for FIRST_AID_SILENT_S hangs as well: one that works gives up before.
 # - A primary that can't write to its data directory is reported in a way that makes Pacemaker move it to another node.
 #   Storage that says nothing has FIRST_AID_STORAGE_S: most of it only pauses (a path changes over, a snapshot is taken), and
@@ -209,7 +209,7 @@ sub help {
 }
 
 # Whether a server that gives no answer has a reason: its first process, or the one that is to answer, waits for a processor or
-# a disk, or for a lock that somebody holds (on a table that is needed to log in). One that hangs does nothing.
+# a disk, or for a lock of another session (on a table that is needed to log in). One that hangs does nothing.
 sub is_busy {
     my ($postmaster) = @_;
     for ( 1 .. 10 ) {
@@ -318,7 +318,7 @@ sub ready {
     return system( "$programs/pg_isready", '--quiet', @server, '-t', $seconds ) >> 8;
 }
 
-# Says whether a server has refused a login for lack of its own shared memory (server.pl): from now on it lets nobody in.
+# Says whether a server has refused a login for lack of its own shared memory (server.pl): it then rejects all logins.
 sub maimed {
     return $ENV{TUCHANKA_LOST} ? 'refuses all connections: its files in /dev/shm were removed, by a job or by logind (RemoveIPC)' : '';
 }

@@ -29,8 +29,8 @@ my $SPARE_S  = 3;          # of a timeout, to kill a server
 # --- Asking
 
 # Asks the server by its own protocol, on its socket, as its user; the rows are those that PAF makes of psql's. Where all
-# connections are taken it comes as a standby would: those have places of their own (max_wal_senders). Somebody may have
-# dropped the database postgres.
+# connections are taken it comes as a standby would: those have places of their own (max_wal_senders). The database postgres
+# may have been dropped.
 sub tuchanka_query {
     my ( $folder, $port, $user, $query, $rows, $patience_s ) = @_;
     my ( $uid, $own ) = ( scalar getpwnam($user), $> );
@@ -119,8 +119,8 @@ sub tuchanka_lives {
 }
 
 # As pg_isready(1): 0 it lives, 2 it doesn't. One that is starting, or stopping, is alive. Who promotes it waits until it
-# replays log as a standby does: it needs no login for that, and may let nobody in before a transaction of its lost primary
-# has ended ("Hot Standby", "Administrator's Overview"). So is one whose socket somebody has removed: its clients come over
+# replays log as a standby does: it needs no login for that, and may reject logins before a transaction of its lost primary
+# has ended ("Hot Standby", "Administrator's Overview"). So is one whose socket was removed: its clients come over
 # the network.
 sub tuchanka_ready {
     my ($action) = @_;
@@ -152,8 +152,8 @@ sub tuchanka_make_socket_folder {
     return chmod 02775, $folder;    # as Debian's tmpfiles.d has it
 }
 
-# In place of the answer to whether it is in recovery: 't' or 'f', by its files. One whose shared memory somebody has removed
-# lets nobody in any more, and has to be started again: first aid does that when the monitor begins anew.
+# In place of the answer to whether it is in recovery: 't' or 'f', by its files. One whose shared memory was removed
+# rejects all connections, and has to be started again: first aid does that when the monitor begins anew.
 sub tuchanka_role {
     my ( $data, $rows ) = @_;
     if ( $ENV{OCF_RESKEY_CRM_meta_interval} ) {
@@ -255,10 +255,10 @@ sub tuchanka_state {
 
 # Leaves the action to a child, and looks after the server until that has ended. Returns in the child.
 #
-# How long a promotion and a demotion take depends on how much log and how many pages the server has: nobody knows beforehand.
+# How long a promotion and a demotion take depends on how much log and how many pages the server has, which is unknown.
 # So they have as long as it gets on with it, and end when nothing has moved for a while; Pacemaker's timeout is for an agent
 # that hangs. A start that is long in recovery is left to it, so that the cluster can go on. A stop ends by killing.
-# That nothing moves is counted in pauses, which a busy machine has fewer of; Pacemaker's timeout by a clock that nobody sets.
+# That nothing moves is counted in pauses, which a busy machine has fewer of; Pacemaker's timeout by the monotonic clock.
 sub tuchanka_see_through {
     my ( $action, $still_s ) = @_;
     my $most_s = ( $ENV{OCF_RESKEY_CRM_meta_timeout} // 60_000 ) / 1000 - $SPARE_S;
@@ -278,7 +278,7 @@ sub tuchanka_see_through {
         $next = $passed + 0.1;
         tuchanka_clear_promotion( \%server, \%way ) if $action eq 'promote' && tuchanka_replay_waits( \%server, $passed );
         tuchanka_clear_stop( \%server, \%way, $passed ) if $action =~ /^(?:stop|demote)$/;
-        exit tuchanka_leave( $action, $child, 1, 'it lets nobody in yet, and streams' ) if $action eq 'start' && tuchanka_streams( \%server, $passed );
+        exit tuchanka_leave( $action, $child, 1, 'it streams, but does not accept connections yet' ) if $action eq 'start' && tuchanka_streams( \%server, $passed );
         my $still = $passed - tuchanka_moved( \%server, \%way, $passed );
         my $stuck = $still >= $still_s && $action =~ /^(?:promote|demote)$/;
         next if !$stuck && $clock->() < $end;
@@ -329,7 +329,7 @@ sub tuchanka_leave {
 }
 
 # Whether a standby that is started has all of its own log, and follows its primary; asked once a second, from the third on. It
-# may let nobody in before a transaction of the primary has ended: Pacemaker needn't wait for that.
+# may reject logins before a transaction of the primary has ended: Pacemaker needn't wait for that.
 sub tuchanka_streams {
     my ( $server, $passed ) = @_;
     return 0 if $passed < ( $server->{asked} //= 2 ) + 1;
@@ -426,7 +426,7 @@ sub tuchanka_has_moved {
 
 # Whether this standby was made a primary by hand while clients write elsewhere: behind the address that it followed another
 # server takes writes. PAF would give it the highest score and the primary none: Pacemaker would move the primary here, and all
-# that was written there since would be lost. undef: somebody has that address, and didn't say in time.
+# that was written there since would be lost. undef: a server has that address, but didn't answer in time.
 sub tuchanka_strays {
     my %server = tuchanka_server();
     return 0 if ( $ENV{OCF_RESKEY_CRM_meta_role} // '' ) =~ /^(?:Promoted|Master)$/ || tuchanka_state( $server{data} ) != 6;
@@ -435,9 +435,9 @@ sub tuchanka_strays {
     my ( $timeline, $way ) = @{ $told // return };
     my $here = tuchanka_has_address($way);
     return 0 if $way eq '' || $here;
-    local $ENV{PGPASSWORD} = tuchanka_take_secret( \$way );    # as an argument everybody could read it
+    local $ENV{PGPASSWORD} = tuchanka_take_secret( \$way );    # every user could read an argument
 
-    # That nobody has an address is known after 3 s.
+    # A connection to an unused address fails after 3 s.
     my @ask = ( '-XAtqw', '-d', "$way dbname=replication replication=true connect_timeout=6" );
     push @ask, map { ( '-c', $_ ) } 'IDENTIFY_SYSTEM', 'SHOW transaction_read_only';
     my $answer = tuchanka_says( 8, 'psql', @ask );
@@ -522,7 +522,7 @@ sub tuchanka_clear_promotion {
     return;
 }
 
-# A server that stops waits, after its last checkpoint, until everybody who streams its log has confirmed all of it. Its
+# A server that stops waits, after its last checkpoint, until every replication client has confirmed all WAL. Its
 # standbys do at once. Others, which fetch the log for backups or follow changes, may never do: they go on later.
 sub tuchanka_foreign_streams {
     my ($server) = @_;

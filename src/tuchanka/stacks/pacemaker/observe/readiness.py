@@ -174,7 +174,7 @@ def _of_withheld_promotion(instance: str, copy: Copy, here: Inspected) -> Iterat
     """Yield why a standby is not promoted although its instance has no primary."""
     if copy.role != "standby" or not isinstance(copy, PacemakerCopy) or (copy.score or 0) >= 0:
         return
-    why = "it lacks the last WAL of the primary, which was stopped cleanly"
+    why = "it lacks the last WAL of the primary, which was shut down cleanly"
     if not here.lacks_last:
         why = "it was more than max_lag behind the primary, or not connected to it"
     anyway = f"crm_attribute --node {copy.node} --name master-{instance} --update {ANYWAY}"

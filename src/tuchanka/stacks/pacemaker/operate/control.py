@@ -181,7 +181,9 @@ async def find_contact(deployment: Deployment, cluster: Cluster) -> Contact:
         if node.stack_running and node.online:
             return Contact(deployment.machine(node.name), state)
     raise DeploymentError(
-        "the cluster is not running on any node", where=cluster.name, hint=f"'tuchanka cluster start {cluster.name}'"
+        "the cluster is not running on any node",
+        where=cluster.name,
+        hint=f"run 'tuchanka cluster start {cluster.name}'",
     )
 
 
@@ -250,7 +252,7 @@ def left_on(state: PacemakerState, node: str) -> str:
             return f"{instance.name} is {copy.role} on {node}"
         primary = instance.copy(instance.primary or "")
         if primary is None or primary.in_recovery is not False:
-            return f"{instance.name} has no primary that takes writes"
+            return f"{instance.name} has no primary that accepts writes"
     for vip in state.vips:
         if node in vip.nodes:
             return f"{vip.name} is on {node}"

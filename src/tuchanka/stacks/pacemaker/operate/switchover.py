@@ -46,7 +46,7 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
     source = seen.copy(seen.primary or "")
     against = next(_against_any(state, seen), "")
     if against or source is None or source.lsn is None:
-        raise SwitchoverRefused(against, where=instance.name, hint="see 'tuchanka status'")
+        raise SwitchoverRefused(against, where=instance.name, hint="run 'tuchanka status' for details")
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)
     if to is not None and instance.failback == "automatic" and to != instance.home:
@@ -115,7 +115,9 @@ def caught_up(state: PacemakerState, switch: Switch) -> str:
     target = seen.copy(switch.target)
     if target is None or seen.primary != switch.source:
         raise SwitchoverRefused(
-            f"{switch.source} is not the primary any more", where=switch.instance, hint="see 'tuchanka status'"
+            f"{switch.source} is not the primary any more",
+            where=switch.instance,
+            hint="run 'tuchanka status' for details",
         )
     why = unfitness(state, switch.instance, target)
     if why:
@@ -141,7 +143,9 @@ def standby_refusal(state: ClusterState, node: str, instances: tuple[Instance, .
             return f"{instance.name} would stop: no standby could take over ({reasons or 'it has none'})"
         left = len(fit) - (here.role == "primary")
         if instance.synchronous is not None and left < instance.synchronous.count:
-            return f"commits of {instance.name} would wait without end: {left} synchronous standbys would be left"
+            return (
+                f"commits of {instance.name} would block indefinitely: only {left} synchronous standbys would be left"
+            )
     return ""
 
 
@@ -195,7 +199,9 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
 
     await wait_until(has_primary, deadline_s=PRIMARY_S, interval_s=0.5, what=f"a primary of {instance.name}")
     if state is None:
-        raise DeploymentError("no node reported its state", where=cluster.name, hint="see 'tuchanka status'")
+        raise DeploymentError(
+            "no node reported its state", where=cluster.name, hint="run 'tuchanka status' for details"
+        )
     switch = choose_standby(state, instance, to or _recall(deployment, instance))
     if switch.done:
         _memory(deployment, instance.name).unlink(missing_ok=True)
@@ -263,7 +269,7 @@ async def _catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, no
         await wait_until(has_caught_up, deadline_s=CATCH_UP_S, interval_s=0.3, what=what, remaining=lambda: backlog)
     except DeadlineExceeded as error:
         what = f"the switchover would lose commits: after {paced(CATCH_UP_S):g} s without progress {why}"
-        raise SwitchoverRefused(what, where=switch.instance, hint="see 'tuchanka status'") from error
+        raise SwitchoverRefused(what, where=switch.instance, hint="run 'tuchanka status' for details") from error
 
 
 def _backlog_of_target(state: ClusterState, switch: Switch) -> dict[str, int]:
@@ -348,7 +354,7 @@ async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
         interval_s=0.3,
         what=f"the promotion of {switch.instance} on {switch.target}",
         remaining=lambda: {**stopping.remaining, **backlog},
-        hint="see 'tuchanka status'",
+        hint="run 'tuchanka status' for details",
     )
     if result == "stayed":
         await _set_score(deployment, switch, 1000)  # as PAF's next monitor would

@@ -54,9 +54,7 @@ async def must_log_in(machine: Runner, port: int, instance: str, source: Source)
             hint = (
                 f"set the password of 'replicator' on the primary to the password in {PGPASS}, or correct that file"
             )
-        raise DeploymentError(
-            f"{instance}: {source.node} does not let it log in: {said}", where=machine.name, hint=hint
-        )
+        raise DeploymentError(f"{instance}: {source.node} rejects the login: {said}", where=machine.name, hint=hint)
 
 
 async def must_be_known(machine: Runner, port: int, instance: str, others: Mapping[str, str]) -> None:

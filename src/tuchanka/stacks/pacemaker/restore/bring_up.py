@@ -39,9 +39,15 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
         cold = await cold_start.plan(deployment, cluster)
         for name in cold.parted:
             raise RestoreRefused(
-                f"{name}: {cold.best[name]} has {cold.why[name]}, so either may have the only copy of something",
+                (
+                    f"{name}: {cold.best[name]} has {cold.why[name]}, "
+                    "so either node may have the only copy of some commits"
+                ),
                 where=cluster.name,
-                hint=f"'tuchanka restore {cluster.name}' asks whether to start with the first of these copies",
+                hint=(
+                    f"run 'tuchanka restore {cluster.name}', "
+                    "which asks before it starts the cluster with the first of these nodes"
+                ),
             )
         state = await start_from_nothing(deployment, cluster, cold, progress)
     for attempt in range(1, ATTEMPTS + 1):

@@ -130,11 +130,13 @@ def cold_steps(cold: ColdPlan) -> tuple[RestoreStep, ...]:
         for name, node in cold.best.items()
     ]
     crashed = [
-        RestoreStep("recover", name, f"{name}: let {node} recover from its crash, as a standby")
+        RestoreStep("recover", name, f"{name}: run crash recovery on {node}, as a standby")
         for name, node in recovered.items()
     ]
     start = RestoreStep(
-        "start-cluster", "", f"start the cluster on {', '.join(cold.start)}; the scores say who is promoted"
+        "start-cluster",
+        "",
+        f"start the cluster on {', '.join(cold.start)}; Pacemaker promotes the node with the highest promotion score",
     )
     return (*first, *crashed, start)
 
@@ -175,10 +177,10 @@ def _beside(one: Found, first: Found) -> str:
     if theirs == (0, 0):
         return "has no data that can be trusted"
     if one.jumped(first):
-        return f"was given a new log at {one.log.first} by pg_resetwal, last written at {one.written}"
+        return f"had its WAL reset to {one.log.first} by pg_resetwal, and was last written at {one.written}"
     if not one.is_of(first):
         older = f"is on the older timeline {theirs[0]}"
-        both = f"has a timeline {theirs[0]} of its own, last written at {one.written}: both were primaries"
+        both = f"has its own timeline {theirs[0]}, last written at {one.written}: both nodes have been primaries"
         return older if theirs[0] < timeline else both
     if theirs == (timeline, position):
         return "is level"

@@ -94,7 +94,9 @@ async def look_at_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
         DeploymentError: its disk is not mounted; the copy would pass for lost, and an older one could be promoted.
     """
     await storage.run_as_root(machine, "mount", paths.storage)
-    done = await run_long(machine, ["sh"], stdin=script(paths).encode(), what="the look at its files", check=False)
+    done = await run_long(
+        machine, ["sh"], stdin=script(paths).encode(), what="the inspection of the data directory", check=False
+    )
     seen = read_copy(done.stdout, where=machine.name)
     return replace(seen, log=await read_log(machine, paths, seen))
 
@@ -113,7 +115,7 @@ async def read_log(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log
         f"LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={data.timeline} "
         f"--start={begin} --end={end} --rmgr=XLOG 2>&1 | grep -e CHECKPOINT_ -e error:"
     )
-    done = await run_long(machine, ["sh", "-c", command], what="the reading of its WAL", check=False)
+    done = await run_long(machine, ["sh", "-c", command], what="the scan of the WAL", check=False)
     return parse_waldump(done.stdout)
 
 
@@ -189,7 +191,7 @@ async def look_at_room(machine: Runner, paths: InstancePaths, copy: CopySeen, pr
     beside = {**primary.tablespaces, **({paths.wal: 0} if paths.wal else {})}
     places = [parent, *beside]
     argv = ["sh", "-c", DISKS, "disks", str(paths.version), name, *places]
-    done = await run_long(machine, argv, what="the look at its disks", check=False)
+    done = await run_long(machine, argv, what="the check of the disk space", check=False)
     disks = [[int(number) for number in line.split()] for line in done.stdout.splitlines()]
     if len(disks) != len(places):
         return room

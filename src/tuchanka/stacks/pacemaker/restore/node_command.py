@@ -125,7 +125,7 @@ async def restore(
     """
     steps = await plan(machine, settings, names, force=force)
     if not steps:
-        say(f"{settings.node}: nothing to do, all its copies stream")
+        say(f"{settings.node}: nothing to do, all its standbys are streaming")
     elif dry_run:
         for number, step in enumerate(steps, 1):
             say(f"{number}. {step.text}")
@@ -165,14 +165,14 @@ async def start_after_boot(machine: Runner, settings: NodeSettings, say: Say) ->
     steps = await plan(machine, settings, names, force=False)
     for step in steps:
         if step.action in {*METHODS, "attach"} - {"restart"}:
-            say(f"{step.text}? That is left to an administrator: 'restore' here")
+            say(f"{step.text}: an administrator must decide this; run 'restore' on this node")
             return
     await Join(machine, settings, tuple(names), say, force=False).carry_out(steps)
 
 
 async def _join_those_who_wait(machine: Runner, settings: NodeSettings, say: Say) -> None:
     """Join a cluster that runs without a primary: the agents' election compares all copies, and this was missing."""
-    say("the cluster runs without a primary, and may wait for this node's data: joins it")
+    say("joining the cluster, which has no primary and may be waiting for this node's data")
     for kept in settings.instances:
         if (data := (await look_at_copy(machine, kept.paths)).data) and data.crashed:
             await recover(machine, kept.paths)
@@ -251,14 +251,14 @@ class Restore:
                 return False
             return True
 
-        await wait_until(told, deadline_s=START_S, interval_s=1, what=what, hint="see 'mon'")
+        await wait_until(told, deadline_s=START_S, interval_s=1, what=what, hint="run 'mon' for details")
 
     async def _copy(self, name: str) -> None:
         kept = self.settings.instance(name)
         primary = await find_primary(self.machine, self.settings, kept)
         if primary is None:
             raise DeploymentError(
-                f"{name} has no primary any more", where=self.settings.cluster, hint="run 'mon' for the reason"
+                f"{name} has no primary any more", where=self.settings.cluster, hint="run 'mon' for the cause"
             )
         try:
             await copy_data(self.machine, kept.paths, primary=kept.others[primary], port=kept.port, note=self.note)
@@ -310,17 +310,27 @@ def arguments(settings: NodeSettings, words: Sequence[str] | None) -> argparse.N
     """Read the command line; a wrong one ends the program with status 2."""
     parser = argparse.ArgumentParser(
         prog="restore",
-        description=f"Makes {settings.node} a standby in {settings.cluster} again; what streams is left alone.",
-        epilog="Exit status: 0 done, or nothing to do; 2 bad usage; 3 refused, or could not do it.",
+        description=(
+            f"Rejoins {settings.node} to {settings.cluster} as a standby; "
+            "standbys that are streaming are not changed."
+        ),
+        epilog="Exit status: 0 success or nothing to do, 2 invalid usage, 3 the restore was refused or failed.",
     )
-    parser.add_argument("--dry-run", action="store_true", help="only print the steps, and why these")
+    parser.add_argument("--dry-run", action="store_true", help="only show the steps and their reasons")
     parser.add_argument(
         "--force",
         action="store_true",
-        help="even if the node may hold the only copy, or the room is not known; no help against a primary",
+        help=(
+            "proceed even if the node may have the only copy of some data, or the required disk space is unknown; "
+            "a primary is never overwritten"
+        ),
     )
-    parser.add_argument("--max-rate", metavar="RATE", help="limit a copy to so many bytes per second, such as 50MB")
-    parser.add_argument("--on-boot", action="store_true", help="what the node does after a boot: start_on_boot")
+    parser.add_argument(
+        "--max-rate", metavar="RATE", help="limit a base backup to this rate in bytes per second, such as 50MB"
+    )
+    parser.add_argument(
+        "--on-boot", action="store_true", help="start or rejoin the cluster after a boot; used by start_on_boot"
+    )
     parser.add_argument(
         "instances", nargs="*", metavar="INSTANCE", help=", ".join(kept.name for kept in settings.instances)
     )
@@ -334,7 +344,7 @@ def main(words: Sequence[str] | None = None, settings_file: str = SETTINGS) -> i
         read = arguments(settings, words)
         names = [settings.instance(name).name for name in read.instances]
         if os.geteuid() != 0:
-            raise DeploymentError("restoring needs root", where=settings.node, hint="run it with sudo")
+            raise DeploymentError("restoring needs root", where=settings.node, hint="repeat the command with sudo")
         machine = ThisMachine(settings.node)
         if read.on_boot:
             asyncio.run(start_after_boot(machine, settings, _say))

@@ -61,7 +61,7 @@ async def _gets_primary(deployment: Deployment, cluster: Cluster, purpose: Purpo
         return has_primaries(await observe(deployment, cluster))
 
     with suppress(DeadlineExceeded), progress.step("failover", cluster.name) as note:
-        note("waiting whether the cluster elects a primary by itself")
+        note("waiting for the cluster to elect a primary")
         seconds = max(FAILOVER_S, 2 * noticed_ms(timing_of(deployment.topology, cluster)) / 1000)
         await wait_until(has_primary, deadline_s=seconds, interval_s=0.5, what=f"a primary in {cluster.name}")
         return True

@@ -6,7 +6,7 @@ all of them are seen: then all choose the same copy, and begin together.
 
 A copy is shown by its own server, which runs as a standby outside of the cluster: a setting says how far the data
 went when it was started. Who may replicate may ask for that, so it needs no way between the nodes that isn't there.
-The server ends as soon as anybody starts corosync.
+The server ends as soon as corosync is started.
 """
 
 import asyncio
@@ -108,7 +108,7 @@ async def begin_together(machine: Runner, settings: NodeSettings, say: Callable[
         if kept.name not in mine:
             what = f"{kept.name} has no usable data on this node to start the cluster with"
             raise DeploymentError(
-                what, where=settings.node, hint=f"'tuchanka restore {settings.cluster}' looks at all nodes"
+                what, where=settings.node, hint=f"run 'tuchanka restore {settings.cluster}', which inspects all nodes"
             )
         if not (await look_at_others(machine, kept)).runs:
             await _show(machine, kept, mine[kept.name])
@@ -123,7 +123,7 @@ async def begin_together(machine: Runner, settings: NodeSettings, say: Callable[
             return True
         if sorted(away) != missing:
             missing = sorted(away)
-            say(f"waits for {', '.join(missing)}, where there may be newer data")
+            say(f"waiting for {', '.join(missing)}, which may have newer data")
         return False
 
     await wait_until(settled, deadline_s=WAIT_S, interval_s=LOOK_S, what=f"a start of {settings.cluster}")
@@ -159,9 +159,12 @@ async def _must_be_one(
         parted = await has_other_log(machine, kept.paths, copy, other, kept.others[node], kept.port)
         if parted or copies[node].system != copies[settings.node].system:
             raise DeploymentError(
-                f"{kept.name} was a primary here and on {node}, so either may have the only copy of something",
+                (
+                    f"{kept.name} was a primary here and on {node}, "
+                    "so either node may have the only copy of some commits"
+                ),
                 where=settings.node,
-                hint=f"'tuchanka restore {settings.cluster}' asks which copy becomes the primary",
+                hint=f"run 'tuchanka restore {settings.cluster}', which asks which node becomes the primary",
             )
 
 

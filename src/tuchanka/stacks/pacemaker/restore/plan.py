@@ -161,9 +161,7 @@ def choose(seen: Seen) -> MethodChoice:
     if data is None:
         return MethodChoice("base-backup", f"{seen.node} has no readable data")
     if seen.copy.half_rewound:
-        return MethodChoice(
-            "base-backup", "an earlier restore did not come to its end and left the data half changed"
-        )
+        return MethodChoice("base-backup", "an interrupted restore has left the data directory inconsistent")
     diverged = seen.diverged
     foreign = seen.source.system and data.system and data.system != seen.source.system
     if diverged is None or foreign or seen.other_log:
@@ -172,23 +170,23 @@ def choose(seen: Seen) -> MethodChoice:
     if lsn(data.position) <= lsn(diverged) and lsn(seen.copy.log.last or "0/0") < lsn(diverged):
         return _behind(seen, data, diverged)
     if data.timeline == seen.source.timeline:
-        return _copy(seen, data, f"its data reaches {seen.reached}, which the primary has not")
+        return _copy(seen, data, f"its WAL ends at {seen.reached}, which the primary has not reached")
     return _diverged(seen, data, diverged)
 
 
 def _behind(seen: Seen, data: ControlData, diverged: str) -> MethodChoice:
     """Of data that is a part of the primary's own past: it only has to catch up, if the primary still has the WAL."""
     if "restart" in seen.tried:
-        return _copy(seen, data, "it did not stream after a mere restart")
+        return _copy(seen, data, "the standby did not stream after a restart")
     missing = _missing(seen, data, seen.reached)
     past = f"its timeline {data.timeline} up to {seen.reached} is a part of the primary's history"
     if missing and _missing(seen, data, seen.reached, archive=True):
         return _copy(seen, data, f"{past}, but {_lacks(seen, missing)}")
     left = "" if data.timeline == seen.source.timeline else f", which left that timeline at {diverged}"
-    unsure = ", if the primary still has them" if seen.source.segments is None else ""
+    unsure = ", if the primary still has that WAL" if seen.source.segments is None else ""
     to_come = max(lsn(seen.source.position) - lsn(seen.reached), 0)
-    of_archive = f", the archive has what the primary no longer has ({missing} and on)" if missing else ""
-    return MethodChoice("restart", f"{past}{left}; {size(to_come)} of WAL have to be caught up{unsure}{of_archive}")
+    of_archive = f"; the archive has the WAL that the primary has removed (from {missing} on)" if missing else ""
+    return MethodChoice("restart", f"{past}{left}; {size(to_come)} of WAL remain to be replayed{unsure}{of_archive}")
 
 
 def _apart(seen: Seen, data: ControlData, parted: str | None) -> MethodChoice:
@@ -197,9 +195,9 @@ def _apart(seen: Seen, data: ControlData, parted: str | None) -> MethodChoice:
     It finds the last checkpoint before the parting itself.
     """
     if seen.other_log:
-        return MethodChoice("base-backup", "its WAL is not the primary's")
+        return MethodChoice("base-backup", "its WAL differs from the primary's")
     if not parted:
-        return MethodChoice("base-backup", "its data has nothing in common with the primary's")
+        return MethodChoice("base-backup", "its data shares no history with the primary's")
     can = data.traceable and seen.source.segments is not None and not _missing(seen, data, parted)
     past = f"it left the primary's timeline {seen.source.timeline} at {parted}"
     return MethodChoice("rewind" if can and "rewind" not in seen.tried else "base-backup", past)
@@ -207,7 +205,7 @@ def _apart(seen: Seen, data: ControlData, parted: str | None) -> MethodChoice:
 
 def _diverged(seen: Seen, data: ControlData, diverged: str) -> MethodChoice:
     """Of data that went on by itself after the parting: pg_rewind, if it has what it needs."""
-    past = f"its timeline {data.timeline} reaches {seen.reached}, the primary left it at {diverged}"
+    past = f"its timeline {data.timeline} ends at {seen.reached}, but the primary left that timeline at {diverged}"
     if "rewind" in seen.tried:
         return _copy(seen, data, f"{past}, and pg_rewind failed")
     if not data.traceable:
@@ -291,7 +289,7 @@ Action = Literal[
 
 Mode = Literal["", "standby", "maintenance"]
 END_MODE = {
-    "standby": "'tuchanka unstandby {}' ends the standby, and restores the node",
+    "standby": "'tuchanka unstandby {}' ends standby mode, and restores the node",
     "maintenance": "end the maintenance first",
 }
 
@@ -362,7 +360,9 @@ def make_plan(
     for one in broken:
         choice = choose(one)
         if one.copy.server_runs and not one.stack_running:
-            steps.append(_about(one, "stop-server", "stop its server, which the cluster doesn't keep"))
+            steps.append(
+                _about(one, "stop-server", "stop the PostgreSQL server that runs outside the cluster's control")
+            )
         if held and not force and choice.method == "base-backup":
             _refuse_unknown_size(one, held)
         made, keeps = of_copy(one, choice)
@@ -370,8 +370,8 @@ def make_plan(
         if keeps:
             drop.append(drop_old(one))
         steps += [
-            _about(one, "forget-score", f"forget the promotion score stored for {node}"),
-            _about(one, "clean-up", f"clean up its failures on {node}"),
+            _about(one, "forget-score", f"delete Pacemaker's promotion score of {node}"),
+            _about(one, "clean-up", f"reset Pacemaker's fail count on {node}"),
         ]
     if not held:
         steps.append(RestoreStep("start-cluster", "", f"start the cluster on {node}"))
@@ -413,12 +413,12 @@ def of_copy(one: Seen, choice: MethodChoice) -> tuple[list[RestoreStep], bool]:
     if choice.method == "restart":
         steps = [RestoreStep("restart", name, f"{name}: keep the data as it is: {choice.why}", choice.why)]
         if one.copy.data and one.copy.data.crashed:
-            steps.append(RestoreStep("recover", name, f"{name}: let it recover from its crash, as a standby"))
+            steps.append(RestoreStep("recover", name, f"{name}: run crash recovery, as a standby"))
         return steps, one.copy.kept
     if choice.method == "rewind":
         return _in_place(one, choice, f"rewind the data to {one.primary} with pg_rewind{_discarded(one)}")
     if choice.method == "delta":
-        return _in_place(one, choice, f"change the data to that of the archive's last backup{_discarded(one)}")
+        return _in_place(one, choice, f"restore the data from the archive's last backup{_discarded(one)}")
     room, old = one.copy.room, one.copy.data is not None and not one.copy.kept
     tight = room.too_small_for_both if room.primary else None
     if tight and (small := room.too_small):
@@ -431,7 +431,9 @@ def of_copy(one: Seen, choice: MethodChoice) -> tuple[list[RestoreStep], bool]:
             hint="free disk space" + (", or restore when the primary writes less" if small.wal else ""),
         )
     aside = (
-        "the data of before the unfinished restore stays kept" if one.copy.kept else "the node has no data to keep"
+        "the data from before the unfinished restore is still kept"
+        if one.copy.kept
+        else "the node has no data to keep"
     )
     if tight:
         # What an unfinished restore left is worth nothing; what it kept stays.
@@ -439,7 +441,7 @@ def of_copy(one: Seen, choice: MethodChoice) -> tuple[list[RestoreStep], bool]:
             RestoreStep(
                 "delete-data",
                 name,
-                f"{name}: delete the old data first: {size(tight.free)} are free, too few for both",
+                f"{name}: delete the old data first: {size(tight.free)} of free disk space can't hold both copies",
             )
         )
         aside = aside if one.copy.kept else "the old data is not kept"
@@ -456,12 +458,12 @@ def _in_place(one: Seen, choice: MethodChoice, what: str) -> tuple[list[RestoreS
     name, takes = one.instance, size(one.copy.room.all_data)
     steps: list[RestoreStep] = []
     if one.copy.kept:
-        aside = "the data of before the unfinished restore stays kept"
+        aside = "the data from before the unfinished restore is still kept"
     elif one.copy.room.for_copy:
         steps.append(RestoreStep("keep-copy", name, f"{name}: keep a copy of the old data ({takes})"))
         aside = "that copy is kept until the standby streams"
     else:
-        aside = f"the old data is not kept: {takes} are too much for a copy, {size(one.copy.room.free)} are free"
+        aside = f"the old data is not kept: a copy would need {takes}, and {size(one.copy.room.free)} are free"
     text = f"{name}: {what}; {aside}; {choice.why}"
     action: Action = "rewind" if choice.method == "rewind" else "delta"
     return [*steps, RestoreStep(action, name, text, choice.why)], one.copy.kept or bool(steps)
@@ -488,8 +490,8 @@ def check(seen: Seen, *, force: bool) -> None:
         raise DeploymentError(
             f"{seen.instance} has no primary to copy from{until}",
             where=seen.node,
-            hint="'tuchanka status', or 'mon' on a node, shows why; another copy may have taken over since then, so "
-            "bring that copy back before you start this node alone",
+            hint="run 'tuchanka status', or 'mon' on a node, for the cause; another node may have been promoted "
+            "since then, so bring that node back before you start this node alone",
         )
     data = seen.copy.data
     # After an unfinished restore the data is the primary's own, and what it was before is kept, or was judged then.
@@ -497,16 +499,18 @@ def check(seen: Seen, *, force: bool) -> None:
         return
     reason = ""
     if seen.source.system and data.system and data.system != seen.source.system:
-        reason = f"its data is of another database cluster ({data.system}, the primary's is {seen.source.system})"
+        reason = f"its data has another system identifier ({data.system}, the primary's is {seen.source.system})"
     elif data.timeline > seen.source.timeline:
         took = f", and took {seen.tail.words}" if seen.tail.commits else ""
         reason = f"it is on timeline {data.timeline}, the primary on {seen.source.timeline}{took}"
     elif data.timeline == seen.source.timeline and lsn(seen.reached) > lsn(seen.source.position):
-        reason = f"its data reaches {seen.reached}, the primary's only {seen.source.position}"
+        reason = f"its WAL ends at {seen.reached}, but the primary's WAL ends at {seen.source.position}"
     elif data.timeline < seen.source.timeline and data.timeline not in seen.source.history:
         reason = f"the primary does not descend from its timeline {data.timeline}"
     elif seen.other_log:
-        reason = f"its WAL up to {seen.reached} is not the primary's, though it is on timeline {data.timeline}, too"
+        reason = (
+            f"its WAL up to {seen.reached} differs from the primary's, although both are on timeline {data.timeline}"
+        )
     elif seen.tail.unexplained:
         left = seen.diverged or seen.reached
         log = size(max(lsn(seen.reached) - lsn(left), 0))
@@ -519,7 +523,7 @@ def check(seen: Seen, *, force: bool) -> None:
         )
     if reason and not force:
         raise RestoreRefused(
-            f"{seen.instance}: {reason}, so it may hold the only copy of something",
+            f"{seen.instance}: {reason}, so it may have the only copy of some commits",
             where=seen.node,
             hint="save its data directory first, then use --force",
         )

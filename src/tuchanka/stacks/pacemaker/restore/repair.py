@@ -129,7 +129,7 @@ async def _archive(machine: Runner, instance: Instance, copy: CopySeen, primary:
 
 async def look_at_primary(machine: Runner, instance: Instance, copy: CopySeen) -> PrimarySeen:
     """Ask the primary as the superuser."""
-    answer = json.loads((await psql_long(machine, instance.port, SQL, what="the look at the primary")).stdout)
+    answer = json.loads((await psql_long(machine, instance.port, SQL, what="the inspection of the primary")).stdout)
     segment_bytes = copy.data.segment_bytes if copy.data else 16 << 20
     return PrimarySeen(
         timeline=int(answer["timeline"], 16),
@@ -189,7 +189,7 @@ async def _do(deployment: Deployment, cluster: Cluster, machine: Node, step: Res
         case "drop-old":
             await _wait_streaming(deployment, cluster, machine, instance, note)
             await change_data(machine, paths, step)
-            note(f"{instance.name}: the standby streams, the old data is deleted")
+            note(f"{instance.name}: the standby is streaming, so the old data was deleted")
         case _:
             await change_data(machine, paths, step, note)
 
@@ -406,7 +406,7 @@ async def _streams(
         here = state.node(node)
         await servers.measure(state)
         if here.power == "on" and not here.stack_running and not here.unclean:
-            note("Pacemaker has ended itself: starting it again")
+            note("Pacemaker has exited, and is started again")
             await start_node(cluster, deployment.machine(node))
         watch.look(time.monotonic(), {name: _standby(state, name, node) for name in names})
         return bool(watch.hopeless) or not watch.waiting

@@ -95,7 +95,10 @@ def predict_power_off(timing: Timing) -> Prediction:
     *before, write = _failover(timing, device=timing.fencing.device)
     if timing.waits_for_tcp:
         waits = _until_followed_s(timing, sum(phase.seconds for phase in before))
-        rule = f"commits wait until a standby follows: it speaks after {STATUS_S:g} s, and TCP doubles each pause"
+        rule = (
+            f"commits wait until a standby reconnects: the standby reports its status after {STATUS_S:g} s, "
+            "and TCP doubles each retransmission interval"
+        )
         write = replace(write, seconds=write.seconds + waits, rule=rule)
     return Prediction(reaction="failover", phases=(*before, write))
 
@@ -132,11 +135,15 @@ def _failover(timing: Timing, *, device: bool) -> tuple[Phase, ...]:
         Phase(
             "fenced",
             made_sure + request,
-            f"{by}, and {request:g} s until Pacemaker asks for it{why} (calibrated)",
+            f"{by}, and {request:g} s until Pacemaker requests the fencing{why} (calibrated)",
         ),
-        Phase("promoted", promoted, "calibrated: scheduling, election among the standbys, promotion"),
-        Phase("VIP up", VIP_UP_S, "calibrated: start of the VIP"),
-        Phase("first write", FIRST_WRITE_S, "calibrated: a client that reconnects at once"),
+        Phase(
+            "promoted",
+            promoted,
+            "measured time for Pacemaker's scheduling, the election among the standbys, and the promotion",
+        ),
+        Phase("VIP up", VIP_UP_S, "measured time to start the virtual IP address"),
+        Phase("first write", FIRST_WRITE_S, "measured time of a client that reconnects immediately"),
     )
 
 
@@ -145,7 +152,7 @@ def _made_sure(timing: Timing, *, device: bool) -> tuple[float, str]:
     if not timing.fencing.levels:
         return 0.0, "nothing is fenced"
     if device:
-        rule = f"its fencing device switches it off and says so, {DEVICE_S:g} s (calibrated)"
+        rule = f"the fencing device powers the node off and confirms it within {DEVICE_S:g} s (calibrated)"
         own = f", {timing.device_waits:g} s of its power_wait and delays" if timing.device_waits else ""
         return DEVICE_S + timing.device_waits, rule + own
     waits = timing.stonith_watchdog_timeout_ms / 1000
@@ -160,7 +167,7 @@ def requested(timing: Timing) -> float:
     return REQUEST_S if timing.helpers.pacemaker_watch else SLEEPS_S
 
 
-FIRST_WRITE = Phase("first write", FIRST_WRITE_S, "calibrated: a client that reconnects at once")
+FIRST_WRITE = Phase("first write", FIRST_WRITE_S, "measured time of a client that reconnects immediately")
 
 
 def failover(timing: Timing) -> tuple[Phase, ...]:
@@ -182,7 +189,7 @@ def after_a_reset(delay_s: float, rule: str, timing: Timing) -> tuple[Phase, ...
 def unfed(timing: Timing) -> tuple[Phase, ...]:
     """No process feeds the watchdog any more."""
     delay = timing.reset_ms / 1000 - SBD_LOOP_S / 2
-    return after_a_reset(delay, f"{timing.watchdog_term}, half a loop of which was over", timing)
+    return after_a_reset(delay, f"{timing.watchdog_term}, less half of sbd's loop interval", timing)
 
 
 def monitored(timing: Timing) -> Phase:
@@ -202,12 +209,14 @@ def crash(timing: Timing) -> tuple[Phase, ...]:
     aid = timing.helpers.first_aid
     watch = aid and timing.helpers.postgres_watch
     return (
-        Phase("detected", EVENT_S, "calibrated: the kernel tells the watch, which starts first aid")
+        Phase("detected", EVENT_S, "measured time until postgres-watch learns of the crash, and begins the restart")
         if watch
         else monitored(timing),
-        Phase("recovered", RECOVERED_S, "calibrated: first aid starts the server, which recovers from its WAL")
+        Phase("recovered", RECOVERED_S, "measured time to restart PostgreSQL, including crash recovery")
         if aid
-        else Phase("recovered", RECOVERED_S + MONITORED_S, "calibrated: demotion, stop, start, promotion"),
+        else Phase(
+            "recovered", RECOVERED_S + MONITORED_S, "measured time to demote, stop, start and promote PostgreSQL"
+        ),
         FIRST_WRITE,
     )
 
@@ -246,7 +255,7 @@ def moved(timing: Timing) -> tuple[Phase, ...] | None:
     _, _, _, _, vip, write = failover(timing)
     return (
         monitored(timing),
-        Phase("promoted", MOVED_S, "calibrated: demotion, stop, promotion elsewhere"),
+        Phase("promoted", MOVED_S, "measured time to demote and stop the primary, and to promote a standby"),
         vip,
         write,
     )
@@ -292,8 +301,9 @@ def _given_up(timing: Timing, fails_s: float, rule: str) -> tuple[Phase, ...]:
         replace(
             fenced,
             seconds=max(0.0, left) + requested(timing),
-            rule=f"what is left of stonith-watchdog-timeout {timing.stonith_watchdog_timeout_ms} ms, which began "
-            f"when the stop had failed, and {requested(timing):g} s until the promotion is asked for (calibrated)",
+            rule=f"the remainder of stonith-watchdog-timeout {timing.stonith_watchdog_timeout_ms} ms, which began "
+            f"when the stop had failed, and {requested(timing):g} s until Pacemaker requests the "
+            "promotion (calibrated)",
         ),
         *rest,
     )
@@ -302,7 +312,7 @@ def _given_up(timing: Timing, fails_s: float, rule: str) -> tuple[Phase, ...]:
 def left(timing: Timing) -> tuple[Phase, ...]:
     """The controller ends on a node that stays a member, about which nothing is decided: the others fence it."""
     detected, _, *rest = failover(timing)
-    rule = f"calibrated: the others see the controller go, {LEFT_S:g} s"
+    rule = f"measured time until the other nodes notice that Pacemaker's controller has exited: {LEFT_S:g} s"
     return (replace(detected, seconds=LEFT_S, rule=rule), *rest)
 
 
@@ -311,7 +321,10 @@ def left_late(timing: Timing) -> tuple[Phase, ...]:
     if not timing.helpers.pacemaker_watch:
         return silent_pacemaker(timing)
     detected, *rest = left(timing)
-    rule = f"the watch's patience, a sixth of SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s; then {detected.rule}"
+    rule = (
+        f"the timeout of pacemaker-watch, which is a sixth of SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s; "
+        f"then {detected.rule}"
+    )
     return (replace(detected, seconds=timing.watch_patience_s + detected.seconds, rule=rule), *rest)
 
 
@@ -331,7 +344,7 @@ def pacemakerd_killed(timing: Timing) -> tuple[Phase, ...]:
     """Systemd starts it again, at once with the watch's drop-in; else sbd may not believe in it in time."""
     if timing.helpers.pacemaker_watch or timing.watchdog_s >= SYSTEMD_S + SBD_BELIEVES * SBD_LOOP_S:
         return unnoticed(timing)
-    rule = f"SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s, over before sbd believes in the new pacemakerd"
+    rule = f"SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s, which expires before sbd accepts the restarted pacemakerd"
     return after_a_reset(timing.watchdog_s, rule, timing)
 
 

@@ -148,7 +148,7 @@ def promotion_outlasts_a_fetch(timing: Timing) -> RuleResult:
         holds=timing.archive_fetch_timeout_s + ARCHIVE_SLACK_S <= timing.promote_timeout_s,
         text=f"archive_fetch_timeout {timing.archive_fetch_timeout_s} s + {ARCHIVE_SLACK_S} s "
         f"<= promote timeout {timing.promote_timeout_s} s",
-        source="PostgreSQL documentation: restore_command; measured with a store that hangs",
+        source="PostgreSQL documentation: restore_command; measured with an unresponsive S3 service",
         key="archive_fetch_timeout_s",
         instead=f"set it to at most {max(1, timing.promote_timeout_s - ARCHIVE_SLACK_S)}",
     )

@@ -70,11 +70,15 @@ class Timing:
         int,
         "PAF: timeout of a monitor, including first aid; with first aid, a busy node gets three times as long",
     ]
-    hang_timeout_s: Annotated[int, "first aid: a server that doesn't answer for this time is killed"]
-    storage_timeout_s: Annotated[
-        int, "first aid: a primary whose storage stalls for this time is replaced by a standby"
+    hang_timeout_s: Annotated[
+        int, "resource agent: a PostgreSQL server that doesn't answer for this time is killed and restarted"
     ]
-    first_aid_again_s: Annotated[int, "first aid: a failure that recurs within this time is left to Pacemaker"]
+    storage_timeout_s: Annotated[
+        int, "resource agent: a primary whose storage stalls for this time is replaced by a standby"
+    ]
+    first_aid_again_s: Annotated[
+        int, "resource agent: if PostgreSQL fails again within this time, Pacemaker recovers it instead of the agent"
+    ]
     start_timeout_s: Annotated[int, "PAF: timeout of start"]
     stop_timeout_s: Annotated[
         int,
@@ -82,7 +86,7 @@ class Timing:
     ]
     promote_timeout_s: Annotated[int, "PAF: timeout of promote; with first aid, the longest time without progress"]
     demote_timeout_s: Annotated[int, "PAF: timeout of demote; with first aid, the longest time without progress"]
-    busy_timeout_s: Annotated[int, "first aid: timeout of promote and demote while the server makes progress"]
+    busy_timeout_s: Annotated[int, "resource agent: timeout of promote and demote while the server makes progress"]
     notify_timeout_s: Annotated[int, "PAF: timeout of notify"]
     failure_forgotten_s: Annotated[int, "Pacemaker: a resource's fail count expires after this time"]
     vip_monitor_s: Annotated[int, "VIP: monitor interval"]

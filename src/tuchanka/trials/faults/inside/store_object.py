@@ -96,7 +96,7 @@ def forget(settings: dict[str, Any]) -> int:
     end, status = time.monotonic() + SERVE_S, 0
     while status not in {204, 404}:
         if time.monotonic() > end:
-            sys.stderr.write(f"the store doesn't delete it: {status or 'no answer'}\n")
+            sys.stderr.write(f"the S3 store does not delete the object: {status or 'no answer'}\n")
             return 1
         with contextlib.suppress(OSError, http.client.HTTPException):
             status = ask(settings, "DELETE", name)

@@ -52,7 +52,9 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
     """
     old = primary_of(await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance))
     if old is None:
-        raise DeploymentError(f"{instance.name} has no primary", where=cluster.name, hint="see 'tuchanka status'")
+        raise DeploymentError(
+            f"{instance.name} has no primary", where=cluster.name, hint="run 'tuchanka status' for details"
+        )
     await target.deployment.machine(old).power_off()
     new: str | None = None
 
@@ -147,7 +149,9 @@ FAULTS = (
         needs=NEEDS,
         does="cuts the primary's power, starts the old primary by hand after the failover, and writes to it",
         expect="clients stay on the new primary; an alarm names the old primary, and a restore requires --force",
-        proves="that a server outside of the cluster is found, and what it has taken isn't thrown away in silence",
+        proves=(
+            "A primary that was started by hand is detected, and its commits are not discarded without confirmation."
+        ),
         apply=start_second_primary,
         heal=end_second_primary,
         heal_rank=HealRank.CLUSTER,
@@ -163,7 +167,7 @@ FAULTS = (
         needs=NEEDS,
         does="promotes a standby by hand (pg_promote) beside the running primary, and writes to that server",
         expect="clients stay on the primary; the promoted server is stopped, and an alarm reports a missing standby",
-        proves="that one wrong command on a standby doesn't cost what clients write to the primary",
+        proves="Promoting a standby by mistake loses no commit of the real primary.",
         apply=promote_standby,
         heal=end_second_primary,
         heal_rank=HealRank.CLUSTER,
@@ -179,7 +183,7 @@ FAULTS = (
         needs=NEEDS,
         does="cuts the power of the primary and later of the new primary, then starts only the first node",
         expect="the outdated server is not promoted; the service is down until the newer primary's node is back",
-        proves="that a copy which misses the last hours is not taken for the newest because it is the only one",
+        proves="An outdated server is not promoted, even if it is the only running server.",
         apply=leave_old_primary_alone,
         heal=power_on,
         heal_rank=None,
@@ -195,7 +199,7 @@ FAULTS = (
         needs=NEEDS,
         does="cuts a node's power, and boots the node with an empty data disk that belongs to root",
         expect="a standby is promoted; the restore creates the directories, and takes a base backup",
-        proves="that a new disk needs no preparation by hand",
+        proves="A node with an empty data disk is restored without manual preparation.",
         apply=replace_disk,
         heal=power_on,
         heal_rank=None,

@@ -336,7 +336,7 @@ MISTAKES = (
         alone="clients of the primary are not affected; an alarm shows since when replay is paused",
         then_primary="the promotion resumes replay, and loses no WAL that the standby had received",
         stale=True,
-        proves="that a standby which shows old data isn't called healthy, and takes over all the same",
+        proves="A standby with paused replay is reported as unhealthy, and can still be promoted.",
     ),
     Mistake(
         name="constraint-left",
@@ -347,7 +347,7 @@ MISTAKES = (
         then_primary="no standby is promoted until the constraint is removed; an alarm was raised beforehand",
         blocks=True,
         stack="pacemaker",
-        proves="that a failover which can't happen is known before it is needed",
+        proves="A constraint that would prevent a failover is reported before the primary fails.",
     ),
     Mistake(
         name="slot-forgotten",
@@ -355,7 +355,7 @@ MISTAKES = (
         steps=(("primary", SLOT),),
         undo=DROP_SLOT,
         alone="other clients are not affected; an alarm names the slot",
-        proves="that a consumer which is off neither fills the disk nor loses its place unseen",
+        proves="An abandoned replication slot does not fill the disk, and is reported before it loses WAL.",
     ),
     Mistake(
         name="foreign-file",
@@ -363,7 +363,7 @@ MISTAKES = (
         steps=(("primary", '(umask 077; echo mine > "$data/postgresql.conf.people")'),),
         undo='rm -f "$data/postgresql.conf.people"',
         alone="clients are not affected; an alarm names the file and its node",
-        proves="that a file over which every copy of the data would fail is found before one is needed",
+        proves="A file that would make pg_basebackup fail is reported before a base backup is needed.",
     ),
     Mistake(
         name="wal-deleted",
@@ -373,7 +373,7 @@ MISTAKES = (
         alone="clients are not affected; an alarm warns that the server could not recover from a crash",
         then_primary="a standby is promoted; the restore replaces the lost node's data with a base backup",
         stack="pacemaker",
-        proves="that data which can't recover is known, and that no restore trusts it",
+        proves="A data directory with missing WAL is reported, and a restore does not reuse it.",
     ),
     Mistake(
         name="settings-unequal",
@@ -384,7 +384,7 @@ MISTAKES = (
         then_primary="the standby gets the setting, and is promoted seconds later; an alarm was raised beforehand",
         stale=True,
         stack="pacemaker",
-        proves="that a standby which can't replay isn't called healthy, and takes over all the same",
+        proves="A standby that cannot replay WAL is reported as unhealthy, and can still be promoted.",
     ),
     Mistake(
         name="report",
@@ -394,7 +394,7 @@ MISTAKES = (
         alone="clients of the primary are not affected; reads on the standby are stale",
         then_primary="the query does not delay the promotion",
         told=False,
-        proves="that a query in the way of a promotion is ended by it",
+        proves="A promotion ends a query that blocks WAL replay.",
     ),
     Mistake(
         name="connections-taken",
@@ -402,7 +402,7 @@ MISTAKES = (
         steps=(("primary", CROWD),),
         undo="end",
         alone="existing sessions keep working, and no node is fenced",
-        proves='that "too many clients" is taken for the answer of a living server',
+        proves='A server that answers "too many clients" counts as running.',
         told=False,
     ),
     Mistake(
@@ -411,7 +411,7 @@ MISTAKES = (
         steps=(("primary", KILLER),),
         undo="end",
         alone="PostgreSQL recovers each time, and no node is fenced",
-        proves="that one query which is asked again and again doesn't take the cluster down",
+        proves="A repeated query that crashes its backend does not take the cluster down.",
         told=False,
     ),
     Mistake(
@@ -420,7 +420,7 @@ MISTAKES = (
         steps=(("primary", STREAM),),
         undo="end",
         alone="the switchover disconnects the client, and is not delayed",
-        proves="that a client which never confirms the last of the WAL doesn't hold up the primary's stop",
+        proves="A replication client that never confirms the last WAL does not delay the primary's shutdown.",
         told=False,
         switches=True,
     ),
@@ -431,7 +431,7 @@ MISTAKES = (
         undo=DROP_TABLESPACE,
         alone="clients are not affected",
         then_primary="a standby that has the table is promoted; the lost node is restored with its tablespace",
-        proves="that a restore knows of data outside of the data directory",
+        proves="A restore includes tablespaces outside the data directory.",
         told=False,
         outlasts=True,
     ),
@@ -441,7 +441,7 @@ MISTAKES = (
         steps=(("primary", TYPO),),
         undo="put_back pg_hba.conf",
         alone="clients are not affected; an alarm names the file, the line and the node",
-        proves="that a file is found that keeps a server from its next start, while the server still runs",
+        proves="An invalid pg_hba.conf is reported while the server is still running.",
     ),
     Mistake(
         name="settings-contradict",
@@ -450,7 +450,7 @@ MISTAKES = (
         undo="! serves || sql -c 'alter system reset wal_level'; reload",
         alone="clients are not affected; an alarm quotes the error that PostgreSQL would report at startup",
         stack="pacemaker",
-        proves="that settings which only fail together are found before a restart or a switchover needs them",
+        proves="Conflicting settings are reported before a restart or a switchover would fail.",
     ),
     Mistake(
         name="addresses-removed",
@@ -459,7 +459,7 @@ MISTAKES = (
         undo="true",
         alone="clients cannot connect until the cluster has restored the VIPs",
         told=False,
-        proves="that an address doesn't stay away, and that nothing else is restarted for it",
+        proves="A removed virtual IP address is restored without restarting PostgreSQL.",
     ),
     Mistake(
         name="commits-wait",
@@ -468,7 +468,7 @@ MISTAKES = (
         undo="! is_primary || sql -c 'alter system reset synchronous_standby_names'; reload",
         alone="commits block until the setting is reverted; an alarm names the setting",
         halts=True,
-        proves="that a primary which answers, and acknowledges nothing, isn't called healthy",
+        proves="A primary that answers queries but blocks all commits is reported as unhealthy.",
     ),
     Mistake(
         name="login-hardened",
@@ -476,7 +476,7 @@ MISTAKES = (
         steps=(("all", HARDEN),),
         undo="put_back pg_hba.conf",
         alone="clients are not affected, and no node is fenced, because a server that rejects a login is running",
-        proves="that the cluster doesn't depend on a line that administrators harden",
+        proves="The cluster does not depend on the peer entry in pg_hba.conf that administrators often remove.",
         told=False,
     ),
     Mistake(
@@ -485,7 +485,7 @@ MISTAKES = (
         steps=(("primary", "sql -c \"alter role replicator password 'rotated'\""),),
         undo=GIVE_BACK,
         alone="clients are not affected; an alarm warns that the standbys could not reconnect",
-        proves="that a login is tried before it is needed",
+        proves="A wrong replication password is reported before a standby has to reconnect.",
     ),
     Mistake(
         name="library-missing",
@@ -493,7 +493,7 @@ MISTAKES = (
         steps=(("all", LIBRARY),),
         undo="put_back postgresql.conf",
         alone="clients are not affected; an alarm names the library",
-        proves="that what keeps a server from its next start is found before that",
+        proves="A missing preload library is reported before the server's next start.",
     ),
 )
 

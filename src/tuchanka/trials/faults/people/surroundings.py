@@ -38,7 +38,7 @@ MISTAKES = (
         then_primary="the standby is promoted, with the witness's vote",
         told=False,
         stack="pacemaker",
-        proves="that a takeover needs no name of another machine",
+        proves="A failover does not depend on host name resolution.",
     ),
     Mistake(
         name="shm-full",
@@ -48,7 +48,7 @@ MISTAKES = (
         alone="clients are not affected; an alarm names /dev/shm",
         then_primary="the standby is promoted, because pacemaker-watch has enlarged /dev/shm",
         stack="pacemaker",
-        proves="that another program's memory does not prevent a failover",
+        proves="A full /dev/shm does not prevent a failover.",
     ),
     Mistake(
         name="shm-removed",
@@ -58,7 +58,7 @@ MISTAKES = (
         alone="new connections fail until the next monitor restarts PostgreSQL",
         told=False,
         stack="pacemaker",
-        proves="that a server which refuses all logins isn't taken for one that works",
+        proves="A server that rejects all connections for lack of its shared memory is restarted.",
     ),
 )
 

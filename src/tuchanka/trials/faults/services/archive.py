@@ -39,7 +39,7 @@ def store_of(target: Target) -> Machine:
     archive = target.deployment.topology.archive
     name = archive and (archive.store or archive.host)
     if not name:
-        raise DeploymentError("no machine of the lab is the store of the archive", where=target.name)
+        raise DeploymentError("no machine of the lab stores the archive", where=target.name)
     return target.deployment.machine(name)
 
 
@@ -123,8 +123,8 @@ async def outrun(primary: Machine, instance: Instance, standby: str) -> None:
 # The store fails
 
 NOT_DAMAGED = {
-    NOTHING_TO_DAMAGE: "the store has no log of an archive",
-    NOT_NOTICED: "the store serves a damaged object as if it were sound",
+    NOTHING_TO_DAMAGE: "the S3 store has no archived WAL",
+    NOT_NOTICED: "the S3 store serves a corrupted object without an error",
 }
 DONE_S = 120.0
 
@@ -308,7 +308,10 @@ FAULTS = (
         needs=(Power, Runner),
         does="cuts a standby's power, and writes more WAL than the primary retains for that standby",
         expect="writes continue; the restored standby fetches the WAL from the archive, and needs no base backup",
-        proves="how long a standby takes to come back that can't catch up from the primary, and by which method",
+        proves=(
+            "The trial measures how long a standby takes to rejoin after the primary has removed the WAL that "
+            "the standby needs."
+        ),
         apply=stay_away,
         heal=power_on,
         heal_rank=None,
@@ -323,7 +326,7 @@ FAULTS = (
         HealRank.DATA,
         does="corrupts one byte of the newest WAL segment on the store's disk, and reads that segment",
         expect="archiving continues; after the object is deleted, the segment is archived again or a backup is taken",
-        proves="that damage in the store is noticed, stops nothing, and is made up for",
+        proves="A corrupted WAL segment in the archive is detected and replaced, and archiving continues.",
     ),
     _of_store(
         "store-forbidden",
@@ -331,7 +334,7 @@ FAULTS = (
         heal_script(STORE, ALLOW),
         HealRank.PROCESSES,
         does="changes the store's secret key, so that the store rejects every request",
-        proves="that a revoked key stops the archive alone, and that it goes on when the key is back",
+        proves="A revoked S3 key stops only the archiving, which resumes when the key is valid again.",
     ),
     _of_store(
         "store-full",
@@ -339,7 +342,7 @@ FAULTS = (
         empty_disks,
         None,
         does="fills the store's data disk completely",
-        proves="that a store that refuses everything new costs the database nothing, and takes it when it has room",
+        proves="A full archive does not affect clients, and archiving resumes when space is available.",
     ),
     _of_store(
         "store-hung",
@@ -347,7 +350,7 @@ FAULTS = (
         resume,
         HealRank.RUNNING,
         does="freezes the store's machine, so that connections are accepted but never answered",
-        proves="that whatever asks the store has a deadline of its own",
+        proves="Every request to the archive has a timeout.",
         needs=(Pause,),
     ),
     _of_store(
@@ -356,7 +359,7 @@ FAULTS = (
         power_on,
         HealRank.POWER,
         does="cuts the power of the store's machine",
-        proves="that no commit waits for the archive",
+        proves="No commit waits for the WAL archive.",
         needs=(Power,),
     ),
     Fault(
@@ -369,7 +372,9 @@ FAULTS = (
             "unarchived WAL"
         ),
         expect="a standby is promoted without additional delay, and archives the remaining WAL later",
-        proves="that a promotion doesn't wait for the store, and that log on a lost node isn't lost to the archive",
+        proves=(
+            "A promotion does not wait for the archive, and the new primary archives the old primary's remaining WAL."
+        ),
         apply=store_then_primary,
         heal=both_on,
         heal_rank=None,
@@ -383,7 +388,7 @@ FAULTS = (
         heal_script(STORE, FAST),
         HealRank.RESOURCES,
         does=f"limits the store's outgoing traffic to {RATE}/s, so that each response takes seconds",
-        proves="that a store which is neither there nor away is given up in time, again and again",
+        proves="Every request to a very slow archive times out, and does not affect clients.",
     ),
     Fault(
         name=TOTAL_LOSS,
@@ -392,7 +397,10 @@ FAULTS = (
         needs=NEEDS,
         does="waits for archive_timeout while writes continue, and deletes every data directory of the cluster",
         expect="the service is down until the healing recovers the cluster from the archive",
-        proves="how long a cluster takes to come back from nothing, and how much of the last minutes is lost",
+        proves=(
+            "The trial measures the duration and the lost commits of a recovery after the loss of "
+            "all data directories."
+        ),
         apply=lose_everything,
         heal=bring_back,
         heal_rank=HealRank.CLUSTER,
