@@ -11,6 +11,7 @@ from rich.console import Console
 from tests import clock
 from tests.fake_machines import FakeProvider, Step
 from tests.made import make
+from tuchanka.cluster.contract.blueprint import require_usable
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
@@ -22,7 +23,7 @@ from tuchanka.machines.base import Completed
 from tuchanka.machines.providers.nspawn.provider import NspawnProvider
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.install.machines import tree
-from tuchanka.manage.lint.topology import lint, usable
+from tuchanka.manage.lint.topology import lint
 from tuchanka.services import registry
 from tuchanka.services.base import Service, Sql
 from tuchanka.services.heartbeat import Heartbeat
@@ -96,7 +97,7 @@ def new_lab(path: Path, topology: Topology = WITH) -> tuple[Lab, FakeProvider]:
 
 
 def test_the_examples_topology_has_no_errors_and_is_usable():
-    assert [one for one in lint(usable(WITH)) if one.severity == "error"] == []
+    assert [one for one in lint(require_usable(WITH)) if one.severity == "error"] == []
     assert differences(WITHOUT, WITH) == ("services.depot: was absent, is now there",)
 
 
@@ -262,7 +263,7 @@ def test_a_machine_that_runs_nothing_is_told():
 @pytest.mark.parametrize(("runs", "hint"), [("kerberos", "choose from: store"), ("heartbeat", "choose from: store")])
 def test_what_nobody_provides_is_one_line_with_a_hint(runs: str, hint: str):
     with pytest.raises(TopologyError) as caught:
-        usable(parse(TEXT.replace('runs = ["store"]', f'runs = ["{runs}"]'), "t.toml"))
+        require_usable(parse(TEXT.replace('runs = ["store"]', f'runs = ["{runs}"]'), "t.toml"))
     assert str(caught.value) == f"t.toml: services.depot.runs[0]: there is no service called '{runs}'; {hint}"
 
 

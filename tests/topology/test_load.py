@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from tuchanka.cluster.contract.blueprint import require_usable
 from tuchanka.errors import TopologyError
-from tuchanka.manage.lint.topology import usable
 from tuchanka.topology import failover, services, types
 from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.key import key_of
@@ -17,7 +17,7 @@ KROGAN4 = "clusters.tuchanka4.instances.krogan4"
 
 def refused(text: str) -> str:
     with pytest.raises(TopologyError) as caught:
-        usable(parse(text, "t.toml"))
+        require_usable(parse(text, "t.toml"))
     assert caught.value.exit_status == 2
     line = str(caught.value)
     assert line.startswith("t.toml")

@@ -5,8 +5,9 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tuchanka.cluster.contract.blueprint import require_usable
 from tuchanka.errors import TopologyError
-from tuchanka.manage.lint.topology import lint, usable
+from tuchanka.manage.lint.topology import lint
 from tuchanka.topology.load import default_text, parse
 from tuchanka.topology.types import Topology
 
@@ -42,7 +43,7 @@ def toml(value: Any) -> str:
 
 def only_topology_errors(text: str) -> Topology | None:
     try:
-        topology = usable(parse(text, "t.toml"))
+        topology = require_usable(parse(text, "t.toml"))
     except TopologyError as error:
         line = str(error)
     else:

@@ -13,7 +13,6 @@ from tuchanka.services.zabbix.service import ZabbixAgents
 from tuchanka.topology.explain import shown
 from tuchanka.topology.remarks import Remark, counted, instance_key
 from tuchanka.topology.types import Instance, Topology
-from tuchanka.topology.values import controlled
 
 GIVEN_OUT = range(32768, 61000)
 """Ports that Linux gives to outgoing connections: ip_local_port_range in ip(7)."""
@@ -77,12 +76,6 @@ def settings_keep_guarantees(topology: Topology) -> Iterator[Remark]:
             if instance.ssl == "required" and not offers_tls(instance):
                 what = "requires TLS, which settings.ssl turns off: no client could connect"
                 yield Remark("error", f"{key}.ssl", what, "remove settings.ssl")
-
-
-def outdated(topology: Topology) -> tuple[str, ...]:
-    """Return the settings that only an existing lab can have: it was built when they weren't tuchanka's yet."""
-    names = [name for cluster in topology.clusters for one in cluster.instances for name in one.settings]
-    return tuple(dict.fromkeys(name for name in names if controlled(name)))
 
 
 def _weaknesses(key: str, instance: Instance) -> Iterator[Remark]:

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
-from tuchanka.cluster.contract.blueprint import group_clusters_by_stack, require_complete_stack, timeouts_of
+from tuchanka.cluster.contract.blueprint import group_clusters_by_stack, require_complete_stack
 from tuchanka.errors import Finding
 from tuchanka.manage.lint.clusters import (
     fencing_holds,
@@ -28,21 +28,8 @@ from tuchanka.manage.lint.machines import (
     names_are_unique,
     time_zone_is_there,
 )
-from tuchanka.services.registry import must_be_provided
 from tuchanka.topology.remarks import Remark
 from tuchanka.topology.types import Topology
-
-
-def usable(topology: Topology) -> Topology:
-    """Return the topology, whose profile, overrides and services are known here. Every command begins with it.
-
-    Raises:
-        TopologyError: a name that is unknown (one line: file, key, what, hint).
-    """
-    timeouts_of(topology)
-    must_be_provided(topology)
-    return topology
-
 
 CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
     time_zone_is_there,
