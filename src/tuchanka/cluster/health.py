@@ -123,6 +123,7 @@ def _of_instances(state: ClusterState) -> Iterator[str]:
                 if promoted
                 else f"{instance.name} has no primary"
             )
+        yield from (f"{instance.name} {own.says}: {own.todo}" for own in instance.doubts if own.kind != "unknown")
         for copy in instance.copies:
             # Of a server that we can't log in to the stack alone tells, and its standbys are unknown.
             unseen = any(state.node(name).why_silent for name in (copy.node, instance.primary) if name)
@@ -238,6 +239,7 @@ def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = F
         yield copy.passed_over
     if planned:
         return
+    yield from seen.doubts
     if copy.role == "standby" and copy.in_recovery and copy.unelectable:
         yield copy.unelectable
     # A node that the device doesn't vote for would lose that vote, too.
@@ -261,7 +263,13 @@ def with_findings_of(before: ClusterState | None, now: ClusterState) -> ClusterS
         found, pending = known.get((instance, copy.node), ((), ()))
         return replace(copy, found=found, pending=pending)
 
+    doubts = {(one.name, one.primary): one.doubts for one in before.instances}
     instances = tuple(
-        replace(one, copies=tuple(with_them(one.name, copy) for copy in one.copies)) for one in now.instances
+        replace(
+            one,
+            copies=tuple(with_them(one.name, copy) for copy in one.copies),
+            doubts=doubts.get((one.name, one.primary), ()),
+        )
+        for one in now.instances
     )
     return replace(now, instances=instances, **{name: getattr(before, name) for name in now.FOUND})

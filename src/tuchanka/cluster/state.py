@@ -5,7 +5,7 @@ the way in which these are shown and judged.
 """
 
 from collections.abc import Hashable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar
 
 from tuchanka.machines.base import PowerState, WatchdogState
@@ -123,10 +123,14 @@ class Copy:
 
 @dataclass(frozen=True, slots=True)
 class InstanceState:
-    """An instance and its copies, in the order of the topology."""
+    """An instance and its copies, in the order of the topology.
+
+    ``doubts`` is why an adopted instance would not fail over, or (kind ``unknown``) may not; each completes its name.
+    """
 
     name: str
     copies: tuple[Copy, ...]
+    doubts: tuple[Reason, ...] = field(default=(), kw_only=True)
 
     @property
     def primary(self) -> str | None:

@@ -111,7 +111,9 @@ def _replication(clusters: Sequence[Cluster]) -> Iterator[Remark]:
             if len(instance.nodes) < 2:
                 continue
             key = instance_key(cluster, instance)
-            if instance.synchronous is None:
+            if instance.found and instance.found.replication != "fixed":
+                yield from _not_fixed(key, instance.found.replication)
+            elif instance.synchronous is None:
                 what = (
                     f"replication between its {len(instance.nodes)} nodes is asynchronous: commits that the primary "
                     "acknowledged but had not yet streamed at the moment of a fault are lost"
@@ -125,6 +127,18 @@ def _replication(clusters: Sequence[Cluster]) -> Iterator[Remark]:
                 yield Remark("warning", key, what, instead.replace("…", key))
             else:
                 yield from _synchronous(cluster, instance)
+
+
+def _not_fixed(key: str, replication: str) -> Iterator[Remark]:
+    """An adopted instance whose agent switches the mode, or whose mode wasn't seen."""
+    if replication == "switched":
+        what = "without a standby the agent lets the primary go on alone: what is written then is on one node"
+        yield Remark("warning", f"{key}.synchronous", what, "accept the risk, or add a node")
+    else:
+        what = "PostgreSQL's settings were not seen, so it is not known whether a failover loses or blocks commits"
+        yield Remark(
+            "warning", f"{key}.found.replication", what, "remove this key, and set synchronous if it applies"
+        )
 
 
 def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:

@@ -103,6 +103,8 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
         )
     if instance.failback == "automatic":
         yield Remark("error", f"{key}.failback", "Patroni never moves a primary back by itself", 'set "wait"')
+    if instance.found and instance.found.replication == "unknown":
+        return
     if instance.synchronous is None:
         what = (
             "replication is asynchronous: a failover may lose up to maximum_lag_on_failover = "

@@ -213,7 +213,7 @@ async def put_in_standby(
     if not by.state.node(node).standby:
         await catch_up_without(deployment, cluster, [node], note)
         await by.machine.run(["pcs", "node", "standby", node])
-    return await _until(deployment, cluster, lambda seen: left_on(seen, node), f"{node} in standby", note)
+    return await wait_for(deployment, cluster, lambda seen: left_on(seen, node), f"{node} in standby", note)
 
 
 async def take_out_of_standby(
@@ -233,7 +233,7 @@ async def set_maintenance(
         await by.machine.run(["pcs", "property", "set", f"maintenance-mode={str(wanted == 'on').lower()}"])
     if wanted == "off":
         return await wait_healthy(deployment, cluster, note=note, deadline_s=DEADLINE_S)
-    return await _until(
+    return await wait_for(
         deployment,
         cluster,
         lambda seen: "" if seen.maintenance else "not yet",
@@ -261,9 +261,10 @@ def left_on(state: PacemakerState, node: str) -> str:
     return ""
 
 
-async def _until(
+async def wait_for(
     deployment: Deployment, cluster: Cluster, missing: Callable[[PacemakerState], str], what: str, note: Note
 ) -> PacemakerState:
+    """Wait until ``missing`` finds nothing in the cluster's state, as long as its servers make progress."""
     last = "not looked at yet"
     reached: Hashable = None
     servers = ServerProgress(deployment, cluster)

@@ -10,6 +10,7 @@ import math
 import time
 from collections.abc import Collection, Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from tuchanka.cluster.contract.operate import Switch, make_switchover_refusal
@@ -220,13 +221,14 @@ async def make_ready(
     source, target = deployment.machine(switch.source), deployment.machine(switch.target)
     await checkpoint(source, instance.paths, instance.port)
     # A restartpoint writes nothing unless the standby has replayed a newer checkpoint.
-    flushed = await psql(
-        source, instance.port, "select pg_current_wal_flush_lsn();\n", programs=instance.paths.programs
+    on_primary = partial(
+        psql, source, instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets
     )
+    flushed = await on_primary("select pg_current_wal_flush_lsn();\n")
     await _catch_up(deployment, cluster, replace(switch, position=flushed.stdout.strip()), note)
     await checkpoint(target, instance.paths, instance.port)
-    ask = END_STUCK.format(nodes=",".join(instance.nodes), position=switch.position)
-    ended = (await psql(deployment.machine(switch.source), instance.port, ask)).stdout.split("\n")
+    standbys = ",".join(cluster.node(node).known_as or node for node in instance.nodes)
+    ended = (await on_primary(END_STUCK.format(nodes=standbys, position=switch.position))).stdout.split("\n")
     if names := ", ".join(filter(None, ended)):
         note(f"terminated WAL clients that did not confirm the WAL sent to them: {names}")
 

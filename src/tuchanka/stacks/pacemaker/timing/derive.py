@@ -63,7 +63,10 @@ def timing_with_exact_watchdogs(topology: Topology, cluster: Cluster) -> Timing:
     timing = here(derive(topology))
     if topology.on_servers:
         waits = max(map(_waits_s, cluster.fencing.devices), default=0.0)
-        synchronous = topology.adopted and any(own.synchronous for own in cluster.instances)
+        waits += cluster.found.fencing_wait_s if cluster.found else 0
+        synchronous = topology.adopted and any(
+            own.synchronous and not (own.found and own.found.replication == "switched") for own in cluster.instances
+        )
         timing = replace(timing, device_waits=waits, synchronous=synchronous, waits_for_tcp=synchronous)
         timing = replace(timing, stock_qdevice=topology.adopted)
     if "stonith_watchdog_timeout_ms" in topology.overrides:

@@ -153,7 +153,7 @@ def _made_sure(timing: Timing, *, device: bool) -> tuple[float, str]:
         return 0.0, "nothing is fenced"
     if device:
         rule = f"the fencing device powers the node off and confirms it within {DEVICE_S:g} s (calibrated)"
-        own = f", {timing.device_waits:g} s of its power_wait and delays" if timing.device_waits else ""
+        own = f", {timing.device_waits:g} s of its waits and delays" if timing.device_waits else ""
         return DEVICE_S + timing.device_waits, rule + own
     waits = timing.stonith_watchdog_timeout_ms / 1000
     rule = f"stonith-watchdog-timeout {timing.stonith_watchdog_timeout_ms} ms (Pacemaker waits for the self-fence)"
