@@ -8,6 +8,7 @@ RESULTS = read()
 # The columns of the table of faults.
 CLUSTERS = (
     "two nodes",
+    "two nodes, overloaded host",
     "four nodes",
     "a load adds",
     "two nodes with BMCs",
@@ -27,17 +28,16 @@ COMPARED = (
     "unlink",
     "kill-postgres",
     "freeze-postgres",
-    "switchover",
     "freeze-corosync",
     "freeze-patroni",
 )
 
 
 def figure(name: str) -> str:
-    """Return the first figure of a row, by ``TABLE/ROW``."""
-    table, _, row = name.partition("/")
+    """Return a figure without its range, by ``TABLE/ROW`` for a row's first figure, or by ``TABLE/ROW/COLUMN``."""
+    table, row, *column = name.split("/")
     (found,) = (one for one in RESULTS if (one.table, one.row) == (table, row))
-    return next(iter(found.figures.values()))
+    return found.figures[column[0] if column else next(iter(found.figures))].partition(" (")[0]
 
 
 def measured(name: str) -> str:
