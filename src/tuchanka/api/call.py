@@ -54,6 +54,7 @@ class Call:
     resources: ExitStack = field(default_factory=ExitStack)
     text: str | None = None
     adopted: bool = False
+    managed: bool = True
     warned: bool = False
 
     @property
@@ -64,12 +65,13 @@ class Call:
         return Path() if self.topology.is_relative_to("/dev") else self.topology.parent
 
 
-def by_hand(text: str) -> str:
-    """Rewrite a message for an adopted cluster, which tuchanka's commands can't repair."""
-    text = re.sub(r"'tuchanka logs [^']+'", "its journal", text)
+def by_hand(text: str, *, managed: bool = False) -> str:
+    """Rewrite a message for an adopted cluster, for which only some commands work, or none unless it is managed."""
+    commands = "up|fence|cluster" if managed else "restore|up|unstandby|maintenance|switchover|fence"
+    text = text if managed else re.sub(r"'tuchanka logs [^']+'", "its journal", text)
     text = re.sub(r"^Pacemaker retries a failed server[^;]*; ", "", text)  # by a lab's failure-timeout
     return re.sub(
-        r"(?:\brun )?'tuchanka (?:restore|up|unstandby|maintenance|switchover|fence)\b[^']*'[^;\n]*",
+        rf"(?:\brun )?'tuchanka (?:{commands})\b[^']*'[^;\n]*",
         "fix that manually",
         text,
     )

@@ -44,10 +44,13 @@ ADOPTED = frozenset(
     | {"topology", "check", "timing", "plan", "hosts", "serve"}
 )
 """The commands that accept an adopted cluster; they don't change it."""
-DEPLOYED = ADOPTED | {
-    *("apply", "forget", "up", "restore", "cluster", "switchover", "standby", "unstandby", "maintenance", "fence"),
-    *("update", "upgrade", "move", "jobs", "test", "heartbeat", "exec", "logs", "psql", "uri", "render"),
-    *("archive", "roles", "watchdog", "reboot", "hand-back"),
+FROM_FILES = frozenset({"topology", "check", "timing"})
+"""The commands that accept a cluster that was adopted from files; they contact no server."""
+MANAGED = ADOPTED | {"switchover", "standby", "unstandby", "maintenance", "restore", "test", "exec", "logs"}
+"""The commands that accept an adopted cluster with ``managed = true``."""
+DEPLOYED = MANAGED | {
+    *("apply", "forget", "up", "cluster", "fence", "update", "upgrade", "move", "jobs", "heartbeat", "psql", "uri"),
+    *("render", "archive", "roles", "watchdog", "reboot", "hand-back"),
 }
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""
 LAB_ACCESS = "access to a lab's machines"
@@ -105,10 +108,32 @@ def _parse_file(call: Call, *, existing: bool = False) -> Topology:
     if call.text is None:
         call.text = read(call.topology)
     topology = require_usable(parse(call.text, str(call.topology), call.topology_folder, existing=existing))
-    call.adopted = topology.adopted
-    if call.command not in (ADOPTED if topology.adopted else DEPLOYED):
-        refuse_servers(call, topology)
+    call.adopted, call.managed = topology.adopted, topology.managed
+    if topology.on_servers:
+        _refuse_unsupported(call, topology)
     return topology
+
+
+def _refuse_unsupported(call: Call, topology: Topology) -> None:
+    """Raise ``DeploymentError`` unless the command works on these servers."""
+    command, where = call.command, topology.source
+    if command not in FROM_FILES and any(cluster.found and cluster.found.files for cluster in topology.clusters):
+        what = f"'{command}' needs the servers, but this topology was made from files"
+        raise DeploymentError(what, where=where, hint="run 'tuchanka adopt' with the nodes' SSH names")
+    if command in ADOPTED:
+        return
+    if command not in DEPLOYED:
+        refuse_servers(call, topology)
+    if topology.adopted and command not in MANAGED:
+        what = f"'{command}' is not supported on an adopted cluster, which keeps its own files and resource agent"
+        raise DeploymentError(what, where=where, hint="see docs/how-to/servers.md for the supported commands")
+    if not topology.managed:
+        what = f"'{command}' may change the cluster, which is not managed"
+        raise DeploymentError(what, where=where, hint="add managed = true at the top of the file")
+    for cluster in topology.clusters if topology.adopted else ():
+        if not all(own.found and own.found.user == "postgres" for own in cluster.instances):
+            what = f"'{command}' needs the tables 'found', and instances that run as the account postgres"
+            raise DeploymentError(what, where=f"{where}: clusters.{cluster.name}", hint="use the cluster's own tools")
 
 
 def _warn_outdated(call: Call, topology: Topology) -> None:
@@ -150,15 +175,11 @@ def select_clusters(topology: Topology, names: Sequence[str] | None) -> tuple[Cl
 
 def refuse_servers(call: Call, topology: Topology) -> None:
     """Raise ``DeploymentError`` unless the topology describes a lab."""
-    if topology.adopted:
-        what = f"'{call.command}' needs a lab: servers without a [network] are adopted, and can't be changed"
-        raise DeploymentError(
-            what, where=topology.source, hint="see docs/how-to/servers.md for the supported commands"
-        )
     if topology.on_servers:
         what = f"'{call.command}' needs a lab, not servers"
+        page = "servers" if topology.adopted else "deploy"
         raise DeploymentError(
-            what, where=topology.source, hint="see docs/how-to/deploy.md for the supported commands"
+            what, where=topology.source, hint=f"see docs/how-to/{page}.md for the supported commands"
         )
 
 
@@ -216,6 +237,11 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
     servers = Servers(wanted, hold=hold, copy=folder)
     if not servers.is_deployed:
         return servers
+    if wanted.adopted:
+        what = "tuchanka has deployed these servers, so they can't be managed as an adopted cluster"
+        raise DeploymentError(
+            what, where=wanted.source, hint="run 'tuchanka topology --from NODE' to get their topology"
+        )
     folder.keep_beside(call.topology_folder)
     applied = load_applied(folder)
     if applied.name != wanted.name:
@@ -279,10 +305,12 @@ def lock_deployment(call: Call) -> Iterator[Lab | Servers]:
     Raises:
         DeploymentBusy: another command or call holds the lock.
     """
-    topology, _ = load_topology(call)
+    topology, text = load_topology(call)
     if topology.on_servers:
         with lock_servers(call) as servers:
-            yield _require_deployed(call, servers, topology)
+            if topology.adopted:  # it has no shared state; a drill's report takes the topology from here
+                servers.folder.topology_file.write_text(text, encoding="utf-8")
+            yield servers if topology.adopted else _require_deployed(call, servers, topology)
     else:
         with lock_lab(call) as lab:
             yield lab

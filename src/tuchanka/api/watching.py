@@ -5,6 +5,7 @@ import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from tuchanka.api.call import Call, by_hand
 from tuchanka.api.opening import open_as_described, select_clusters
@@ -41,7 +42,9 @@ class ClusterWatch:
 
     def __init__(self, deployment: Deployment, chosen: tuple[Cluster, ...], say: Callable[[str], str] = str) -> None:
         self.deployment, self.chosen, self.say = deployment, chosen, say
-        self.here: Callable[[str], str] = by_hand if deployment.topology.adopted else str
+        self.here: Callable[[str], str] = (
+            partial(by_hand, managed=deployment.topology.managed) if deployment.topology.adopted else str
+        )
         self._problems: dict[str, tuple[str, ...]] = {}
         self._services: tuple[MachineHealth, ...] = ()
         self._looked = -math.inf

@@ -106,7 +106,7 @@ def clean_line(argv: Sequence[str], become: Sequence[str], variables: Mapping[st
     It is run in a directory that every user may enter.
     """
     environment = [f"{name}={value}" for name, value in {**ENVIRONMENT, **(variables or {})}.items()]
-    return "exec " + shlex.join([*become, "env", "--ignore-environment", "--chdir=/", *environment, *argv])
+    return "cd / && exec " + shlex.join([*become, "env", "--ignore-environment", *environment, *argv])
 
 
 def marked_line(

@@ -83,7 +83,8 @@ async def find_discarded(machine: Runner, paths: InstancePaths, primary: Runner,
     if shown.status:
         return None
     data = parse_controldata(shown.stdout, where=machine.name)
-    begin = parse_history((await psql(primary, port, f"select {HISTORY};")).stdout).get(data.timeline)
+    history = await psql(primary, port, f"select {HISTORY};", sockets=paths.sockets)
+    begin = parse_history(history.stdout).get(data.timeline)
     if begin is None or not (data.crashed or lsn(data.position) > lsn(begin)):
         return None
     return DiscardedWal(paths.instance, data.system, data.timeline, begin, data.segment_bytes)

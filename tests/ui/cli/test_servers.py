@@ -8,7 +8,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.docs.commands import COMMANDS
 from tests.ui.cli.conftest import Tuchanka
-from tuchanka.api.opening import ADOPTED, DEPLOYED
+from tuchanka.api.opening import ADOPTED, DEPLOYED, MANAGED
 
 TOPOLOGY = """
 name = "prod"
@@ -33,6 +33,12 @@ def command_line(name: str) -> list[str]:
     return [*name.split(), *WORDS.get(name, words)]
 
 
+def refusal_of(command: str) -> str:
+    if command in MANAGED:
+        return "add managed = true"
+    return "not supported on an adopted cluster" if command in DEPLOYED else "needs a lab"
+
+
 @pytest.fixture
 def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
@@ -43,7 +49,7 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.mark.parametrize("name", sorted(set(COMMANDS) - ADOPTED - WITHOUT_MACHINES))
 def test_what_needs_a_lab_says_so_and_makes_nothing(tuchanka: Tuchanka, file: Path, name: str) -> None:
-    tuchanka("--topology", file, *command_line(name)).refused(3, "needs a lab")
+    tuchanka("--topology", file, *command_line(name)).refused(3, refusal_of(name.split(maxsplit=1)[0]))
     assert {path.name for path in file.parent.iterdir()} == {"my.toml", "ssh_config"}
 
 

@@ -193,7 +193,7 @@ class Apt:
         """Return package → version of those that are installed."""
         command = ["dpkg-query", "--show", "--showformat=${Package} ${Version}\n", *packages]
         done = await machine.run(command, check=False)
-        return dict(line.split(maxsplit=1) for line in done.stdout.splitlines() if " " in line)
+        return dict(line.split(maxsplit=1) for line in done.stdout.splitlines() if " " in line.strip())
 
     def upgrades(self, folder: Path | None) -> Upgrades:
         """Return the server's own apt, or a copy of its state in a folder of this host."""

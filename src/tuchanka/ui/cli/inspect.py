@@ -22,6 +22,7 @@ from tuchanka.errors import Finding, InputError, TopologyError
 from tuchanka.machines.doctor import console as doctor_console
 from tuchanka.machines.doctor import examine
 from tuchanka.manage.adopt import survey
+from tuchanka.manage.adopt.verdicts import restrict_sheet
 from tuchanka.manage.install.machines import tree
 from tuchanka.manage.lint.formats import as_github, as_sarif
 from tuchanka.prediction import Prediction, RuleResult, TimingSheet
@@ -48,7 +49,7 @@ def timing(context: typer.Context) -> None:
             "run 'tuchanka up' to read the timeouts from the nodes\n"
         )
     sheets = [
-        sheet
+        restrict_sheet(sheet, read)
         for name, clusters in group_clusters_by_stack(read).items()
         for sheet in blueprint_of(name).make_timing_sheets(read, clusters, reactions(name))
     ]
@@ -63,7 +64,9 @@ def timing(context: typer.Context) -> None:
                 show(line)
             for node, why in sheet.no_failover.items():
                 show(Text(f"no failover after the loss of {node}: {why}", "bold red"))
-    if any(sheet.no_failover or not all(result.holds for result in sheet.rules) for sheet in sheets):
+            for entry in sheet.unknown:
+                show(Text(f"no prediction: {entry}", "yellow"))
+    if any(sheet.no_failover or sheet.unknown or not all(result.holds for result in sheet.rules) for sheet in sheets):
         raise typer.Exit(1)
 
 
@@ -73,8 +76,9 @@ def as_data(sheet: TimingSheet) -> dict[str, Any]:
         "timing": sheet.values,
         "rules": [asdict(result) for result in sheet.rules],
         "predicted": _seconds(sheet.predicted),
-        "predicted_s": None if sheet.no_failover else sheet.predicted["power-off"].seconds,
+        "predicted_s": None if sheet.no_failover or sheet.unknown else sheet.predicted["power-off"].seconds,
         **({"no_failover": sheet.no_failover} if sheet.no_failover else {}),
+        **({"unknown": sheet.unknown} if sheet.unknown else {}),
         **({} if sheet.stock is None else {"stock": _seconds(sheet.stock)}),
         **sheet.figures,
     }
@@ -89,6 +93,8 @@ def tables(sheet: TimingSheet) -> tuple[Table, ...]:
     values = Table(sheet.word, "value", title=f"{', '.join(sheet.clusters)}: {sheet.title}", title_justify="left")
     for row in sheet.shown.items():
         values.add_row(*row)
+    if not sheet.predicted:
+        return values, _rules(sheet.rules)
     columns = {"seconds": sheet.predicted} | ({} if sheet.stock is None else {"stock": sheet.stock})
     reactions = Table(*columns, "faults", title="predicted reactions, primary hit", title_justify="left")
     faults = dict.fromkeys(fault for column in columns.values() for fault in column)
@@ -252,7 +258,7 @@ def _findings(context: typer.Context, read: Topology, *, offline: bool) -> tuple
     """Return those of the file, and of its servers."""
     if not offline:
         borrow_files(call_of(context))
-    return (*check_topology(read), *(run(survey.findings(read)) if read.adopted and not offline else ()))
+    return (*check_topology(read), *(run(survey.findings(read, offline=offline)) if read.adopted else ()))
 
 
 def _check_for(context: typer.Context, form: Literal["github", "sarif"], *, offline: bool) -> None:

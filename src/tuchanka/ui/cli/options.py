@@ -54,7 +54,7 @@ def worded(ours: Globals, text: str) -> str:
             found[0] if "--help" in command else f"'{called()} {command}{deployment_options(ours)}{separator}{rest}'"
         )
 
-    text = by_hand(text) if ours.adopted else text
+    text = by_hand(text, managed=ours.managed) if ours.adopted else text
     text = re.sub(r"'tuchanka ([^']+)'", complete, text)
     return re.sub(r"\bdocs(/[\w/-]+\.md)", lambda page: f"{MANUAL}{page[1]}", text)
 

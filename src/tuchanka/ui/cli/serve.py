@@ -79,7 +79,10 @@ def serve(
     source = None if runs_only else Source(*_deployment(context, clusters), stuck_jobs)
     token = server.read_token(token_file)
     page = Page(
-        source, [Path("tuchanka-reports"), *(runs or ())], partial(worded, ours), by_hand if ours.adopted else str
+        source,
+        [Path("tuchanka-reports"), *(runs or ())],
+        partial(worded, ours),
+        partial(by_hand, managed=ours.managed) if ours.adopted else str,
     )
 
     def tell(address: str) -> None:
