@@ -1,6 +1,7 @@
 """``tuchanka status``: the roles and the health of the clusters."""
 
 from dataclasses import asdict, replace
+from functools import partial
 from typing import Any
 
 import typer
@@ -47,7 +48,7 @@ class _StatusOutput(Output):
             show(service_table(seen.services))
 
     def _describe_cluster(self, state: ClusterState, seen: Seen) -> dict[str, Any]:
-        adapt = by_hand if self.options.adopted else str
+        adapt = partial(by_hand, managed=self.options.managed) if self.options.adopted else str
         readiness = []
         for instance in state.instances:
             for copy in (copy for copy in instance.copies if copy.role != "primary"):
