@@ -1,4 +1,4 @@
-"""``--max-rate`` slows down the real pg_rewind and pgBackRest, which have no limit of their own, and harms no data."""
+"""``--max-rate`` slows down the real pg_rewind and pgBackRest, which have no rate limit, and harms no data."""
 
 import asyncio
 import subprocess
@@ -23,7 +23,7 @@ RATE = 4 << 20
 ROWS = 6_500
 FILL = (
     "create table big (n int, filler text) with (fillfactor = 10)",
-    f"insert into big select n, repeat('x', 700) from generate_series(1, {ROWS}) n",
+    f"insert into big select n, repeat('x', 700) from generate_series(1, {ROWS}) n",  # noqa: S608
 )
 SIZE = "select pg_relation_size('big')"
 
