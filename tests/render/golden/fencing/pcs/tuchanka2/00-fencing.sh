@@ -5,7 +5,7 @@ set -eu
 pcs() { command pcs ${CIB:+-f "$CIB"} "$@"; }
 
 # Each node has a device that switches it off: a fence agent with its parameters. No node is switched off by itself.
-# A monitor that fails is shown, and nothing else: to start the device anew would help nobody, and everything that the
+# A monitor that fails is shown, and nothing else: a restart of the device would not help, and everything that the
 # cluster does next waits until a start has ended.
 # (fence_X_at_once is fence_X; where the device fails, it waits until the node's own watchdog must have reset it, and
 # counts from when the device was asked.)
