@@ -14,7 +14,7 @@ from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.events.kinds import Event as Recorded
 from tuchanka.measure.session.rounds import Rounds
-from tuchanka.measure.session.session import MeasureOptions, Session
+from tuchanka.measure.session.session import EFFECT_S, MeasureOptions, Session
 from tuchanka.ranges import length
 
 
@@ -25,12 +25,14 @@ def measure_outages(
     duration_s: float | None = None,
     rate: float = 10.0,
     table: str | None = None,
+    effect_s: float = EFFECT_S,
     on_event: Listener | None = None,
 ) -> results.Measurement:
     """Measure the write outages and the lost commits of any PostgreSQL service, given a libpq connection string.
 
     The measurement lasts for ``duration_s``, or until writes are steady again after ``action``, which is called in a
     worker thread. It writes ``rate`` rows a second into a table that it creates and drops, or into ``table``.
+    It is a problem if ``action`` has no effect within ``effect_s``; 0 requires no effect.
     """
     if (action is None) == (duration_s is None):
         raise InputError("the end of the measurement is undefined", hint="pass either action or duration_s")
@@ -48,6 +50,7 @@ def measure_outages(
         table=table,
         nodes=target.each(),
         command="action" if action else "",
+        effect_s=effect_s,
     )
     history: list[Recorded] = []
     session = Session(options, history.append, EventFrontend(on_event))

@@ -13,6 +13,7 @@ from tests.patience import HANGS_S
 from tuchanka.measure.session import rounds
 from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.servers import Servers
+from tuchanka.waiting import truth, wait_until
 
 
 class Session:
@@ -27,6 +28,7 @@ class Session:
         self.stop, self.trials, self.next_trial, self.count = asyncio.Event(), Mock(), Mock(), AsyncMock()
         self.outages, self.failed_at = SimpleNamespace(since=since), -10.0
         self.servers = Servers(by_host=False)
+        self.disturbed_at = -10.0
         self.primary, self.problem, self.folder = "pg1", "", folder
 
     def stale(self) -> list[str]:
@@ -103,3 +105,36 @@ def test_a_server_that_the_command_starts_is_not_waited_for(tmp_path: Path):
     os.mkfifo(end)
     asyncio.run(Rounds(Session(tmp_path, f"cat {end} &", "")).run())  # type: ignore[arg-type]
     end.write_text("the server ends when the measurement has")
+
+
+def test_a_round_waits_for_a_late_effect(tmp_path: Path):
+    async def ended() -> Session:
+        session = Session(tmp_path, "true", "")
+        session.options.effect_s = HANGS_S
+        running = asyncio.create_task(Rounds(session).run())  # type: ignore[arg-type]
+        await wait_until(truth(lambda: "nothing happened" in session.problem), deadline_s=HANGS_S, what="the wait")
+        session.trials.stable.assert_not_called()
+        session.disturbed_at = time.monotonic()
+        await running
+        return session
+
+    session = asyncio.run(ended())
+    assert session.problem == ""
+    session.trials.stable.assert_called_once()
+
+
+def test_a_round_without_an_effect_says_what_it_waits_for_and_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(rounds, "SILENT_S", 0.0)
+    session = Session(tmp_path, "true", f"touch {tmp_path}/healed")
+    session.options.effect_s = 0.5
+    asyncio.run(Rounds(session).run())  # type: ignore[arg-type]
+    assert session.problem.startswith("nothing happened within 0.5 s")
+    assert any(line.startswith("waiting for the command's effect") for line in session.said)
+    assert (tmp_path / "healed").exists()
+
+
+def test_a_round_ends_when_the_nodes_have_their_earlier_roles(tmp_path: Path):
+    session = Session(tmp_path, "true", "true")
+    session.servers.roles["b"] = "standby"
+    asyncio.run(Rounds(session).run())  # type: ignore[arg-type]
+    assert session.problem == ""
