@@ -12,7 +12,7 @@ from tests.measure.analysis.forged import INJECTED, INSTANCE, power_loss
 from tests.measure.analysis.mutations import promising
 from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.events.drill import ApplicationTimedOut, Attempt, DrillStarted
-from tuchanka.measure.events.kinds import Clock, Event, Read, RoleProbe, RunStarted, Write
+from tuchanka.measure.events.kinds import Clock, Event, Read, RoleProbe, RunStarted, Write, WritesServed
 from tuchanka.measure.session.course import Commits
 from tuchanka.measure.session.trials import Trials
 from tuchanka.ranges import to_ranges
@@ -136,7 +136,8 @@ def test_the_report_is_the_record_of_the_drill():
 
 
 def test_lost_commits_have_their_own_colour():
-    page = html.fromstring(render_html(report(measurement(lost=40))))
+    whole = [event for event in measurement(lost=40) if not (isinstance(event, Write) and event.seq <= 20)]
+    page = html.fromstring(render_html(report([*whole, WritesServed(2.0, "shop", 1, 20, 0.1, 0.002)])))
     (chart,) = page.find_class("outage")
     assert "test writes 10\N{EN DASH}49" in chart.find_class("lost")[0].text_content()
     assert "lost" in page.find_class("legend")[0].text_content()

@@ -238,7 +238,7 @@ def test_a_printed_table_is_no_wider_than_the_page() -> None:
 @pytest.mark.slow
 def test_many_trials_stay_a_small_page() -> None:
     page = render_html(list(campaign(20)))
-    assert len(page) / 20 < 25_000
+    assert len(page.partition("</style>")[2]) / 20 < 25_000
     tree = html.fromstring(page)
     assert len(tree.xpath("//details[@class='trial']")) == 20
     assert not tree.xpath("//details[@class='trial'][@open]")

@@ -106,7 +106,7 @@ def test_a_file_that_is_wrong(text: str, words: str) -> None:
 
 
 def test_a_file_that_can_not_be_read(tmp_path: Path) -> None:
-    with pytest.raises(InputError, match="can't be read .No such file"):
+    with pytest.raises(InputError, match=r"can't be read \(No such file"):
         read(tmp_path / "missing.toml")
     (tmp_path / "bytes.toml").write_bytes(b"\xff")
     with pytest.raises(InputError, match="isn't UTF-8"):

@@ -18,6 +18,7 @@ from tuchanka.ranges import length
 # What people read for an outcome that isn't good; programs read the other words.
 OUTCOMES = {"warned": "not waited for by a standby", "indeterminate": WORDS["indeterminate"], "refused": "refused"}
 STANDING = "open connections can't show that new clients are refused; use --reconnect 10 for that"
+REMEDY = "remove it with: "
 HEAD = "outage             length   refused  waiting  lost  unclear  primary (timeline)"
 
 
@@ -71,7 +72,7 @@ def measures(rate: float, table: str, about: About, *, own: bool) -> str:
 
 def in_use(name: str, who: str, statement: str) -> str:
     """Return that a table was left alone, and how to remove it."""
-    return f"{name} may be in use by {who or 'an earlier release'}; when that has ended, remove it with: {statement}"
+    return f"{name} may be in use by {who or 'an earlier release'}; when that has ended, {REMEDY}{statement}"
 
 
 def still_there(table: Table, conninfo: str) -> str:
@@ -87,7 +88,7 @@ def work_still_there(table: str, conninfo: str) -> str:
 
 def _removable(what: str, conninfo: str, given: tuple[str, ...]) -> str:
     remedy = shlex.join(["tuchanka", "measure", conninfo, "--clean", *given])
-    return f"{what} was not removed; remove it with: {remedy}"
+    return f"{what} was not removed; {REMEDY}{remedy}"
 
 
 def two_primaries(names: list[str]) -> str:

@@ -9,6 +9,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
 from pathlib import Path
+from textwrap import fill
 from typing import Annotated
 
 import typer
@@ -64,7 +65,10 @@ class Terminal:
         self._lines = Lines(stream.fileno(), broken=lambda: None)
 
     def say(self, line: str) -> None:
-        """Print a line that stays."""
+        """Print a line that stays; on a terminal, break it between words unless it has a command to copy."""
+        width = shutil.get_terminal_size().columns
+        if self._live and len(line) > width and words.REMEDY not in line:
+            line = fill(line, width, subsequent_indent="    ", break_on_hyphens=False, break_long_words=False)
         self._lines.put(f"\r\x1b[K{line}" if self._live else line)
 
     def show(self, status: str) -> None:

@@ -62,7 +62,7 @@ _SECONDS = re.compile(r"(?<![\w.-])(\d+(?:\.\d+)? s|(?<=application )never)\b")
 
 def _with_figure(headline: str) -> Markup:
     """Return a headline whose last time is large, or the time of two primaries; no line breaks before a unit."""
-    pieces = _SECONDS.split(headline)
+    pieces = [re.sub(r"application $", "application\N{NO-BREAK SPACE}", piece) for piece in _SECONDS.split(headline)]
     large = 1 if pieces[0].lower().endswith("two primaries for ") else len(pieces) - 2
     return Markup().join(
         element("strong" if number == large else "span", piece) if number % 2 else piece

@@ -7,13 +7,20 @@ from dataclasses import dataclass
 
 from markupsafe import Markup
 
-from tuchanka.measure.analysis.outages import service_beats
 from tuchanka.measure.analysis.trial_record import TrialRecord
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.ui.report.charts import lanes
 from tuchanka.ui.report.charts.lanes import LEFT, RIGHT, element
 from tuchanka.ui.report.charts.phases import colour
-from tuchanka.ui.report.charts.timeline import WRITES_HEIGHT, around, lost_writes, read_lanes, write_bars, write_kind
+from tuchanka.ui.report.charts.timeline import (
+    WRITES_HEIGHT,
+    around,
+    lost_writes,
+    read_lanes,
+    shown_writes,
+    write_bars,
+    write_kind,
+)
 from tuchanka.ui.report.wording import clean, seconds
 
 
@@ -57,7 +64,7 @@ def outage_chart(trial: TrialRecord, verdict: Verdict) -> OutageChart | None:
         if length:
             phases.append(span(begin, begin + length, name, colour(name)))
             begin += length
-    writes, lost = [write for write in service_beats(trial) if over.shows(write.due)], lost_writes(trial)
+    writes, lost = shown_writes(trial, over), lost_writes(trial)
     frame = {"viewBox": f"{LEFT:g} 0 {RIGHT - LEFT:g} {WRITES_HEIGHT:g}", "preserveAspectRatio": "none"}
     bars = write_bars(over, writes, WRITES_HEIGHT, lost)
     return OutageChart(

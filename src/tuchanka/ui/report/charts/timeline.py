@@ -12,7 +12,7 @@ from markupsafe import Markup
 
 from tuchanka.measure.analysis.application import application_outages
 from tuchanka.measure.analysis.commits import acknowledged, commits, served
-from tuchanka.measure.analysis.outages import Outage, caused, is_good
+from tuchanka.measure.analysis.outages import Outage, caused, is_good, service_beats
 from tuchanka.measure.analysis.roles import primary_spans
 from tuchanka.measure.analysis.trial_record import TrialRecord
 from tuchanka.measure.analysis.verdict import Verdict
@@ -37,6 +37,7 @@ BEFORE_S, AFTER_S = 2.5, 1.0
 RATE = 10.0
 WRITES_HEIGHT, READS_HEIGHT, GAP = 104.0, 78.0, 30.0
 LOST_HEIGHT = 35.0
+MOST_BARS = 50_000
 LATENCY = (0.001, 1.0)
 AGE = (0.01, 100.0)
 AGE_TICKS = ((0.1, "0.1 s"), (1.0, "1 s"), (10.0, "10 s"), (100.0, "100 s"))
@@ -86,7 +87,7 @@ def timeline(trial: TrialRecord, verdict: Verdict) -> Markup | None:
     last = next(iter(caused(trial)[-1:]), None)
     if last:
         parts.append(_away(over, verdict, last, y))
-    parts.append(_writes(over, [one for one in trial.writes if over.shows(one.due)], y, lost_writes(trial)))
+    parts.append(_writes(over, shown_writes(trial, over), y, lost_writes(trial)))
     y += WRITES_HEIGHT + GAP
     if trial.own.load:
         parts.append(throughput(over, trial.own.load, y))
@@ -147,7 +148,7 @@ def read_lanes(trial: TrialRecord, zero: float) -> list[tuple[str, list[Observat
 
 
 def _dues(trial: TrialRecord) -> list[float]:
-    return [one.due for one in trial.writes] + [one.due for one in trial.reads]
+    return [beat.due for beats in (trial.writes, trial.reads, trial.own.served) for beat in beats]
 
 
 def around(trial: TrialRecord) -> Chart | None:
@@ -162,12 +163,25 @@ def around(trial: TrialRecord) -> Chart | None:
     lost = lost_writes(trial)
     shown = [zero, max(dues) if trial.stable is None else trial.stable]
     shown += [write.due for write in trial.writes if write.seq in lost]
+    shown += [calm.due for calm in trial.own.served if calm.first in lost or calm.last in lost]
     shown += [t for outage in application_outages(trial) for t in (outage.began, outage.over or max(dues))]
     spans = [primary_spans(trial.probes, node) for node in trial.nodes]
     for first, second in (pair for ours, theirs in combinations(spans, 2) for pair in product(ours, theirs)):
         begin, end = max(first[0], second[0]), min(first[1], second[1])
         shown += [begin, end] if begin < end else []
     return lanes.chart(max(min(dues), min(shown) - BEFORE_S), min(max(dues), max(shown) + AFTER_S), zero)
+
+
+def shown_writes(trial: TrialRecord, over: Chart) -> list[Write]:
+    """Return the writes that a chart shows. Calm writes that were recorded as a stretch have its longest latency."""
+    writes = list(service_beats(trial))
+    stretches = [calm for calm in trial.own.served if calm.due <= over.end and calm.t >= over.begin]
+    for calm in stretches if sum(calm.last - calm.first for calm in stretches) <= MOST_BARS else ():
+        step = (calm.t - calm.due) / max(1, calm.last - calm.first)
+        for seq in range(calm.first, calm.last + 1):
+            due = calm.due + (seq - calm.first) * step
+            writes.append(Write(due + calm.longest_s, calm.instance, seq, due, due, "acknowledged"))
+    return sorted((write for write in writes if over.shows(write.due)), key=lambda write: write.seq)
 
 
 def lost_writes(trial: TrialRecord) -> frozenset[int]:
