@@ -87,8 +87,8 @@ async def find_primary_node(deployment: "Deployment", cluster: Cluster, instance
 
 
 def stack_of(cluster: Cluster) -> Stack:
-    """Return the stack that the topology names for the cluster."""
-    return _stack(cluster.stack)
+    """Return the stack that the topology names for the cluster; an adopted cluster has a variant of its own."""
+    return _stack(cluster.stack, "adopt.stack" if any(own.found for own in cluster.instances) else "stack")
 
 
 def stacks_of(topology: Topology) -> tuple[Stack, ...]:
@@ -109,7 +109,7 @@ def journal_rules() -> tuple[JournalRule, ...]:
     return tuple(rule for name in NAMES for rule in _stack(name).journal_rules)
 
 
-def _stack(name: StackName) -> Stack:
+def _stack(name: StackName, module: str = "stack") -> Stack:
     # Imported only now: a command that needs no stack starts sooner without.
-    found: Stack = import_module(f"tuchanka.stacks.{name}.stack").STACK
+    found: Stack = import_module(f"tuchanka.stacks.{name}.{module}").STACK
     return found

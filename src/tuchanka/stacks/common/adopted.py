@@ -1,0 +1,80 @@
+"""What the state of an adopted cluster has in addition, with either stack."""
+
+import shlex
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import TypeVar
+
+from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
+from tuchanka.cluster.deployment.asking import ask
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.state import ClusterState, Copy, InstanceState
+from tuchanka.measure.events.kinds import Event
+from tuchanka.postgres.readiness import Reason
+from tuchanka.sections import limited, read_sections, side_by_side
+from tuchanka.topology.found import FoundCluster, FoundInstance
+from tuchanka.topology.types import Cluster
+from tuchanka.waiting import apart
+
+State = TypeVar("State", bound=ClusterState)
+BOOT_UNITS = Path(__file__).with_name("boot_units.sh").read_text(encoding="utf-8")
+ASK_S = 8.0
+
+
+def _doubts(cluster: Cluster, instance: InstanceState) -> Iterator[Reason]:
+    found = cluster.found or FoundCluster()
+    if why := found.no_failover.get(instance.primary or ""):
+        todo = "correct that, then run 'tuchanka adopt' again"
+        yield Reason("cluster", f"would not fail over from {instance.primary}: {why}", todo)
+    for entry in found.unknown:
+        yield Reason("unknown", f"may not fail over: {entry}", "see found.unknown in the topology")
+
+
+def _applies(reason: Reason, found: FoundInstance) -> bool:
+    """Say whether a finding that assumes tuchanka's own layout holds for an adopted instance."""
+    is_exempt = {"address": found.routed_vips, "memory": found.user != "postgres"}
+    return not is_exempt.get(reason.kind)
+
+
+async def complete_state(deployment: Deployment, cluster: Cluster, state: State) -> State:
+    """Return the result of a thorough look, with the topology's doubts and the units of any distribution."""
+
+    async def find_units(node: str) -> dict[tuple[str, str], str]:
+        sections = {
+            instance.name: limited(5, shlex.join(["sh", "-c", BOOT_UNITS, "units", instance.paths.data]))
+            for instance in cluster.instances
+        }
+        done = await ask(deployment.machine(node), side_by_side(sections), timeout=ASK_S)
+        return {(name, node): text for name, text in read_sections(done.stdout).items()}
+
+    # A node that stops answering now is reported by the next look.
+    answers, _ = await apart(*(find_units(node.name) for node in state.nodes if not node.silent))
+    units = {place: text.split() for answer in answers for place, text in answer.items()}
+
+    def completed(name: str, copy: Copy) -> Copy:
+        found = cluster.instance(name).found or FoundInstance()
+        reasons = [reason for reason in copy.found if _applies(reason, found)]
+        for unit in dict.fromkeys(units.get((name, copy.node), ())):
+            why = f"is started by {unit} at boot, when the cluster may already run another primary"
+            reasons.append(Reason("boot", why, f"run 'systemctl disable {unit}' on that node"))
+        return replace(copy, found=tuple(reasons))
+
+    instances = tuple(
+        replace(
+            seen, copies=tuple(completed(seen.name, copy) for copy in seen.copies), doubts=(*_doubts(cluster, seen),)
+        )
+        for seen in state.instances
+    )
+    return replace(state, instances=instances)
+
+
+async def begin_empty_audit(deployment: Deployment, cluster: Cluster) -> FinishAudit:
+    """Record nothing after a drill: an audit compares a cluster with tuchanka's own configuration."""
+    del deployment, cluster
+
+    async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:
+        del trial, unsettled
+        return ()
+
+    return finish

@@ -1,0 +1,125 @@
+"""Patroni as it runs an adopted cluster: with its own units and configuration. Its DCS is never changed."""
+
+from functools import partial
+
+from tuchanka.cluster.contract.operate import Operation, Unfinished
+from tuchanka.cluster.contract.restore import Restore
+from tuchanka.cluster.contract.stack import Stack
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.errors import DeploymentError, SwitchoverRefused
+from tuchanka.files import File
+from tuchanka.machines.base import make_ready
+from tuchanka.postgres.long_work import wait_for_servers
+from tuchanka.stacks.common.adopted import begin_empty_audit, complete_state
+from tuchanka.stacks.patroni import operate, planned_work
+from tuchanka.stacks.patroni.names import STANDBY_DROP_IN, InstanceNames, instances_on, units
+from tuchanka.stacks.patroni.reports import PatroniState
+from tuchanka.stacks.patroni.settings import settings_of
+from tuchanka.stacks.patroni.stack import Patroni
+from tuchanka.topology.types import Cluster
+
+NEVER_STARTS = "# 'tuchanka unstandby' removes this file.\n[Unit]\nConditionPathExists=!/\n"
+"""Keeps a unit stopped across a reboot, and leaves it enabled or disabled as its owner has it."""
+
+
+def _patroni_units(cluster: Cluster, node: str) -> dict[str, str]:
+    """Return Patroni's units on a node → the drop-in that puts each in standby.
+
+    Raises:
+        DeploymentError: systemd doesn't run a Patroni.
+    """
+    instances = instances_on(cluster, node)
+    for instance in instances:
+        if not (instance.found and instance.found.units):
+            what = f"the systemd unit of {instance.name}'s Patroni is not known"
+            raise DeploymentError(what, where=node, hint="set found.units in the topology")
+    names = (InstanceNames(instance).patroni for instance in instances)
+    return {unit: f"/etc/systemd/system/{unit}.d/{STANDBY_DROP_IN}" for unit in names}
+
+
+async def _start(deployment: Deployment, cluster: Cluster, node: str) -> None:
+    """End a node's standby, and start its units."""
+    machine = deployment.machine(node)
+    await make_ready(machine)
+    await machine.run(["rm", "-f", *_patroni_units(cluster, node).values()])
+    await machine.run(["systemctl", "daemon-reload"])
+    await machine.run(["systemctl", "start", *units(deployment.topology, node)], timeout=operate.START_S)
+
+
+async def _restore(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> None:
+    with progress.step("restore", node) as note:
+        await _start(deployment, cluster, node)
+        await operate.wait_healthy(deployment, cluster, note=note, node=node)
+
+
+class AdoptedPatroni(Patroni):
+    """Only the members that ``api.opening`` permits for an adopted cluster are replaced."""
+
+    async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
+        """Ask Patroni's REST API, PostgreSQL and etcd."""
+        state = await operate.observe(deployment, cluster, thorough=thorough)
+        return await complete_state(deployment, cluster, state) if thorough else state
+
+    async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
+        """Switch the node's primaries over, then stop its Patroni and keep it stopped."""
+        state, drop_ins = await planned_work.running(deployment, cluster), _patroni_units(cluster, node)
+        if state.paused:
+            hint = f"run 'tuchanka maintenance off {cluster.name}'"
+            raise SwitchoverRefused("Patroni is paused, and would leave PostgreSQL running", where=node, hint=hint)
+        for instance in instances_on(cluster, node):
+            staying = [
+                own for own in state.instance(instance.name).copies if own.node != node and own.role != "stopped"
+            ]
+            if instance.synchronous and settings_of(cluster).synchronous_mode_strict and len(staying) < 2:
+                what = f"commits of {instance.name} would wait without end: no synchronous standby would be left"
+                raise SwitchoverRefused(what, where=node, hint="see 'tuchanka status'")
+        switches = planned_work.switches_away(state, cluster, node)
+
+        async def work(note: Note) -> PatroniState:
+            for switch in switches:
+                await self.catch_up(deployment, cluster, switch, note)
+                await self.switch_over(deployment, cluster, switch, note)
+            machine, data = deployment.machine(node), [instance.paths.data for instance in cluster.instances]
+            await machine.put(dict.fromkeys(drop_ins.values(), File(NEVER_STARTS)))
+            await machine.run(["systemctl", "daemon-reload"])
+            await wait_for_servers(machine, ["systemctl", "stop", *drop_ins], data, what="the stop of Patroni")
+            return await operate.observe(deployment, cluster)
+
+        return work
+
+    async def take_out_of_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
+        """Start Patroni on the node again."""
+
+        async def work(note: Note) -> PatroniState:
+            await _start(deployment, cluster, node)
+            return await operate.wait_healthy(deployment, cluster, note=note)
+
+        return work
+
+    async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
+        """End the standby or the pause."""
+        if work != "standby":
+            return await planned_work.take_back(deployment, cluster, work, node)
+        await _start(deployment, cluster, node)
+        return True
+
+    async def plan_restore(
+        self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
+    ) -> Restore:
+        """Start the node's units; Patroni rewinds or copies the data as its configuration says."""
+        del instance, force
+        return Restore((), partial(_restore, deployment, cluster, node))
+
+    async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
+        """Start the units that don't run, except on nodes in standby, and wait until the cluster is healthy."""
+        with progress.step("healthy", cluster.name) as note:
+            for node in (await operate.observe(deployment, cluster)).nodes:
+                if not node.stack_running:
+                    await _start(deployment, cluster, node.name)
+            await operate.wait_healthy(deployment, cluster, note=note)
+
+    begin_audit = staticmethod(begin_empty_audit)
+
+
+STACK: Stack = AdoptedPatroni()
