@@ -180,7 +180,7 @@ def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table
 def _notes(patroni: Table, view: Table) -> Iterator[str]:
     scope = patroni["scope"]
     for hook in summary.HOOKS:
-        if hook != "pre_promote" and hook in (*patroni.get("hooks", ()), *view["config"].get("postgresql", ())):
+        if hook != "pre_promote" and judging.has_hook(patroni, view, hook):
             yield f"{scope} runs scripts of its own ({hook}); an address that they move is not monitored"
     if view.get("is_initial"):
         yield f"the settings of {scope} are from bootstrap.dcs; add the output of 'patronictl show-config' as a file"

@@ -12,10 +12,11 @@ if [ ! -e "$data" ] && [ -e "$new/standby.signal" ]; then # interrupted between 
     mv -T "$new" "$data"
     exit
 fi
+mkdir -p "$data"
 ! "$programs/pg_ctl" status -D "$data" > /dev/null 2>&1 || refuse "a server runs on $data; stop that server"
 if [ -L "$data" ] || [ -L "$data/pg_wal" ] || [ ! -w "${data%/*}" ] ||
-    [ "$(stat -c %d "$data" "$data/pg_wal" "${data%/*}" | sort -u | wc -l)" != 1 ] ||
-    [ -n "$(ls "$data/pg_tblspc")" ]; then
+    [ "$(stat -c %d "$data" "$data/pg_wal" "${data%/*}" 2> /dev/null | sort -u | wc -l)" != 1 ] ||
+    [ -n "$(ls "$data/pg_tblspc" 2> /dev/null)" ]; then
     refuse "$data is a link or mount point, or has tablespaces or WAL elsewhere; rebuild the standby manually"
 fi
 rm -rf "$new"

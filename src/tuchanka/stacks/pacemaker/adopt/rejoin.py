@@ -50,10 +50,10 @@ async def _judge(deployment: Deployment, state: PacemakerState, instance: Instan
     Raises:
         RestoreRefused: the copy belongs to another database.
     """
-    seen, paths = state.instance(instance.name), instance.paths
+    seen, paths, machine = state.instance(instance.name), instance.paths, deployment.machine(node)
     if (copy := seen.copy(node)) and copy.diverged:
         return f"it {copy.diverged}"
-    shown = await deployment.machine(node).run(
+    shown = await machine.run(
         ["env", "LC_ALL=C", f"{paths.programs}/pg_controldata", paths.data], user="postgres", check=False
     )
     if shown.status:
@@ -66,7 +66,9 @@ async def _judge(deployment: Deployment, state: PacemakerState, instance: Instan
     if system != data.system:
         what = f"{paths.data} has the system identifier {data.system}, but the primary has {system}"
         raise RestoreRefused(what, where=node, hint="check the mounts; --force puts that data aside")
-    return why_copy_anew(data, parse_history(history))
+    # The control file of a base backup that was never started is that of a running primary.
+    is_new = await machine.run(["ls", f"{paths.data}/backup_label", f"{paths.data}/standby.signal"], check=False)
+    return why_copy_anew(data, parse_history(history)) if is_new.status else ""
 
 
 def _refusals(state: PacemakerState, instances: list[Instance], node: str) -> Iterator[tuple[str, str]]:

@@ -40,10 +40,15 @@ def refuse_unsupported(patroni: Table, view: Table) -> None:
         raise DeploymentError(what, where=patroni["scope"], hint="adopt the cluster that it replicates from")
 
 
+def has_hook(patroni: Table, view: Table, name: str) -> bool:
+    """Say whether a node's file or the dynamic configuration names such a script."""
+    return name in patroni.get("hooks", ()) or bool(view["config"].get("postgresql", {}).get(name))
+
+
 def find_unknowns(patroni: Table, view: Table) -> Iterator[str]:
     """Yield what affects a failover in a node's configuration and the dynamic configuration, and isn't understood."""
     scope, config = patroni["scope"], view["config"]
-    if "pre_promote" in (*patroni.get("hooks", ()), *config.get("postgresql", ())):
+    if has_hook(patroni, view, "pre_promote"):
         yield f"a promotion of {scope} waits for the script pre_promote, and is cancelled if the script fails"
     for key in sorted(key for key in config if key.replace("master_", "primary_") not in UNDERSTOOD):
         yield f"the dynamic configuration of {scope} has the key {key}"
@@ -82,7 +87,7 @@ def judge_dcs(account: Account, patroni: Table, listing: str) -> list[str]:
     places = [urlsplit(cells[3].split(",")[0]).hostname or "" for cells in rows if cells[-1] != "true"]  # no learner
     if not places:
         places = [re.sub(r":\d+$", "", host) for host in dict.fromkeys(patroni["hosts"])]
-        account.notes.append(f"the members of {dcs} aren't asked; Patroni tells whether it answers")
+        account.notes.append(f"the members of {dcs} are not queried; Patroni reports whether the DCS is available")
         if dcs != "raft" and (len(places) < LEAST_MEMBERS or dcs not in {"etcd", "etcd3", "zookeeper"}):
             account.unknown.append(
                 f"the members of {dcs} could not be listed, so {dcs} may not survive a node's loss"
