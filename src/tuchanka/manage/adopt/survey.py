@@ -17,6 +17,10 @@ from tuchanka.topology.types import Cluster, Topology
 from tuchanka.waiting import apart, together
 
 
+class NoCluster(DeploymentError):
+    """The servers have answered, and none is a node of a cluster."""
+
+
 async def _ask(node: Node, host: Host, sections: Mapping[str, str]) -> Host:
     """Return the host with these sections, too."""
     done = await node.run(["sh"], stdin=side_by_side(sections).encode(), timeout=2 * ASK_S)
@@ -51,7 +55,7 @@ async def survey(names: Sequence[str], config: str | None) -> Adoption:
     clusters = {(name, reader) for host in answers for reader in stacks if (name := reader.cluster_name(host))}
     if not clusters:
         hint = f"a cluster node must have {', or '.join(reader.NEEDS for reader in stacks)}"
-        raise next(iter(troubles), DeploymentError("no cluster was found", where=", ".join(nodes), hint=hint))
+        raise next(iter(troubles), NoCluster("no cluster was found", where=", ".join(nodes), hint=hint))
     if len(clusters) > 1:
         what = f"these are nodes of several clusters: {', '.join(sorted(name for name, _ in clusters))}"
         raise InputError(what, hint="adopt each cluster separately")

@@ -9,7 +9,8 @@ import typer
 from tuchanka.api.running import run
 from tuchanka.errors import InputError
 from tuchanka.manage.adopt.files import survey_files
-from tuchanka.manage.adopt.survey import survey
+from tuchanka.manage.adopt.single_server import describe_single_server
+from tuchanka.manage.adopt.survey import NoCluster, survey
 from tuchanka.topology.values import SSH_HOST
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
@@ -49,8 +50,17 @@ def adopt(
             hint = "pass NAME or USER@NAME, and set the port in ~/.ssh/config; for a file, add --files"
             raise InputError(f"{host!r} is not a valid host name", hint=hint)
     config = str(ssh_config.absolute()) if ssh_config else None
-    with TerminalProgress().console.status(f"reading {', '.join(hosts)}"):
-        adoption = run(survey_files([*map(Path, hosts)]) if files else survey(hosts, config))
+    try:
+        with TerminalProgress().console.status(f"reading {', '.join(hosts)}"):
+            adoption = run(survey_files([*map(Path, hosts)]) if files else survey(hosts, config))
+    except NoCluster:
+        if hosts[1:] or (text := run(describe_single_server(hosts[0], config))) is None:
+            raise
+        if settings(context).json:
+            show_json({"topology": text, "notes": [], "risks": [], "whole": True, "warnings": []})
+        else:
+            typer.echo(text, nl=False)
+        return
     if settings(context).json:
         risks = [asdict(risk) for risk in adoption.risks]
         data = {"topology": adoption.text, "notes": adoption.notes, "risks": risks, "whole": adoption.whole}
