@@ -4,14 +4,21 @@ from collections.abc import Iterator
 from importlib import import_module
 
 from tests.docs.commands import PROGRAM
-from tuchanka.api.opening import ADOPTED, DEPLOYED
+from tuchanka.api.opening import ADOPTED, DEPLOYED, MANAGED
 from tuchanka.topology.traits import NAMES
 
 WITHOUT_TOPOLOGY = frozenset({"adopt", "anomalies", "completion", "report", "try"})
 ONLY_SERVERS = frozenset({"hand-back", "watchdog"})
 REQUIRED_PARTS = {"fence": "fencer", "upgrade": "reconfigurer"}
 """Command → the optional part of a stack that the command requires."""
-COLUMNS = ("commands", "lab", "deployed servers", "adopted cluster", *(name.capitalize() for name in NAMES))
+COLUMNS = (
+    "commands",
+    "lab",
+    "deployed servers",
+    "adopted cluster",
+    "with `managed`",
+    *(name.capitalize() for name in NAMES),
+)
 
 
 def check_support(command: str) -> Iterator[bool]:
@@ -19,6 +26,7 @@ def check_support(command: str) -> Iterator[bool]:
     yield command not in ONLY_SERVERS
     yield command in DEPLOYED | WITHOUT_TOPOLOGY
     yield command in ADOPTED | WITHOUT_TOPOLOGY
+    yield command in MANAGED | WITHOUT_TOPOLOGY
     part = REQUIRED_PARTS.get(command)
     for name in NAMES:
         yield part is None or getattr(import_module(f"tuchanka.stacks.{name}.stack").STACK, part) is not None
