@@ -48,6 +48,17 @@ def test_only_words_that_a_dba_would_use():
     assert found == []
 
 
+def test_comments_and_messages_name_the_program_that_acts():
+    # In quotes or after "=", "nobody" is the name of an account.
+    vague = re.compile(r"""(?<![\w"'`=])([Nn]o|[Ss]ome|[Aa]ny|[Ee]very)body\b""")
+    found = [
+        f"{file.relative_to(ROOT)}: {match[0]!r}"
+        for file in PROSE
+        for match in vague.finditer(file.read_text(encoding="utf-8"))
+    ]
+    assert found == []
+
+
 MANUAL = sorted(
     [ROOT / "README.md", ROOT / "SECURITY.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("README.md")]
 )

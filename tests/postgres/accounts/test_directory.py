@@ -254,8 +254,8 @@ def test_people_who_are_hidden_from_the_reader_keep_their_login():
 def test_a_group_that_is_gone_takes_nothing_away_until_somebody_says_so():
     machine = Directory(OPEN_LDAP.replace("cn: dba", "cn: admins"), ["alice"])
     (missing,), why = asyncio.run(sync(machine, SYNCED, dry_run=False))
-    assert (missing.who, missing.does) == ("dba", "is not a group in the directory")
-    assert why == ("nothing is revoked while a group is missing from the directory (dba)",)
+    assert (missing.who, missing.does) == ("dba", "is not a group in the LDAP directory")
+    assert why == ("nothing is revoked while a group is missing from the LDAP directory (dba)",)
     assert len(machine.statements) == 1
     asyncio.run(sync(machine, SYNCED, dry_run=False, agreed=True))
     assert 'alter role "alice" nologin' in machine.statements[-1]

@@ -75,7 +75,9 @@ def without_asking(
     if told.missing:
         kept = tuple(one for one in made if not one.takes or one.who in told.locked)
         if kept != made:
-            why.append(f"nothing is revoked while a group is missing from the directory ({', '.join(told.missing)})")
+            why.append(
+                f"nothing is revoked while a group is missing from the LDAP directory ({', '.join(told.missing)})"
+            )
         made = kept
     able = sum(role.may_log_in and PEOPLE in role.member_of for role in roles)
     out = sorted({one.who for one in made if one.takes == "login"})

@@ -76,7 +76,7 @@ async def sync(
         done = await psql(machine, synced.port, f"\\set ON_ERROR_STOP off\n{statements}")
         if failed := re.search(r"ERROR: *(.*)", done.stderr):
             raise DeploymentError(f"not all roles could be changed: {failed[1]}", where=synced.instance)
-    missing = (Change(group, "is not a group in the directory") for group in told.missing)
+    missing = (Change(group, "is not a group in the LDAP directory") for group in told.missing)
     return (*missing, *made), why
 
 

@@ -60,7 +60,7 @@ def sync(
     if settings(context).json:
         show_json([dict(zip(("who", "does"), line.split(": ", 1), strict=True)) for line in lines])
     else:
-        show("\n".join(lines) or ("" if done.status else "all roles match the directory"))
+        show("\n".join(lines) or ("" if done.status else "all roles match the LDAP directory"))
     if done.status:
         raise DeploymentError(done.stderr.strip() or f"ended with status {done.status}", where=primary.name)
 
