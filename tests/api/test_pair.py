@@ -66,6 +66,18 @@ def test_only_timeouts_end_a_silent_connection(pair: api.Pair, old: psycopg.Conn
 
 
 @pytest.mark.slow
+@pytest.mark.long
+def test_a_system_that_cannot_drop_packets_hangs_too_and_says_so(pair: api.Pair, monkeypatch: pytest.MonkeyPatch):
+    for module in ("proxy", "faults"):
+        monkeypatch.setattr(f"tuchanka.trials.pair.{module}.can_drop_packets", lambda: False)
+    with closing(psycopg.connect(pair.url)) as connection:
+        with pytest.warns(RuntimeWarning, match="answers TCP keepalives"):
+            assert pair.failover("silent").seconds > 0
+        connection.pgconn.send_query(b"SELECT 1")
+        assert select.select([connection], [], [], 0.5)[0] == []
+
+
+@pytest.mark.slow
 def test_the_commits_of_the_action_are_lost_also_in_an_event_loop(pair: api.Pair, old: psycopg.Connection):
     async def place_order() -> None:
         old.execute("INSERT INTO orders VALUES (2)")

@@ -1,6 +1,7 @@
 """A throwaway primary and standby for the tests of an application."""
 
 import math
+import warnings
 from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -41,6 +42,8 @@ class Pair(Failovers):
             raise InputError("downtime_s is out of range", hint="set it to zero or more seconds")
         if self._last and not self._last.done():
             raise InputError("a failover of this pair is still running", hint="wait for its result first")
+        if found.caveat:
+            warnings.warn(found.caveat, RuntimeWarning, stacklevel=3)
         timing = Timing(self.downtime_s, on_effect=lambda: cues.in_effect.set_result(None))
         if acted := cues.acted:
             timing = replace(timing, has_ended=acted.is_set, is_acting=lambda: not acted.is_set())

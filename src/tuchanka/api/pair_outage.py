@@ -1,5 +1,6 @@
 """Measures the failover of a pair with the heartbeat of ``measure``."""
 
+import time
 import uuid
 
 from tuchanka.api.events import EventFrontend
@@ -11,7 +12,8 @@ from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.session import MeasureOptions, Session
 from tuchanka.ranges import length
 from tuchanka.trials.pair.faults import PairFault, Timing, fail_over
-from tuchanka.trials.pair.servers import Servers
+from tuchanka.trials.pair.servers import STEP_S, Servers
+from tuchanka.waiting import truth, wait_until
 
 RATE = 20.0
 STABLE_S = 0.3
@@ -30,6 +32,10 @@ async def measure_failover(servers: Servers, fault: PairFault, timing: Timing) -
         except TuchankaError as error:  # the round keeps only its text
             failures.append(error)
             raise
+        # A write that hangs on the old primary fails only at its deadline, after later writes have succeeded.
+        back = time.monotonic()
+        settled = truth(lambda: session.outages.known_until(time.monotonic()) >= back)
+        await wait_until(settled, deadline_s=STEP_S, interval_s=1 / RATE, what="the end of the writes that hang")
 
     await record_session(session, Rounds(session, inject), await session.visit.open())
     if failures:

@@ -3,10 +3,12 @@
 import asyncio
 import signal
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
 from tuchanka.errors import DeadlineExceeded, InputError, NotHeld
+from tuchanka.trials.pair.keeper import END_S, signal_group
 from tuchanka.trials.pair.servers import Servers
 from tuchanka.trials.pair.workspace import Process
 from tuchanka.waiting import truth, wait_until
@@ -14,7 +16,7 @@ from tuchanka.waiting import truth, wait_until
 POLL_S = 0.02
 # A build or the collection of tests may precede the first connection, and migrations may take long.
 START_S = 600.0
-ONLY_STDERR = 2
+STDERR = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,27 +44,25 @@ class Limits:
 
 async def run_to_end(servers: Servers, command: Command) -> None:
     """Run a command; raise ``NotHeld`` if it fails."""
-    process = _start(servers, command)
-    try:
-        _require_success(command, await servers.workspace.wait_for(process, command.name, START_S))
-    finally:
-        servers.workspace.end(process)
+    async with _run(servers, command) as process:
+        progress = servers.application.replied.total
+        _require_success(command, await servers.workspace.wait_for(process, command.name, START_S, progress))
 
 
 async def run_through_fault(
-    servers: Servers, command: Command, limits: Limits, inject: Callable[[Callable[[], bool]], Awaitable[None]]
+    servers: Servers, command: Command, limits: Limits, inject: Callable[[Callable[[], bool]], Awaitable[float]]
 ) -> None:
     """Run a command, and call ``inject`` while it runs; raise ``NotHeld`` unless the command survives that.
 
-    ``inject`` gets a function that says whether the command has ended, and returns when the failover is over.
+    ``inject`` gets a function that says whether the command has ended, fails over, and returns the time at which
+    the downtime began.
     """
     connections = servers.application.accepted
-    process = _start(servers, command)
+    async with _run(servers, command) as process:
 
-    def has_ended() -> bool:
-        return process.poll() is not None
+        def has_ended() -> bool:
+            return process.poll() is not None
 
-    try:
         await wait_until(
             truth(lambda: has_ended() or servers.application.accepted > connections),
             deadline_s=START_S,
@@ -76,21 +76,18 @@ async def run_through_fault(
             connected = servers.application.accepted > connections
             hint = "pass a shorter --after" if connected else "make it connect to $DATABASE_URL"
             raise NotHeld(f"{command.name} ended before the fault, so nothing was tested", hint=hint)
-        began = time.monotonic()
-        await inject(has_ended)
+        began = await inject(has_ended)
         await _follow(servers, command.name, limits, began, has_ended)
         _require_success(command, process.returncode)
-    finally:
-        servers.workspace.end(process)
 
 
 async def _follow(servers: Servers, name: str, limits: Limits, began: float, has_ended: Callable[[], bool]) -> None:
     """Wait for the command's end, as long as the new primary keeps answering it."""
-    answers, primary = servers.application.answered_at, servers.primary.socket
+    replied, primary = servers.application.replied, servers.primary.socket
     if limits.max_outage_s is not None:
         try:
             await wait_until(
-                truth(lambda: has_ended() or primary in answers),
+                truth(lambda: has_ended() or primary in replied),
                 deadline_s=began + limits.max_outage_s - time.monotonic(),
                 interval_s=POLL_S,
                 what="an answer",
@@ -98,26 +95,36 @@ async def _follow(servers: Servers, name: str, limits: Limits, began: float, has
         except DeadlineExceeded:
             limit = f"--max-outage ({limits.max_outage_s:g} s)"
             raise NotHeld(f"{name} did not reach the new primary within {limit}, and was stopped") from None
-    back = time.monotonic()
     try:
         await wait_until(
             truth(has_ended),
             deadline_s=limits.idle_s,
             interval_s=POLL_S,
             what="the end",
-            remaining=lambda: {"answers": -round(1000 * answers.get(primary, back))},
+            remaining=lambda: {"replies": -replied[primary]},
         )
     except DeadlineExceeded:
         what = f"{name} did not use the new primary for {limits.idle_s:g} s, and was stopped"
         raise NotHeld(what, hint="if it doesn't hang, pass a longer --wait") from None
 
 
-def _start(servers: Servers, command: Command) -> Process:
-    output = ONLY_STDERR if command.to_stderr else None
+@asynccontextmanager
+async def _run(servers: Servers, command: Command) -> AsyncIterator[Process]:
+    """Run a command inside the block. Afterwards it gets SIGTERM, and what remains of its group gets SIGKILL."""
+    output = STDERR if command.to_stderr else None
     try:
-        return servers.workspace.start(command.argv, signal.SIGKILL, env=command.environment, stdout=output)
+        process = servers.workspace.start(command.argv, signal.SIGKILL, env=command.environment, stdout=output)
     except OSError as error:
         raise InputError(f"{command.name} can't be run: {error.strerror}", hint="check its first line") from None
+    try:
+        yield process
+    finally:
+        try:
+            if process.poll() is None and signal_group(process.pid, signal.SIGTERM):
+                with suppress(DeadlineExceeded):
+                    await servers.workspace.wait_for(process, command.name, END_S)
+        finally:
+            servers.workspace.end(process)
 
 
 def _require_success(command: Command, status: int, when: str = "") -> None:

@@ -60,13 +60,14 @@ class PairFault:
         return NO_DROPPING if self.strike is _go_silent and not can_drop_packets() else ""
 
 
-async def fail_over(servers: Servers, fault: PairFault, timing: Timing) -> None:
-    """Inject a fault, promote the standby, and lead new connections to it when the downtime is over."""
+async def fail_over(servers: Servers, fault: PairFault, timing: Timing) -> float:
+    """Inject a fault, and lead new connections to the promoted standby after the downtime; return when that began."""
     standby = await servers.prepare_standby()
     began = await fault.strike(servers, timing)
     await servers.promote(standby)
     await asyncio.sleep(began + timing.downtime_s - time.monotonic())
     servers.lead_to_primary()
+    return began
 
 
 async def _reset_clients(servers: Servers) -> float:

@@ -1,7 +1,7 @@
 """A program that outlives tuchanka, and removes a workspace's processes and directory if tuchanka is killed.
 
 The argument is the directory. Standard input has a line ``PID SIGNAL`` for each process group that starts, a line
-``PID`` for each group that has ended, and an empty line if tuchanka has cleaned up itself. The program runs in an
+``PID`` for each group that has ended, and an empty line at an orderly end. The program runs in an
 isolated interpreter, so it imports only the standard library.
 """
 
@@ -35,7 +35,7 @@ def main() -> None:
             case [group]:
                 del groups[int(group)]
             case _:
-                return
+                break
     left = [group for group, ending in groups.items() if signal_group(group, ending)]
     deadline = time.monotonic() + END_S
     while left and time.monotonic() < deadline:

@@ -5,6 +5,7 @@ import select
 import socket
 import struct
 import sys
+from collections import Counter
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -21,14 +22,14 @@ NO_LINGER = struct.pack("ii", 1, 0)
 class Proxy:
     """Forwards connections byte by byte, in the running event loop.
 
-    ``accepted`` counts the connections, and ``answered_at`` has the time of each server's last reply.
+    ``accepted`` counts the connections, and ``replied`` the bytes that each server has sent.
     """
 
     def __init__(self) -> None:
         self._listener = _bind(0)
         self.port: int = self._listener.getsockname()[1]
         self.accepted = 0
-        self.answered_at: dict[Path, float] = {}
+        self.replied: Counter[Path] = Counter()
         self._server: Path | None = None
         self._accepting: asyncio.Task[None] | None = None
         self._links: dict[socket.socket, asyncio.Task[None]] = {}
@@ -118,7 +119,7 @@ class Proxy:
             requests = asyncio.create_task(self._send_requests(client, backend))
             try:
                 while reply := await _receive(backend):
-                    self.answered_at[server] = asyncio.get_running_loop().time()
+                    self.replied[server] += len(reply)
                     await asyncio.get_running_loop().sock_sendall(client, reply)
             finally:
                 requests.cancel()

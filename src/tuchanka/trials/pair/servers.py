@@ -134,8 +134,7 @@ class Servers:
             await self._run(self._programs / "pg_basebackup", source, "-D", data, "--checkpoint=fast", "--no-sync")
             await self._run("touch", data / "standby.signal")
             self.standby = await self._start(data)
-        position = await self.primary.ask("CHECKPOINT", "SELECT pg_current_wal_flush_lsn()")
-        await self.standby.wait_for(f"SELECT pg_last_wal_replay_lsn() >= '{position}'", "the standby's catching up")
+        await _catch_up(self.standby, await self.primary.ask("CHECKPOINT", "SELECT pg_current_wal_flush_lsn()"))
         await self.primary.wait_for("SELECT 'streaming' IN (SELECT state FROM pg_stat_replication)", "streaming")
         return self.standby
 
@@ -185,7 +184,7 @@ class Servers:
     async def _run(self, *argv: str | Path) -> None:
         name = Path(argv[0]).name
         process = self.workspace.start_unprivileged(argv, FINISH, f"{name}.log", {"PGPASSWORD": self._password})
-        if status := await self.workspace.wait_for(process, name, STEP_S):
+        if status := await self.workspace.wait_for(process, name, STEP_S, self.replication.replied.total):
             raise CommandFailed("the pair", name, status, self.workspace.read_log(f"{name}.log"))
 
     async def _start(self, data: Path) -> Server:
@@ -214,6 +213,17 @@ async def run_servers(programs: Path) -> AsyncIterator[Servers]:
             stack.push_async_callback(proxy.close)
         await servers.create()
         yield servers
+
+
+async def _catch_up(standby: Server, position: str) -> None:
+    lag: dict[str, int] = {}
+
+    async def has_caught_up() -> bool:
+        lag["bytes"] = int(await standby.ask(f"SELECT '{position}' - pg_last_wal_replay_lsn()"))
+        return lag["bytes"] <= 0
+
+    what = "the standby's replay of the primary's WAL"
+    await wait_until(has_caught_up, deadline_s=STEP_S, interval_s=2 * POLL_S, what=what, remaining=lambda: lag)
 
 
 async def read_next_xid(server: Server) -> int:

@@ -11,7 +11,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -82,10 +82,17 @@ class Workspace:
                 hint = "run tuchanka as an ordinary user" if account else "check the installation of PostgreSQL"
                 raise HostError(what, where=str(argv[0]), hint=hint) from None
 
-    async def wait_for(self, process: Process, what: str, deadline_s: float) -> int:
-        """Wait for the end of a process, and return its exit status."""
-        ended = truth(lambda: process.poll() is not None)
-        await wait_until(ended, deadline_s=deadline_s, interval_s=POLL_S, what=f"the end of {what}")
+    async def wait_for(
+        self, process: Process, what: str, deadline_s: float, progress: Callable[[], int] = lambda: 0
+    ) -> int:
+        """Wait for the end of a process, and return its exit status. The deadline counts from its last ``progress``."""
+        await wait_until(
+            truth(lambda: process.poll() is not None),
+            deadline_s=deadline_s,
+            interval_s=POLL_S,
+            what=f"the end of {what}",
+            remaining=lambda: {what: -progress()},
+        )
         self.end(process)
         return process.returncode
 

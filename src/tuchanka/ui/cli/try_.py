@@ -157,8 +157,8 @@ class _Trial:
         """Fail over; if there is a command, do so while the command runs."""
         servers = self.pair.servers
 
-        async def fail_over_until(has_ended: Callable[[], bool]) -> None:
-            await fail_over(servers, self.fault, replace(self.timing, has_ended=has_ended))
+        async def fail_over_until(has_ended: Callable[[], bool]) -> float:
+            return await fail_over(servers, self.fault, replace(self.timing, has_ended=has_ended))
 
         if argv:
             command = replace(self.template, name=f"the command {Path(argv[0]).name}", argv=argv)
