@@ -14,7 +14,7 @@ from psycopg.conninfo import make_conninfo
 from tuchanka.errors import CommandFailed, HostError, MachineError
 from tuchanka.trials.pair.proxy import HOST, Proxy
 from tuchanka.trials.pair.workspace import FINISH, POLL_S, Process, Workspace, open_private, open_workspace
-from tuchanka.waiting import wait_until
+from tuchanka.waiting import both, wait_until
 
 OLDEST_VERSION = 13
 ADMIN, APPLICATION = "postgres", "app"
@@ -118,11 +118,9 @@ class Servers:
         await self._run("touch", second / "standby.signal")
         self.primary = await self._start(first)
         self.lead_to_primary()
-        self.standby = await self._start(second)
-        await self.primary.ask(
-            f"CREATE ROLE {APPLICATION} LOGIN SUPERUSER PASSWORD '{self._password}'",
-            f"CREATE DATABASE {APPLICATION} OWNER {APPLICATION}",
-        )
+        role = f"CREATE ROLE {APPLICATION} LOGIN SUPERUSER PASSWORD '{self._password}'"
+        database = f"CREATE DATABASE {APPLICATION} OWNER {APPLICATION}"
+        self.standby, _ = await both(self._start(second), self.primary.ask(role, database))
 
     async def prepare_standby(self) -> Server:
         """Return a standby that has all of the primary's commits; after a failover it is a new base backup."""

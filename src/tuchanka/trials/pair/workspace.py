@@ -85,7 +85,7 @@ class Workspace:
     async def wait_for(
         self, process: Process, what: str, deadline_s: float, progress: Callable[[], int] = lambda: 0
     ) -> int:
-        """Wait for the end of a process, and return its exit status. The deadline counts from its last ``progress``."""
+        """Return a process's exit status when it has ended. The deadline counts from its last ``progress``."""
         await wait_until(
             truth(lambda: process.poll() is not None),
             deadline_s=deadline_s,
