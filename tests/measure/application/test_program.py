@@ -55,6 +55,11 @@ def test_a_client_that_exits_is_quoted():
     assert attempts[-1].error == "the client ended with status 7: Error: gone"
 
 
+def test_a_probe_that_the_kernel_refuses_is_a_failure():
+    (attempt, *_) = run(Application("probe", "x" * 2**23), has("ended"))
+    assert "can't be run" in attempt.error
+
+
 def test_a_probe_counts_by_its_status(tmp_path: Path):
     attempts = run(Application("probe", f"mkdir {tmp_path}/once"), has("failed"))
     assert attempts[0].outcome == "ok"

@@ -135,6 +135,12 @@ def test_the_report_is_the_record_of_the_drill():
     assert max(map(len, lines)) < 80
 
 
+def test_the_errors_are_those_of_the_longest_outage():
+    hiccup = Attempt(15.05, "shop", 15.05, "silent", "no attempt has ended")
+    (trial,) = summary(report(measurement(*attempts(range(50, 80)), hiccup)))["trials"]
+    assert trial["application"]["errors"] == [READ_ONLY]
+
+
 def test_lost_commits_have_their_own_colour():
     whole = [event for event in measurement(lost=40) if not (isinstance(event, Write) and event.seq <= 20)]
     page = html.fromstring(render_html(report([*whole, WritesServed(2.0, "shop", 1, 20, 0.1, 0.002)])))

@@ -87,7 +87,7 @@ class ApplicationWatch:
 class ApplicationFigures:
     """How the application fared in a trial. ``outage_s`` is its longest outage: 0 for none, None if it never ended.
 
-    ``started``: an attempt succeeded. ``errors`` are the last different errors, the latest first.
+    ``started``: an attempt succeeded. ``errors`` are the last different errors of that outage, the latest first.
     """
 
     outage_s: float | None
@@ -117,8 +117,9 @@ def application_figures(trial: TrialRecord) -> ApplicationFigures | None:
     outages = application_outages(trial)
     lengths = [outage.over - count_from(trial, outage.began) for outage in outages if outage.over is not None]
     never = trial.application_timed_out or len(lengths) < len(outages)
-    began = outages[0].began if outages else math.inf
-    failures = [attempt for attempt in trial.attempts if attempt.outcome != "ok" and attempt.t >= began]
+    spans = [(outage.began, outage.over or math.inf) for outage in outages]
+    began, over = max(spans, key=lambda span: span[1] - span[0], default=(math.inf, math.inf))
+    failures = [attempt for attempt in trial.attempts if attempt.outcome != "ok" and began <= attempt.t <= over]
     errors = tuple(dict.fromkeys(attempt.error for attempt in reversed(failures)))[:LAST_ERRORS]
     started = not trial.attempts or any(attempt.outcome == "ok" for attempt in trial.attempts)
     return ApplicationFigures(

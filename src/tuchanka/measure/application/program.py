@@ -75,8 +75,17 @@ async def run_application(
         argv = ["setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--init-groups", "--", *argv]
         environment = {**environment, "HOME": user.pw_dir, "USER": user.pw_name, "LOGNAME": user.pw_name}
     launcher = _Launcher(wrap(argv), environment, guard.stdin, user.pw_uid if user else None)
-    work = _Probes(launcher, recorder).run(rate) if application.kind == "probe" else _run_client(launcher, recorder)
-    tasks = [asyncio.create_task(work), asyncio.create_task(_check_silence(recorder))]
+
+    async def run() -> None:
+        try:
+            if application.kind == "probe":
+                await _Probes(launcher, recorder).run(rate)
+            else:
+                await _run_client(launcher, recorder)
+        except* OSError as errors:
+            recorder.add_exit(time.monotonic(), f"the {application.kind} can't be run: {errors.exceptions[0]}")
+
+    tasks = [asyncio.create_task(run()), asyncio.create_task(_check_silence(recorder))]
     try:
         yield
     finally:

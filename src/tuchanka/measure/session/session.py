@@ -190,6 +190,7 @@ class Session:
                     self.outages.begin(tick.seq, tick.due)
                     for stream in streams:
                         self._begin(self._beat(stream, tick, first=stream is streams[0]))
+                self.stop.set()  # no trial or round may begin while the application is being stopped
             while self._tasks:  # an outage that ends now is told, too
                 await asyncio.gather(*self._tasks)
         finally:
@@ -381,7 +382,7 @@ class Session:
     def _note_application_outage(self) -> None:
         """Make an outage of the application the subject of the trial, unless the database had an outage, too."""
         if self._application_failed_at is not None:
-            self.trials.hit(max(self._application_failed_at, self.trials.began), self.primary)
+            self.trials.hit(max(self._application_failed_at, self.trials.began), self.primary, "application outage")
             self._application_failed_at = None
 
     def stale(self) -> list[str]:

@@ -48,11 +48,6 @@ class DrillRecord:
     objectives: tuple[ObjectiveRow, ...]
     steps: tuple[tuple[str, str], ...]
 
-    @property
-    def has_objectives(self) -> bool:
-        """Whether the user set an RTO or an RPO."""
-        return any(row.met is not None for row in self.objectives)
-
 
 def drill_records(report: Report) -> list[DrillRecord]:
     """Return the record of each run that has noted who ran it."""
