@@ -125,8 +125,9 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
         if is_new:
             script = (ROOT / "tests/real/bed/single.sh").read_text()
             made.run(*BED, "console", "pg1", "bash", "-c", script, "single", *KINDS[request.param])
+            ask(made, "pg1", "select pg_drop_replication_slot('reader')")  # it would keep all WAL of the filling
             ask(made, "pg1", FILL)
-            ask(made, "pg1", "select pg_replication_slot_advance('reader', pg_current_wal_lsn())")
+            ask(made, "pg1", "select pg_create_logical_replication_slot('reader', 'pgoutput')")
         text = complete_topology(made.tuchanka("adopt", "--ssh-config", str(made.config), "pg1").stdout)
         made.file.write_text(text.replace('stack = "pacemaker"', f'stack = "{request.param}"'))
         yield made

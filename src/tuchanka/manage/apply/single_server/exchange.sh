@@ -58,10 +58,11 @@ if [ "$1" = cluster ]; then
     fi
 else
     [ ! -e "$own/postgresql.conf" ] || runs_with "$config" || ! is_running || exit 0
+    stop  # before the VIPs go: the stop waits for the standbys that are connected to them
     for vip in $vips; do
-        ip -4 -oneline address show to "$vip" | while read -r _ card _ address _; do ip address del "$address" dev "$card"; done
+        ip -4 -oneline address show to "$vip" |
+            while read -r _ card _ address _; do ip address del "$address" dev "$card"; done
     done
-    stop
     if ! start_alone; then
         stop && start_in_cluster && echo "error: $unit did not start, so the server runs with the cluster's files again"
         exit 1
