@@ -3,10 +3,12 @@
 import asyncio
 import os
 import pwd
+import signal
+import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Interface
 from pathlib import Path
@@ -18,7 +20,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.manage.apply.single_topology import complete_topology
 from tests.measure.heartbeat.server import Server, binaries, created
-from tests.patience import HANGS_S
+from tests.patience import HANGS_S, until
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.inherited import read_inheritance, record_inheritance
@@ -29,13 +31,14 @@ from tuchanka.machines.providers.machine import Executor
 from tuchanka.manage.adopt.single_server import render_topology
 from tuchanka.manage.apply import changes, copies
 from tuchanka.manage.apply.model import Plan
-from tuchanka.manage.apply.single_server import conflicts, exchange, standbys
+from tuchanka.manage.apply.single_server import access, conflicts, exchange, standbys
 from tuchanka.manage.apply.single_server.settings import derive_inheritance, list_changes, list_overruled
 from tuchanka.manage.apply.steps import decide_steps
 from tuchanka.manage.apply.wanted import parse_settings
 from tuchanka.manage.apply.watchdog_rules import NodeWatchdog
 from tuchanka.manage.apply.watchdogs import Survey
 from tuchanka.manage.install.needs import needs_of
+from tuchanka.postgres.psql import command
 from tuchanka.postgres.single_server import SingleServer, Slot, list_used_paths, read_rules, read_single_server
 from tuchanka.postgres.this_machine import ThisMachine
 from tuchanka.quoting import with_variables
@@ -266,6 +269,54 @@ def test_an_interrupted_creation_does_not_claim_another_directory(told: SingleSe
 def test_the_server_is_not_reset_to_measure_its_watchdog(told: SingleServer):
     rated = tuple(cast("NodeWatchdog", SimpleNamespace(node=node, needs_measuring=True)) for node in ("pg1", "pg2"))
     assert Survey(make_topology(told), Plan(bare=("pg1", "pg2")), rated).measurable == ("pg2",)
+
+
+def test_the_slot_for_the_copy_ends_with_its_script():
+    query = "select slot_name, temporary, restart_lsn is not null from pg_replication_slots"
+    with running_server() as server:
+        psql = command(server.port, programs=str(server.programs), sockets=str(server.folder))
+        argv = [
+            "sh",
+            "-c",
+            access.HOLD_WAL,
+            "hold",
+            f"{server.data}/pg_wal",
+            "first",
+            "{pg2}",
+            *psql,
+            "-U",
+            "postgres",
+        ]
+        with subprocess.Popen(argv, cwd="/", start_new_session=True, **server.account) as script:
+            try:
+                until(lambda: server.sql(query) == [("first", True, True)], "the slot")
+            finally:
+                os.killpg(script.pid, signal.SIGTERM)
+        until(lambda: not server.sql(query), "the end of the slot")
+
+
+def test_the_relay_admits_only_standbys_and_hides_the_loopback_address():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(HANGS_S)
+        port = server.getsockname()[1]
+
+        def connect(source: str) -> socket.socket | None:
+            with suppress(ConnectionRefusedError):
+                return socket.create_connection(("127.0.0.11", port), HANGS_S, (source, 0))
+            return None
+
+        with subprocess.Popen(["perl", "-e", access.RELAY, "127.0.0.11", str(port), "127.0.0.12"]) as relay:
+            try:
+                with until(lambda: connect("127.0.0.13"), "the relay") as stranger:
+                    assert stranger.recv(1) == b""
+                with until(lambda: connect("127.0.0.12"), "the relay") as standby:
+                    standby.sendall(b"?")
+                    session, (address, _) = server.accept()
+                    with session:
+                        session.sendall(session.recv(1) + b"!")
+                    assert (address, standby.makefile("rb").read()) == ("127.0.0.11", b"?!")
+            finally:
+                relay.kill()
 
 
 # --- The restart, with stand-ins for systemd's two commands

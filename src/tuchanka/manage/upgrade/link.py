@@ -29,6 +29,7 @@ from tuchanka.postgres import pg_ctl, pg_upgrade, storage
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.copy_space import ask_position, estimate_wal
 from tuchanka.postgres.long_work import run_long
+from tuchanka.postgres.tls import OFF
 from tuchanka.postgres.work_unit import find_work, wait_for_work
 from tuchanka.sizes import size
 from tuchanka.stacks.common.instance import initdb, refuse_data
@@ -70,6 +71,9 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
                 f"an upgrade to {begun.new} is in progress", where=instance.name, hint="complete that upgrade first"
             )
         return begun
+    if instance.inherited and instance.inherited.settings.get("archive_mode", "off").lower() not in OFF:
+        what = "the new version's WAL files would have the same names in the single server's own archive"
+        raise DeploymentError(what, where=instance.name, hint="first replace that archiving with [archive]")
     if to <= instance.postgresql:
         raise InputError(
             f"already runs PostgreSQL {instance.postgresql}", where=instance.name, hint="name a newer major version"

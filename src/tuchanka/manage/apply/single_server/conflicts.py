@@ -100,6 +100,9 @@ def _check_replication(instance: Instance, server: SingleServer) -> Iterator[Fin
 
 
 def _check_settings(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    is_fenced_by_commits = topology.cluster_with_instance(instance.name).fencing.commit_fence
+    if is_fenced_by_commits or (instance.synchronous and instance.synchronous.fallback):
+        yield "the hand-over can't begin with fallback or commit_fence", "add these keys with a second apply"
     for place in server.errors:
         yield f"{place} has an error", "correct the line, and reload the server"
     for name, value in (("default_transaction_isolation", "serializable"), ("default_transaction_read_only", "on")):

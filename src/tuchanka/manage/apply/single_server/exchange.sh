@@ -18,6 +18,7 @@ postmaster() { head -n 1 "$data/postmaster.pid" 2> /dev/null; }
 # shellcheck disable=SC3013 # dash has -ef
 is_running() { [ "/proc/$(postmaster)/cwd" -ef "$data" ]; }
 runs_with() { is_running && grep -qF -e "$1/postgresql.conf\"" -e "\"$1\"" "$data/postmaster.opts"; }
+# shellcheck disable=SC2016 # the text of another script
 replace() { as_postgres sh -ec 'umask 077; cat > "$0.new"; sync "$0.new"; mv "$0.new" "$0"; sync "${0%/*}"' "$1"; }
 matching() { as_postgres sed -n -E "/^\s*($1)\s*=/I$2p" "$system"; }
 rename() { [ ! -e "$own/$1" ] || { as_postgres mv -T "$own/$1" "$own/$2" && sync "$own"; }; }
