@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from tuchanka.cluster.health import NO_HINDRANCE, problems
-from tuchanka.cluster.state import ClusterState, InstanceState
+from tuchanka.cluster.state import ClusterState, InstanceState, PairState
 from tuchanka.topology.types import Cluster
 
 
@@ -48,6 +48,10 @@ HELP = {
     "tuchanka_copy_lost_commits": "1 if a former primary has commits that were lost in a failover.",
     "tuchanka_instance_waiting_bytes": "WAL waiting to be archived, in bytes.",
     "tuchanka_instance_jobs_stuck": "Jobs whose last run failed or did not start on schedule.",
+    "tuchanka_pair_synchronous": "1 if the pair's commits wait for its standby, and either node could go on alone.",
+    "tuchanka_pair_alone": "1 while the pair's primary acknowledges commits without its standby.",
+    "tuchanka_pair_alone_since_seconds": "When the pair's primary began to run alone, in seconds since 1970, or 0.",
+    "tuchanka_pair_waiting": "1 if the pair takes no commits until this copy's node is back.",
     "tuchanka_vip_nodes": "Nodes that hold the VIP; should be 1.",
     "tuchanka_machine_problems": "Number of problems with the services of a running machine.",
     "tuchanka_alarm": "1 while the condition holds; the label 'after' has the seconds until the alert fires.",
@@ -112,6 +116,8 @@ def figures(
     for instance in state.instances:
         labels = {"cluster": state.name, "instance": instance.name}
         yield from (Figure(f"tuchanka_instance_{name}", labels, value) for name, value in _of(instance))
+        if instance.pair:
+            yield from _of_pair(instance, instance.pair, state.name)
         for copy in instance.copies:
             where = {"cluster": state.name, "copy": f"{instance.name} on {copy.node}"}
             yield Figure("tuchanka_copy_lost_commits", where, float(any(one.kind == "lost" for one in copy.found)))
@@ -145,6 +151,17 @@ def _of(instance: InstanceState) -> Iterator[tuple[str, float]]:
     yield "standbys_missing", len(instance.copies) - 1 - len(streaming)
     yield "lag_bytes", max((copy.lag_bytes or 0 for copy in streaming), default=0)
     yield "waiting_bytes", max((copy.waiting_bytes or 0 for copy in instance.copies), default=0)
+
+
+def _of_pair(instance: InstanceState, pair: PairState, cluster: str) -> Iterator[Figure]:
+    labels, is_alone = {"cluster": cluster, "instance": instance.name}, pair.mode == "alone"
+    yield Figure("tuchanka_pair_synchronous", labels, float(pair.mode == "synchronous" and not pair.todo))
+    yield Figure("tuchanka_pair_alone", labels, float(is_alone))
+    yield Figure("tuchanka_pair_alone_since_seconds", labels, (is_alone and pair.since) or 0)
+    for copy in instance.copies:
+        is_awaited = pair.mode == "waiting" and bool(pair.todo) and pair.node == copy.node
+        where = {"cluster": cluster, "copy": f"{instance.name} on {copy.node}"}
+        yield Figure("tuchanka_pair_waiting", where, float(is_awaited))
 
 
 HOLDS: dict[str, Callable[[float, float], bool]] = {"==": operator.eq, "!=": operator.ne, ">": operator.gt}
@@ -186,6 +203,11 @@ ALARMS = (
         unless=("NoQuorum",),
     ),
     Alarm(
+        *("PairWaiting", "critical", "tuchanka_pair_waiting", "==", 1, 30),
+        says="is the copy that its synchronous pair is waiting for: no commit is acknowledged without it",
+        todo="run 'tuchanka restore CLUSTER'; if that copy is lost for good, add --force to accept the loss",
+    ),
+    Alarm(
         *("VipAway", "critical", "tuchanka_vip_nodes", "!=", 1, 60),
         says="is not on exactly one node: clients can't reach the right server",
         todo="run 'tuchanka status' for the cause",
@@ -218,6 +240,11 @@ ALARMS = (
         unless=("NoQuorum", "NoPrimary"),
     ),
     Alarm(
+        *("RunningAlone", "warning", "tuchanka_pair_alone", "==", 1, 60),
+        says="is running alone: new commits are on one node only, and its standby would not be promoted",
+        todo="run 'tuchanka status' for the cause and its start, and 'tuchanka restore NODE' for a lost standby",
+    ),
+    Alarm(
         *("NotReady", "warning", "tuchanka_copy_ready", "==", 0, 30),
         says="is not ready for the next failover",
         todo="run 'tuchanka status' for the cause and the remedy",
@@ -243,6 +270,12 @@ ALARMS = (
         says="gets no vote from the quorum device",
         todo="check the witness and the network connection to it",
         unless=("NoQuorum",),
+    ),
+    Alarm(
+        *("PairNotReady", "warning", "tuchanka_pair_synchronous", "==", 0, 60),
+        says="would block commits after the loss of a node",
+        todo="run 'tuchanka status' for the node and the cause",
+        unless=("NoQuorum", "NoPrimary", "PairWaiting", "RunningAlone", "QuorumDeviceSilent"),
     ),
     Alarm(
         *("EtcdSilent", "warning", "tuchanka_cluster_etcd_silent", ">", 0, 300),

@@ -134,6 +134,8 @@ def _of_instances(state: ClusterState) -> Iterator[str]:
             for found in copy.found:
                 if found.kind != "constraint":
                     yield f"{instance.name} on {copy.node} {found.says}: {found.todo}"
+        if instance.pair and instance.pair.todo:
+            yield f"{instance.name} {instance.pair.says}: {instance.pair.todo.replace('CLUSTER', state.name)}"
 
 
 def is_catching_up(copy: Copy) -> bool:
@@ -200,6 +202,13 @@ def restarts(state: ClusterState) -> Iterator[str]:
                 yield f"{instance.name} on {copy.node} has settings that are pending a restart: {names}"
 
 
+def describe_pairs(state: ClusterState) -> Iterator[str]:
+    """Yield the state of each synchronous pair that ``problems`` does not describe."""
+    for instance in state.instances:
+        if instance.pair and not (instance.pair.todo and state.running and state.known):
+            yield f"{instance.name} {instance.pair.says}"
+
+
 def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = False) -> Iterator[Reason]:
     """Yield why a copy would not become primary, the plainest reason first; none: it would.
 
@@ -242,6 +251,8 @@ def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = F
     yield from seen.doubts
     if copy.role == "standby" and copy.in_recovery and copy.unelectable:
         yield copy.unelectable
+    if copy.role == "standby" and seen.pair and seen.pair.held_back == copy.node:
+        yield Reason("behind", f"would not be promoted: {instance} {seen.pair.says}", "see 'tuchanka status'")
     # A node that the device doesn't vote for would lose that vote, too.
     lost = 1 + (copy.node in state.quorum.without) - (state.quorum.tie_breaker not in {None, seen.primary})
     lost -= seen.primary in state.quorum.voteless

@@ -6,7 +6,7 @@ the way in which these are shown and judged.
 
 from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import ClassVar
+from typing import ClassVar, Literal
 
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.measure.events.journal import Fencing
@@ -122,6 +122,25 @@ class Copy:
 
 
 @dataclass(frozen=True, slots=True)
+class PairState:
+    """A synchronous pair with fallback.
+
+    ``node`` is the standby that commits wait for, the primary that is running ``alone``, or the node that the pair is
+    ``waiting`` for; ``since`` is when that node began to run alone, in seconds since 1970. ``says`` completes a
+    sentence about the instance, and ``todo`` is empty unless something is wrong. ``held_back`` would not be promoted.
+    ``sole`` are the nodes that may have acknowledged commits which the other node lacks.
+    """
+
+    mode: Literal["synchronous", "alone", "waiting"]
+    node: str
+    says: str
+    todo: str = ""
+    since: int | None = None
+    held_back: str = ""
+    sole: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class InstanceState:
     """An instance and its copies, in the order of the topology.
 
@@ -131,6 +150,12 @@ class InstanceState:
     name: str
     copies: tuple[Copy, ...]
     doubts: tuple[Reason, ...] = field(default=(), kw_only=True)
+    pair: PairState | None = None
+
+    @property
+    def awaits_node(self) -> bool:
+        """Whether it is a pair that gets no primary before a node is back, or its loss is accepted."""
+        return self.primary is None and self.pair is not None and bool(self.pair.held_back)
 
     @property
     def primary(self) -> str | None:

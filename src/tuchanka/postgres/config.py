@@ -49,10 +49,12 @@ def instance_files(
     timing: Timeouts,
     *,
     manager: Literal["Pacemaker", "Patroni"] = "Pacemaker",
+    overrides: str = "",
 ) -> dict[str, File]:
     """Return path → file of one instance on one of its nodes.
 
     ``manager``: Patroni itself says whom a standby follows, and asks its own server as a standby would.
+    ``overrides`` is a file that postgresql.conf includes last, if the file exists.
     """
     paths = instance.paths
     members = [cluster.node(name) for name in instance.nodes]
@@ -73,6 +75,7 @@ def instance_files(
             synchronous=synchronous_standby_names(cluster, instance, node),
             timing=timing,
             manager=manager,
+            overrides=overrides,
             # PostgreSQL takes no less than a second, and has a minute as its default.
             authentication_s=max(1, min(timing.stop_timeout_s // 2, 60)),
             services=of_services,

@@ -24,3 +24,12 @@ def instance_key(cluster: Cluster, instance: Instance) -> str:
 def counted(count: int, noun: str) -> str:
     """Return "1 standby" or "2 standbys"."""
     return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+
+
+def describe_fallback(key: str, stack: str, *, standby_s: float, primary_s: float) -> Remark:
+    """Return how long the commits of a synchronous pair wait after the loss of either node, and what is left then."""
+    what = (
+        f"under {stack}, commits block for about {standby_s:.0f} s after the loss of the standby and "
+        f"{primary_s:.0f} s after the loss of the primary; new commits are then on one node only"
+    )
+    return Remark("warning", key, what, "accept that, or add a third node and remove fallback")

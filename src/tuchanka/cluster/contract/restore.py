@@ -43,12 +43,14 @@ class ColdStart:
     """The plan for promoting copies in a cluster without a running copy; commits only on other copies are lost.
 
     ``choice`` says which copies are promoted, and why. ``away`` are the nodes that can't be reached.
+    ``refuse`` raises the error for a start that may lose acknowledged commits of a synchronous pair, unless forced.
     """
 
     steps: tuple[PlannedStep, ...]
     choice: str
     away: tuple[str, ...]
     carry_out: Work
+    refuse: Callable[[], None] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,6 +28,8 @@ async def find_unrestored(deployment: Deployment, state: ClusterState, instance:
         return await count_loss(machine, paths, f"{paths.data}/pg_wal", wal.timeline, wal.begin) if wal else None
 
     stopped = {copy.node for copy in seen.copies if copy.role == "stopped"}
+    if seen.pair is not None:  # what only the other copy of a pair has was never acknowledged
+        stopped &= {*seen.pair.sole}
     found, _ = await apart(*(look(node) for node in _reachable(state, instance) if node in stopped))
     return [loss for loss in found if loss]
 

@@ -59,6 +59,8 @@ async def _plan(deployment: Deployment, request: RestoreRequest, progress: Progr
         raise UnknownName("instance", request.instance, kept)
     await prepare_boot(deployment, cluster, progress)
     cold = await stack.plan_cold_start(deployment, cluster, "restore", progress)
+    if cold is not None and cold.refuse is not None and not request.force:
+        cold.refuse()
     if cold is not None or request.node is None:
         return RestorePlan(request, cold)
     return RestorePlan(
@@ -107,7 +109,7 @@ async def _has_only_primaries(deployment: Deployment, request: RestoreRequest) -
     """Say whether every requested copy on the node is a primary, so that a cold start has left nothing to restore."""
     state = await deployment.stack_of(request.cluster).observe(deployment, request.cluster)
     held = [instance.name for instance in request.cluster.instances if request.node in instance.nodes]
-    return all(state.instance(name).primary == request.node for name in held if request.instance in {None, name})
+    return {state.instance(name).primary for name in held if request.instance in {None, name}} == {request.node}
 
 
 async def _save_discarded_wal(

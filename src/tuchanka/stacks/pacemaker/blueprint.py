@@ -13,6 +13,7 @@ from tuchanka.stacks.pacemaker.timing.predict import (
     SLACK_S,
     fenced_when_paused_s,
     predict_all,
+    predict_lost_standby_s,
     predict_power_off,
     safety_margin_s,
 )
@@ -59,6 +60,7 @@ class PacemakerBlueprint:
                 figures={
                     "safety_margin_s": safety_margin_s(timing),
                     "fenced_when_paused_s": fenced_when_paused_s(timing),
+                    **({"lost_standby_blocks_s": predict_lost_standby_s(timing)} if timing.has_pairs else {}),
                 },
             )
 
@@ -92,13 +94,25 @@ def _margins(timing: Timing) -> tuple[str, ...]:
             f"safety margin if a fencing device powers the primary off: {promoted.seconds:.1f} s (the promotion, "
             "which begins when the device reports the node as off)"
         )
-    if timing.fencing.watchdog:
+    if timing.fencing.commit_fence:
+        lines.append(
+            "commit fence: a cut-off primary acknowledges no commit, but may answer reads for up to "
+            f"{(timing.decision_ms + timing.reset_ms) / 1000:.1f} s after the membership change"
+        )
+    elif timing.fencing.watchdog:
         margin = safety_margin_s(timing)
         lines.append(f"safety margin of a cut-off primary: {margin:.1f} s (at least {SLACK_S:g} s)")
     if timing.reset_factor != 1:
         lines.append(f"the watchdogs are assumed to reset after {timing.reset_factor:g} x their timeout")
     lines.append(f"a node that is paused is fenced after about {fenced_when_paused_s(timing):.1f} s")
-    if timing.quorum_device:
+    if timing.has_pairs:
+        lines.append(
+            f"a synchronous pair's commits wait for {predict_lost_standby_s(timing):.1f} s after the loss of the "
+            f"standby's node, and for {timing.standby_patience_s:.1f} s after the standby stops confirming them"
+        )
+    if timing.only_pairs:
+        lines.append("a primary that is running alone does not need the witness")
+    elif timing.quorum_device:
         pause_s = min(qdevice.tolerated_pause_ms(timing) / 1000, fenced_when_paused_s(timing))
         lines.append(
             f"with half of the nodes away, the others survive a pause of {pause_s:.1f} s (theirs or the witness's) "

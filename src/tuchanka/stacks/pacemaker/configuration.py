@@ -32,6 +32,7 @@ from tuchanka.stacks.pacemaker.operate import members as membership
 from tuchanka.stacks.pacemaker.operate.members import RELOAD
 from tuchanka.stacks.pacemaker.operate.setup import SCRIPT_S, WORK
 from tuchanka.stacks.pacemaker.render import pcs_scripts
+from tuchanka.stacks.pacemaker.render.fencing import name_commit_fence
 from tuchanka.stacks.pacemaker.render.files import (
     COROSYNC_KEY,
     QDEVICE_OPTIONS,
@@ -39,6 +40,7 @@ from tuchanka.stacks.pacemaker.render.files import (
     QNETD_OPTIONS,
     QNETD_PRIORITY,
 )
+from tuchanka.stacks.pacemaker.render.pairs import PAIR_PATHS, RESTART_KEEPERS
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.stacks.pacemaker.restore import node_command
 from tuchanka.stacks.pacemaker.timing import between
@@ -75,6 +77,7 @@ USAGES = {
         "nothing", activation="systemctl daemon-reload"
     ),
     f"{helpers.UNITS}/corosync.service.d/": ChangeImpact("stack"),
+    **dict.fromkeys(PAIR_PATHS, ChangeImpact("service", activation=RESTART_KEEPERS)),
     **dict.fromkeys(OF_HELPERS, ChangeImpact("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)),
     NONLOCAL_BIND: ChangeImpact("nothing", activation=APPLY_NONLOCAL_BIND),
     node_command.SETTINGS: ChangeImpact("nothing", activation=""),
@@ -151,9 +154,8 @@ class PacemakerConfiguration:
         return ChangeImpact("vip" if is_vip else "nothing", fences=key == "property stonith-watchdog-timeout")
 
     def server_settings(self, instance: Instance) -> Mapping[str, str | None]:
-        """Return none: PAF starts a server with its files."""
-        del instance
-        return {}
+        """Return what a pair's keeper varies; otherwise PAF starts a server with its files."""
+        return {"synchronous_standby_names": None} if instance.is_pair else {}
 
     def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
         """Have the rules between the timeouts judge each state on the way."""
@@ -295,7 +297,8 @@ def is_foreseen(action: str, resource: str, cluster: Cluster, keys: Collection[s
     if resource in banned or f"resource {resource}-clone meta clone-max" in keys:
         return action in {"Start", "Stop"}
     standbys = (f"{vip.name}-vip" for instance in cluster.instances for vip in instance.standby_vips)
-    return resource in {*standbys, *(device_resource(node.name) for node in cluster.nodes), "watchdog"}
+    fences = (name(node.name) for node in cluster.nodes for name in (device_resource, name_commit_fence))
+    return resource in {*standbys, *fences, "watchdog"}
 
 
 async def _render(deployment: Deployment, topology: Topology, cluster: Cluster, node: Node) -> str:

@@ -5,9 +5,10 @@ from dataclasses import replace
 
 from tuchanka.stacks.pacemaker.helpers.files import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import timing_of, timing_with_exact_watchdogs, unfenced
+from tuchanka.stacks.pacemaker.timing.predict import predict_lost_standby_s, predict_power_off
 from tuchanka.stacks.pacemaker.timing.rules import LEVELS, least_fencing_ms, rules
 from tuchanka.topology.machines import UNMEASURED_FACTOR
-from tuchanka.topology.remarks import Remark, counted, instance_key
+from tuchanka.topology.remarks import Remark, counted, describe_fallback, instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 SLOW = frozenset({"stop_timeout_s", "wal_sender_timeout_ms", "wal_retrieve_retry_interval_ms", "dc_deadtime_s"})
@@ -91,6 +92,8 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
     """What is lost or blocked, what a failback needs, and that an election counts what comes from the archive."""
     yield from _replication(clusters)
     yield from _failback(topology, clusters)
+    for cluster in clusters:
+        yield from _pairs(topology, cluster)
     limited = (instance_key(c, one) for c in clusters for one in c.instances if one.max_lag_bytes)
     for key in () if wrapped(topology.helpers) else limited:
         yield Remark(
@@ -121,11 +124,13 @@ def _replication(clusters: Sequence[Cluster]) -> Iterator[Remark]:
                 instead = (
                     "accept that risk, or add [….synchronous] with enough nodes that losing one doesn't block commits"
                 )
+                if len(instance.nodes) == len(cluster.nodes) == 2 and cluster.witness and not cluster.found:
+                    instead = "accept that risk, or set synchronous = { fallback = true }"
                 if instance.max_lag_bytes is None:
                     what += ", without a limit"
                     instead = f'set max_lag = "16MiB" to limit the loss; {instead}'
                 yield Remark("warning", key, what, instead.replace("…", key))
-            else:
+            elif not instance.is_pair:
                 yield from _synchronous(cluster, instance)
 
 
@@ -139,6 +144,29 @@ def _not_fixed(key: str, replication: str) -> Iterator[Remark]:
         yield Remark(
             "warning", f"{key}.found.replication", what, "remove this key, and set synchronous if it applies"
         )
+def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
+    """What the keeper of a synchronous pair and the commit fence rely on, and how long commits wait."""
+    for instance in (instance for instance in cluster.instances if instance.is_pair):
+        key = f"{instance_key(cluster, instance)}.synchronous.fallback"
+        if not (len(instance.nodes) == len(cluster.nodes) == 2 and cluster.witness):
+            what = "requires a cluster of two nodes with a witness, and a copy on both nodes"
+            yield Remark("error", key, what, "add a witness to two nodes; with more nodes, remove fallback")
+        elif instance.synchronous and instance.synchronous.count != 1:
+            yield Remark("error", key, "a pair has one standby", "remove count")
+        elif not topology.helpers.first_aid or cluster.found:
+            what = "requires tuchanka's resource agent with first aid"
+            yield Remark("error", key, what, "enable helpers.first_aid in a deployed cluster, or remove fallback")
+        else:
+            timing = timing_of(topology, cluster)
+            lost_s, failover_s = predict_lost_standby_s(timing), predict_power_off(timing).seconds
+            yield describe_fallback(key, "Pacemaker", standby_s=lost_s, primary_s=failover_s)
+    key = f"clusters.{cluster.name}.fencing.commit_fence"
+    if cluster.fencing.commit_fence:
+        if others := ", ".join(instance.name for instance in cluster.instances if not instance.is_pair):
+            what = f"requires every instance to be a synchronous pair, but {others} could have two primaries"
+            yield Remark("error", key, what, "set synchronous = { fallback = true } there, or remove commit_fence")
+        if not cluster.fencing.watchdog:
+            yield Remark("error", key, "requires a watchdog that resets the old primary", 'add "watchdog" to levels')
 
 
 def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
@@ -201,7 +229,7 @@ def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
 
 def _fewer(most: int) -> str:
     if most < 1:
-        return "add a node, or remove the table (asynchronous replication)"
+        return "set fallback = true, add a node, or remove the table (asynchronous replication)"
     return f"set at most {most}, or add a node"
 
 

@@ -8,7 +8,16 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.files import File
 from tuchanka.prediction import Reaction, TimingSheet
 from tuchanka.stacks.patroni import lint
-from tuchanka.stacks.patroni.settings import KEYS, WATCHDOG_S, Settings, margin_s, predict, rules, settings_of
+from tuchanka.stacks.patroni.settings import (
+    KEYS,
+    WATCHDOG_S,
+    Settings,
+    margin_s,
+    predict,
+    predict_lost_standby_s,
+    rules,
+    settings_of,
+)
 from tuchanka.topology.types import Cluster, Topology
 
 
@@ -24,6 +33,7 @@ class PatroniBlueprint:
     ) -> Iterator[TimingSheet]:
         """Predict where something can be said."""
         del topology
+        pairs = {cluster.name for cluster in clusters if any(instance.is_pair for instance in cluster.instances)}
         alike: dict[Settings, list[str]] = {}
         for cluster in clusters:
             alike.setdefault(settings_of(cluster), []).append(cluster.name)
@@ -31,6 +41,8 @@ class PatroniBlueprint:
             margin = margin_s(settings)
             reset = f"is reset {WATCHDOG_S} s before its lease ends, if it has a watchdog"
             hangs = "serves on" if settings.watchdog == "off" else reset
+            lost_s, has_pairs = predict_lost_standby_s(settings), not pairs.isdisjoint(names)
+            blocks = f"a synchronous pair's commits wait for {lost_s:.1f} s after the loss of the standby's node"
             yield TimingSheet(
                 clusters=tuple(names),
                 title=f"Patroni, profile {settings.profile}",
@@ -40,8 +52,11 @@ class PatroniBlueprint:
                 rules=rules(settings),
                 predicted={fault: found for fault in faults if (found := predict(settings, faults[fault]))},
                 stock=None,
-                margins=(f"safety margin of a cut-off primary: {margin} s; a primary whose Patroni hangs {hangs}",),
-                figures={"safety_margin_s": margin},
+                margins=(
+                    f"safety margin of a cut-off primary: {margin} s; a primary whose Patroni hangs {hangs}",
+                    *([blocks] if has_pairs else []),
+                ),
+                figures={"safety_margin_s": margin, **({"lost_standby_blocks_s": lost_s} if has_pairs else {})},
             )
 
     def timeouts(self, topology: Topology) -> Mapping[str, int]:

@@ -4,8 +4,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from tuchanka.stacks.patroni.names import instances_on, members
-from tuchanka.stacks.patroni.settings import LEAST, rules, settings_of
-from tuchanka.topology.remarks import Remark, counted, instance_key
+from tuchanka.stacks.patroni.settings import LEAST, predict, predict_lost_standby_s, rules, settings_of
+from tuchanka.topology.remarks import Remark, counted, describe_fallback, instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 LEAST_MEMBERS = 3
@@ -28,6 +28,10 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
     del topology
     for cluster in clusters:
         yield from _watchdog(cluster)
+        if cluster.fencing.commit_fence:
+            what = "Patroni always waits until the old primary's lease has ended"
+            key = f"clusters.{cluster.name}.fencing.commit_fence"
+            yield Remark("error", key, what, 'remove commit_fence, or set stack = "pacemaker"')
         for instance in cluster.instances:
             yield from _instance(cluster, instance)
 
@@ -119,6 +123,14 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
     if instance.synchronous.count > len(instance.nodes) - 1:
         what = f"asks for {counted(instance.synchronous.count, 'standby')} of {len(instance.nodes) - 1}"
         yield Remark("error", f"{key}.synchronous.count", what, "lower the count, or add a node")
+    elif instance.is_pair and settings.synchronous_mode_strict:
+        what = "contradicts synchronous_mode_strict, with which commits wait for a lost standby"
+        yield Remark("error", f"{key}.synchronous.fallback", what, "remove one of the two keys")
+    elif instance.is_pair and (failover := predict(settings, "failover")):
+        lost_s = predict_lost_standby_s(settings)
+        yield describe_fallback(
+            f"{key}.synchronous.fallback", "Patroni", standby_s=lost_s, primary_s=failover.seconds
+        )
     elif settings.synchronous_mode_strict and instance.synchronous.count == len(instance.nodes) - 1:
         what = "synchronous_mode_strict: the loss of any standby, and so every failover, blocks commits"
         yield Remark(

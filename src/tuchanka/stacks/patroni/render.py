@@ -29,7 +29,7 @@ from tuchanka.stacks.patroni.names import (
     patroni_clusters,
     peers,
 )
-from tuchanka.stacks.patroni.settings import settings_of
+from tuchanka.stacks.patroni.settings import sender_timeout_s, settings_of
 from tuchanka.system_paths import PATHS
 from tuchanka.templating import fill
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
@@ -95,7 +95,7 @@ def timeouts_of(cluster: Cluster, instance: Instance) -> Timeouts:
     """
     if instance.synchronous is None:
         return Timeouts()
-    return Timeouts(wal_sender_timeout_ms=1000 * min(max(settings_of(cluster).retry_timeout, 5), 60))
+    return Timeouts(wal_sender_timeout_ms=1000 * sender_timeout_s(settings_of(cluster)))
 
 
 def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, File]:

@@ -145,6 +145,16 @@ def predict(settings: Settings, reaction: Reaction) -> Prediction | None:
             return None
 
 
+def predict_lost_standby_s(settings: Settings) -> float:
+    """Return how long commits wait for a lost synchronous standby: until its WAL sender ends, and the next loop."""
+    return sender_timeout_s(settings) + settings.loop_wait / 2
+
+
+def sender_timeout_s(settings: Settings) -> int:
+    """Return ``wal_sender_timeout`` of a synchronous instance."""
+    return min(max(settings.retry_timeout, 5), 60)
+
+
 def _failover(settings: Settings) -> tuple[Phase, ...]:
     """The lease runs out, the standbys race for it, the winner is promoted, and vip-manager follows."""
     left = settings.ttl - settings.loop_wait / 2

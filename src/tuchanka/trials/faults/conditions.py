@@ -63,7 +63,7 @@ def quorate(cluster: Cluster, left: Collection[str], *, witness: bool = True) ->
 def serves(cluster: Cluster, instance: Instance, left: Collection[str], *, witness: bool = True) -> bool:
     """Say whether these nodes alone can go on: with quorum, a copy, and the standbys that commits wait for."""
     copies = [node for node in instance.nodes if node in left]
-    waited_for = instance.synchronous.count if instance.synchronous else 0
+    waited_for = instance.synchronous.count if instance.synchronous and not instance.is_pair else 0
     if cluster.traits.drops_lost_synchronous and not cluster.patroni.keys.get("synchronous_mode_strict"):
         waited_for = 0  # without a standby Patroni has the primary go on alone
     return quorate(cluster, left, witness=witness) and len(copies) > waited_for

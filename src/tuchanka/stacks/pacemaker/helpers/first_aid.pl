@@ -233,7 +233,11 @@ sub title {
     return ( readline($file) // '' ) =~ s/[\0 ]+$//r;
 }
 
-sub has_successor { return defined $successors && -e $successors && !-e "$data/standby.signal" }
+# The standby of a synchronous pair's sole copy is not promoted.
+sub has_successor {
+    my $sole = ( $ENV{TUCHANKA_PAIR_KEPT} // '/var/lib/tuchanka/pair' ) . '/' . $instance =~ s/:.*//r . '.sole';
+    return defined $successors && -e $successors && !-e "$data/standby.signal" && !-e $sole;
+}
 
 sub recovers_soon {
     my $end = passed() + $HANG_S;

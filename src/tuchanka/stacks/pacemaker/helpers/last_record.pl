@@ -40,7 +40,8 @@ sub begin_demotion {
 }
 
 # Only a shutdown checkpoint is its own redo position. A standby that max_lag has kept from being promoted may have caught up
-# while the primary stopped, so it gets a score again: the refusal below protects it from now on.
+# while the primary stopped, so it gets a score again: the refusal below protects it from now on. Returns the record's
+# timeline and position, if there is such a record.
 sub end_demotion {
     my ( $limits_lag, @nodes ) = @_;
     my ( $system, $checkpoint, $redo, $timeline ) = read_control() or return;
@@ -49,8 +50,10 @@ sub end_demotion {
     my @updates = map { start( @attribute, "--node=$_", "--update=$system-$timeline-$checkpoint" ) } @others;
     () = readline $_ for @updates;
     set_score( $_, 1 ) for grep { $limits_lag && score($_) < 0 } @others;
-    return;
+    return ( $timeline, $checkpoint );
 }
+
+sub has_refused { return -e "$NOTES/$instance" }
 
 # Returns why this standby may not be promoted, or nothing.
 sub refusal {
@@ -75,7 +78,7 @@ sub query_told {
 # Whether the WAL of this standby ends with the record, its replay is not paused, and it has not refused a promotion.
 sub is_end_of_wal {
     my ( $system, $timeline, $checkpoint ) = split /-/, $_[0];
-    return 0 if -e "$NOTES/$instance";
+    return 0 if has_refused();
     return 0 if ( ( read_control() )[0] // '' ) ne $system || find_newest_timeline() != $timeline;
     my ($row) = main::tuchanka_ask( \%server, "SELECT $POSITION WHERE NOT pg_is_wal_replay_paused()" );
     return $row && $row->[0] >= $checkpoint + $LEAST_BYTES && $row->[0] <= $checkpoint + $MOST_BYTES;

@@ -13,7 +13,8 @@
 # the setup refuses to fetch from the archive then ("check-positions").
 #
 # With identity.pl beside it, it acts on no other server and no other data than the instance's own. With own_unit.pl, it
-# moves the server into a systemd unit of its own.
+# moves the server into a systemd unit of its own. An instance with a file in /etc/tuchanka/pair is a synchronous pair, and
+# needs pair.pl.
 #
 # Each other part can be switched off in /etc/tuchanka/helpers.conf, with NAME=no: FIRST_AID, POSTGRES_WATCH, PAF_ORDER,
 # PAF_SHORTCUTS, FORGET_ADDRESS. The last needs to know the address: PRIMARY_ADDRESS_<instance>=<address>. Where
@@ -339,16 +340,24 @@ my $guards = $tells && $action =~ /^(?:promote|demote)$/;
 $ENV{OCF_RESKEY_maxlag} = $tuchanka_settings{"MAX_LAG_$name"} if $tuchanka_settings{"MAX_LAG_$name"};
 require "$tuchanka_folder/last_record.pl" if $guards;
 LastRecord::begin_demotion()              if $guards && $action eq 'demote';
+my $is_pair = $acts && $action ne 'notify' && -e ( $ENV{TUCHANKA_PAIR_SETTINGS} // '/etc/tuchanka/pair' ) . "/$name.json";
+if ($is_pair) { require "$tuchanka_folder/$_.pl" for qw(server last_record pair) }
 
 # PAF's verdict. A server that went wrong while PAF looked is helped, too: the monitor begins anew, once.
 END {
     if ( $action eq 'start' && $? == 0 && $$ == $self ) {
         local $? = 0;
-        tuchanka_wait_for_others( $place, 1 );
+        $is_pair && Pair::is_sole() ? Pair::offer_standby() : tuchanka_wait_for_others( $place, 1 );
     }
     if ( $guards && $action eq 'demote' && $$ == $self ) {
         local $? = 0;
-        LastRecord::end_demotion( $ENV{OCF_RESKEY_maxlag} && !( $switches && Switchover::find_target() ), @copies );
+        my @record = LastRecord::end_demotion( $ENV{OCF_RESKEY_maxlag} && !( $switches && Switchover::find_target() ), @copies );
+        Pair::note_demotion(@record) if $is_pair;
+    }
+    if ( $is_pair && $? == 0 && $$ == $self ) {
+        local $? = 0;
+        Pair::note_stop()     if $action eq 'stop';
+        Pair::offer_standby() if $recurs;
     }
     if ( $asked && $$ == $self ) {
         my $well = $? == 0 || $? == 8;    # OCF_SUCCESS, OCF_RUNNING_MASTER
@@ -406,6 +415,8 @@ my %still_s = map { $_ => 30 } qw(start stop promote demote);    # the first two
 $still_s{promote} = $tuchanka_settings{PROMOTE_STILL_S} // 30;
 $still_s{demote}  = $tuchanka_settings{DEMOTE_STILL_S}  // 30;
 tuchanka_see_through( $action, $still_s{$action} ) if $tuchanka_aids && $still_s{$action};
+Pair::allow_promotion()                       if $is_pair && $has_all_wal;
 exit Switchover::promote("$place.switchover") if $has_all_wal;
+$text = Pair::guard_promotion($text)          if $is_pair && $action eq 'promote';
 eval tuchanka_agent( $action, $path, $text );    ## no critic - that is its purpose
 die $@ if $@;

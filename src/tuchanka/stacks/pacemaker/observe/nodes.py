@@ -8,7 +8,7 @@ from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Node, Power, Watchdog, WatchdogState
 from tuchanka.sections import limited, side_by_side
 from tuchanka.stacks.common import copies
-from tuchanka.stacks.pacemaker.observe import readiness
+from tuchanka.stacks.pacemaker.observe import pairs, readiness
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, read_report
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.render.fencing import agent_names
@@ -38,7 +38,9 @@ def report_sections(cluster: Cluster, node: str) -> dict[str, str]:
         "crm": limited(5, "crm_mon --output-as=xml --one-shot --failcounts --operations --show-node-attributes"),
         "fencing": _fencings(cluster),
         "written": _last_write(cluster, node),
-    } | copies.sections(cluster, node)
+        **copies.sections(cluster, node),
+        **pairs.list_sections(cluster, node),
+    }
 
 
 def _last_write(cluster: Cluster, node: str) -> str:

@@ -18,6 +18,7 @@ from tuchanka.stacks.common.copies import Answer, copies, read_answers
 from tuchanka.stacks.common.readiness import pending
 from tuchanka.stacks.pacemaker.observe.crm import CrmView, device_resource, parse, read_quorum
 from tuchanka.stacks.pacemaker.observe.journal import recent_fencings
+from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, read_keepers
 from tuchanka.stacks.pacemaker.observe.readiness import Inspected, findings, read_constraints, read_inspected
 from tuchanka.stacks.pacemaker.observe.state import Constraint, PacemakerCopy, PacemakerNode, PacemakerState
 from tuchanka.topology.failover import FencingDevice
@@ -50,6 +51,7 @@ class NodeReport:
     written: int = 0
     why_silent: str = ""
     work: tuple[WorkState, ...] = ()
+    keepers: dict[str, KeeperReport] = field(default_factory=dict)
 
 
 def read_report(
@@ -72,6 +74,7 @@ def read_report(
         sql=read_answers(sections),
         work=read_running(sections.get("work", "")),
         inspected=read_inspected(sections),
+        keepers=read_keepers(sections),
         constraints=read_constraints(sections.get("constraints", "")),
         written=int(said) if (said := sections.get("written", "")).isdecimal() else 0,
     )
@@ -195,8 +198,10 @@ def _instance(
     state = InstanceState(instance.name, seen)
     inspected = {name: found for name in instance.nodes if (found := looks[name].inspected.get(instance.name))}
     listens = {name: listen_addresses(instance, cluster.node(name)) for name in instance.nodes}
+    keepers = {name: found for name in instance.nodes if (found := looks[name].keepers.get(instance.name))}
     return replace(
         state,
+        pair=judge_pair(state, keepers),
         copies=tuple(
             replace(
                 one,

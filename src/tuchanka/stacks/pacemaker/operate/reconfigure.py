@@ -6,6 +6,7 @@ from typing import Literal
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.stacks.pacemaker.operate.control import find_contact
+from tuchanka.stacks.pacemaker.render.pairs import RESTART_KEEPERS
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together
 
@@ -25,6 +26,8 @@ async def adopt_version(deployment: Deployment, cluster: Cluster, upgraded: Inst
     and no VIP moved.
     """
     by = (await find_contact(deployment, cluster)).machine
+    if upgraded.is_pair:
+        await together(*(node.run(["sh", "-c", RESTART_KEEPERS, "keepers"]) for node in deployment.nodes(cluster)))
     paths = upgraded.paths
     resource = f"--resource={upgraded.name}"
     for name, value in {"bindir": paths.programs, "pgdata": paths.config, "datadir": paths.data}.items():

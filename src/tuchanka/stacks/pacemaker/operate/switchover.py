@@ -143,7 +143,7 @@ def standby_refusal(state: ClusterState, node: str, instances: tuple[Instance, .
             reasons = ", ".join(f"{copy.node} {unfitness(state, instance.name, copy)}" for copy in others)
             return f"{instance.name} would stop: no standby could take over ({reasons or 'it has none'})"
         left = len(fit) - (here.role == "primary")
-        if instance.synchronous is not None and left < instance.synchronous.count:
+        if instance.synchronous is not None and not instance.is_pair and left < instance.synchronous.count:
             return (
                 f"commits of {instance.name} would block indefinitely: only {left} synchronous standbys would be left"
             )

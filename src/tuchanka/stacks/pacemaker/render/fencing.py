@@ -16,6 +16,7 @@ from tuchanka.topology.types import Cluster
 
 PROGRAMS = "/usr/lib/tuchanka/fencing"
 SECRETS = "/etc/tuchanka/fencing"
+COMMIT_AGENT = "fence_commits"
 AT_ONCE_SLACK_S = 5
 """How much longer than the watchdog's time Pacemaker lets an agent run that waits for it."""
 
@@ -64,6 +65,11 @@ def _password(device: FencingDevice) -> dict[str, str]:
     return {"password_script": f"{PROGRAMS}/password-{device.node}"}
 
 
+def name_commit_fence(node: str) -> str:
+    """Return the name of the resource that fences the node's commits."""
+    return f"commit-fence-{node}"
+
+
 def script(cluster: Cluster, timing: Timing) -> str:
     """Return the script that makes the devices and levels."""
     devices = [
@@ -82,6 +88,8 @@ def script(cluster: Cluster, timing: Timing) -> str:
         devices=devices,
         timing=timing,
         at_once=timing.counts_at_once,
+        commits={node.name: name_commit_fence(node.name) for node in cluster.nodes if cluster.fencing.commit_fence},
+        commit_agent=COMMIT_AGENT,
     )
 
 

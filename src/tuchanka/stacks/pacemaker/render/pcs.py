@@ -97,7 +97,7 @@ def scripts(topology: Topology, cluster: Cluster) -> dict[str, str]:
     """Return script name → text of a cluster, in the order in which they are to be run."""
     timing = timing_of(topology, cluster)
     numbered = {"00-cluster.sh": cluster_script(cluster, timing)}
-    if cluster.fencing.device:
+    if cluster.fencing.device or cluster.fencing.commit_fence:
         numbered["00-fencing.sh"] = fencing.script(cluster, timing)
     for number, (name, text) in enumerate(instance_scripts(topology, cluster, timing).items(), 1):
         numbered[f"{number:02d}-{name}.sh"] = text

@@ -37,6 +37,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
         state = await _settle_or_start_anew(deployment, cluster, progress)
     else:
         cold = await cold_start.plan(deployment, cluster)
+        cold.refuse_losses(cluster.name)
         for name in cold.parted:
             raise RestoreRefused(
                 (
@@ -103,7 +104,9 @@ async def _power_cycle(deployment: Deployment, cluster: Cluster, progress: Progr
     with progress.step("power cycle", cluster.name):
         await together(*(node.power_off() for node in nodes if isinstance(node, Power)))
         await together(*map(make_ready, nodes))
-    await cold_start.carry_out(deployment, cluster, await cold_start.plan(deployment, cluster), progress)
+    cold = await cold_start.plan(deployment, cluster)
+    cold.refuse_losses(cluster.name)
+    await cold_start.carry_out(deployment, cluster, cold, progress)
     return await settle(deployment, cluster, progress)
 
 

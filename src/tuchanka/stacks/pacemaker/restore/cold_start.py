@@ -1,11 +1,11 @@
 """Starts a cluster of which no copy serves: the most advanced copy of each instance is the one that is promoted."""
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import DeploymentError
+from tuchanka.errors import DeploymentError, RestoreRefused
 from tuchanka.machines.base import Node
 from tuchanka.postgres.controldata import ControlData, lsn, position_text
 from tuchanka.postgres.identity import refuse_other_server
@@ -16,6 +16,7 @@ from tuchanka.stacks.pacemaker.observe.readiness import LAST_RECORDS
 from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node
 from tuchanka.stacks.pacemaker.render.files import services
 from tuchanka.stacks.pacemaker.restore.copy_facts import hash_log, look_at_copy
+from tuchanka.stacks.pacemaker.restore.pair_marks import Marks, find_lost_copy, read_marks, set_sole
 from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
 from tuchanka.stacks.pacemaker.restore.scores import keep_scores
 from tuchanka.topology.types import Cluster, Instance
@@ -28,7 +29,7 @@ class Found:
 
     ``away``: its node can't be reached. ``written``: when its log last was. ``common``: a hash of the log where all
     copies of the newest timeline should have the same; empty where that isn't known. ``stray``: it was promoted by
-    hand, beside the primary.
+    hand, beside the primary. ``marks`` are those of a synchronous pair's keeper.
     """
 
     data: ControlData | None = None
@@ -37,6 +38,7 @@ class Found:
     written: str = ""
     common: str = ""
     stray: bool = False
+    marks: Marks = field(default_factory=Marks)
 
     @property
     def reached(self) -> tuple[int, int]:
@@ -69,6 +71,7 @@ class ColdPlan:
     to start first; ``recover`` the (instance, node) that must recover from a crash before. ``away`` are the nodes
     that can't be reached, ``behind`` those whose copies aren't all of the newest timeline. ``parted`` are the
     instances of which two copies were primaries, or one was reset, so that no number says which is newer.
+    ``losses`` maps a synchronous pair to the acknowledged commits that the start may lose, in words.
     """
 
     best: dict[str, str]
@@ -78,6 +81,13 @@ class ColdPlan:
     away: tuple[str, ...] = ()
     behind: tuple[str, ...] = ()
     parted: tuple[str, ...] = ()
+    losses: dict[str, str] = field(default_factory=dict)
+
+    def refuse_losses(self, cluster: str) -> None:
+        """Raise ``RestoreRefused`` if the start would promote a pair's copy that may lack acknowledged commits."""
+        for loss in self.losses.values():
+            hint = f"bring that copy back, or accept the loss with 'tuchanka restore {cluster} --force'"
+            raise RestoreRefused(loss, where=cluster, hint=hint)
 
 
 def make_cold_plan(
@@ -119,6 +129,25 @@ def make_cold_plan(
             if len({found[instance.name, node].common for node in instance.nodes} - {""}) > 1
             or any(_jumped(instance, found, node) for node in instance.nodes)
         ),
+        losses={
+            instance.name: loss
+            for instance in cluster.instances
+            if instance.is_pair and (loss := _describe_loss(instance, best[instance.name], found))
+        },
+    )
+
+
+def _describe_loss(instance: Instance, best: str, found: Mapping[tuple[str, str], Found]) -> str:
+    """Say which acknowledged commits of a pair are lost if ``best`` is promoted; empty if none can be."""
+    copies = {node: found[instance.name, node] for node in instance.nodes}
+    lost = find_lost_copy({node: None if copy.away else copy.marks for node, copy in copies.items()}, best)
+    if not lost:
+        return ""
+    fate = "cannot be reached" if copies[lost].away else "no longer has its data"
+    written = copies[best].written and f" (written at {copies[best].written})"
+    return (
+        f"{instance.name}: {lost} {fate}, and every commit that it has acknowledged after WAL position "
+        f"{position_text(copies[best].reached[1])}{written} is lost if {best} is promoted"
     )
 
 
@@ -138,18 +167,21 @@ def cold_steps(cold: ColdPlan) -> tuple[RestoreStep, ...]:
         "",
         f"start the cluster on {', '.join(cold.start)}; Pacemaker promotes the node with the highest promotion score",
     )
-    return (*first, *crashed, start)
+    losses = [RestoreStep("first", name, loss) for name, loss in cold.losses.items()]
+    return (*first, *losses, *crashed, start)
 
 
 def _best(instance: Instance, found: Mapping[tuple[str, str], Found]) -> str:
     """Return the node with the most advanced copy; of equal ones the instance's home, else the first.
 
-    One that pg_resetwal moved past another goes after it, and one that was promoted by hand comes last.
+    One that pg_resetwal moved past another goes after it, and one that was promoted by hand comes last. The sole copy
+    of a synchronous pair comes first, however much WAL the other copy has.
     """
     return max(
         instance.nodes,
         key=lambda node: (
             found[instance.name, node].data is not None,
+            found[instance.name, node].marks.must_lead,
             not found[instance.name, node].stray,
             not _jumped(instance, found, node),
             found[instance.name, node].reached,
@@ -166,6 +198,8 @@ def _why(instance: Instance, best: str, found: Mapping[tuple[str, str], Found]) 
     first = found[instance.name, best]
     others = [f"{node} {_beside(found[instance.name, node], first)}" for node in instance.nodes if node != best]
     reached = f"timeline {first.reached[0]} up to {position_text(first.reached[1])}"
+    if first.marks.must_lead:
+        return f"{reached}; it was running alone, and has every acknowledged commit"
     return f"{reached}; {', '.join(others) or 'the only one'}"
 
 
@@ -210,7 +244,8 @@ async def plan(
         await refuse_other_server(deployment.machine(node), kept.paths, kept.port)
         seen = await look_at_copy(deployment.machine(node), kept.paths)
         whole = Found(seen.data, seen.log, written=seen.written, stray=seen.stray)
-        found[instance, node] = Found() if seen.half_rewound else whole
+        marks = await read_marks(deployment.machine(node), instance) if kept.is_pair else Marks()
+        found[instance, node] = replace(Found() if seen.half_rewound else whole, marks=marks)
 
     keys = [(instance.name, node) for instance in cluster.instances for node in instance.nodes]
     await together(*(one(*key) for key in keys))
@@ -250,6 +285,7 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
     if running:
         with progress.step("stop", cluster.name):
             await together(*(stop_node(cluster, node) for node in running))
+        await _refuse_newer_marks(deployment, cluster, cold, nodes)
     for name, why in cold.why.items():
         with progress.step("restore", cold.best[name]) as note:
             note(f"{name}: goes first: {why}")
@@ -268,7 +304,20 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
     with progress.step("start", cluster.name):
         copies = {instance.name: instance.nodes for instance in cluster.instances}
         await together(*(keep_scores(machine, copies, cold.best) for machine in nodes))
+        for pair in (instance.name for instance in cluster.instances if instance.is_pair):
+            for machine in sorted(nodes, key=lambda node: node.name == cold.best[pair]):
+                await set_sole(machine, pair, sole=machine.name == cold.best[pair])
         await together(*(start_node(cluster, deployment.machine(name)) for name in cold.start))
+
+
+async def _refuse_newer_marks(deployment: Deployment, cluster: Cluster, cold: ColdPlan, nodes: list[Node]) -> None:
+    """Raise ``RestoreRefused`` if the cluster has made another copy of a pair the sole copy since the plan."""
+    for pair in (instance.name for instance in cluster.instances if instance.is_pair):
+        best = await read_marks(deployment.machine(cold.best[pair]), pair)
+        for node in (node for node in nodes if node.name != cold.best[pair] and not best.must_lead):
+            if (await read_marks(node, pair)).must_lead:
+                what = f"{pair} has been running alone on {node.name} since the start was planned"
+                raise RestoreRefused(what, where=cluster.name, hint="run the command again")
 
 
 async def runs(node: Node, cluster: Cluster) -> bool:

@@ -21,6 +21,8 @@ def need_of(state: ClusterState, purpose: Purpose) -> Need:
         case "start":
             return "nothing" if state.running else "cold start"
         case "restore":
+            if any(instance.awaits_node for instance in state.instances):
+                return "cold start"
             if has_primaries(state):
                 return "nothing"
             return "time" if state.quorum.quorate and not _waits_for_somebody(state) else "cold start"
@@ -59,6 +61,8 @@ def serves(state: ClusterState) -> bool:
 
 def _waits_in_vain(state: ClusterState) -> bool:
     """Whether no copy will be promoted: copies run, none of them has a score, and one that is down may be newer."""
+    if all(instance.awaits_node for instance in state.instances) and not serves(state):
+        return True
     running = [copy for instance in state.instances for copy in instance.copies if copy.role == "standby"]
     fenced = not any(node.unclean for node in state.nodes)
     return (

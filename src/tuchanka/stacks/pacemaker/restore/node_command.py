@@ -143,6 +143,9 @@ async def start_after_boot(machine: Runner, settings: NodeSettings, say: Say) ->
         TuchankaError: that may go better a little later, or an administrator has to decide.
     """
     await on_boot.stop_showing(machine, settings)
+    if not await on_boot.started(machine) and await on_boot.may_start_alone(machine, settings):
+        say("starting the cluster, because this node was running alone and has every acknowledged commit")
+        await _recover_and_start(machine, settings)
     if await on_boot.started(machine) or (begun := await on_boot.begin_together(machine, settings, say)) == "begun":
         return
     await on_boot.stop_showing(machine, settings)
@@ -160,7 +163,8 @@ async def start_after_boot(machine: Runner, settings: NodeSettings, say: Say) ->
     except DeadlineExceeded:
         if begun == "behind":
             raise
-        await _join_those_who_wait(machine, settings, say)
+        say("joining the cluster, which has no primary and may be waiting for this node's data")
+        await _recover_and_start(machine, settings)
         return
     steps = await plan(machine, settings, names, force=False)
     for step in steps:
@@ -170,9 +174,8 @@ async def start_after_boot(machine: Runner, settings: NodeSettings, say: Say) ->
     await Join(machine, settings, tuple(names), say, force=False).carry_out(steps)
 
 
-async def _join_those_who_wait(machine: Runner, settings: NodeSettings, say: Say) -> None:
-    """Join a cluster that runs without a primary: the agents' election compares all copies, and this was missing."""
-    say("joining the cluster, which has no primary and may be waiting for this node's data")
+async def _recover_and_start(machine: Runner, settings: NodeSettings) -> None:
+    """Start the cluster here while no node has a primary: the resource agents decide which copy is promoted."""
     for kept in settings.instances:
         if (data := (await look_at_copy(machine, kept.paths)).data) and data.crashed:
             await recover(machine, kept.paths)

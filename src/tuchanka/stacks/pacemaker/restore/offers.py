@@ -39,13 +39,19 @@ async def plan_cold_start(
     else:
         away = await control.switch_on(deployment, cluster)
     cold = await cold_start.plan(deployment, cluster, away)
+    if purpose != "restore":
+        cold.refuse_losses(cluster.name)
     if purpose == "start" and not (cold.away or cold.behind):
         return None  # every copy can simply be started
     steps = _for_any_stack(cold_start.cold_steps(cold))
     if rest := [node.name for node in cluster.nodes if node.name not in cold.start]:
         steps += (PlannedStep("first", "", f"then restore {', '.join(rest)}"),)
     choice = "; ".join(f"{name} from {cold.best[name]} ({why})" for name, why in cold.why.items())
-    return ColdStart(steps, choice, cold.away, partial(bring_up.start_from_nothing, deployment, cluster, cold))
+    carry_out = partial(bring_up.start_from_nothing, deployment, cluster, cold)
+    if not cold.losses:
+        return ColdStart(steps, choice, cold.away, carry_out)
+    choice = "; ".join((choice, *cold.losses.values()))
+    return ColdStart(steps, choice, cold.away, carry_out, partial(cold.refuse_losses, cluster.name))
 
 
 async def _gets_primary(deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress) -> bool:

@@ -20,11 +20,13 @@ from tuchanka.machines.base import Runner
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.controldata import lsn, position_text
 from tuchanka.postgres.long_work import wait_for_servers
+from tuchanka.stacks.pacemaker.pair.settings import PairFiles
 from tuchanka.stacks.pacemaker.restore.copy_facts import has_other_log, look_at_copy
 from tuchanka.stacks.pacemaker.restore.node_state import (
     KeptInstance,
     NodeSettings,
     ask,
+    find_primary,
     look_at_primary,
 )
 from tuchanka.stacks.pacemaker.restore.plan import CopySeen
@@ -94,6 +96,15 @@ async def look_at_others(machine: Runner, kept: KeptInstance) -> Others:
 
 Begun = Literal["begun", "runs", "behind"]
 """``runs``: the cluster does, on another node. ``behind``: a copy here is of an older timeline than the best."""
+
+
+async def may_start_alone(machine: Runner, settings: NodeSettings) -> bool:
+    """Say whether every instance is a synchronous pair whose sole copy is here, and that has no primary."""
+    for kept in settings.instances:
+        is_sole = (await machine.run(["test", "-e", PairFiles(kept.name).sole], check=False)).status == 0
+        if not is_sole or await find_primary(machine, settings, kept):
+            return False
+    return bool(settings.instances)
 
 
 async def begin_together(machine: Runner, settings: NodeSettings, say: Callable[[str], None]) -> Begun:

@@ -73,7 +73,7 @@ class CopySeen:
     ``segments`` and ``log`` are its WAL. ``kept``: an unfinished restore has put the old data aside.
     ``half_rewound``: a pg_rewind did not come to its end. ``stray``: it was promoted by hand, beside the primary.
     ``server_runs``: PostgreSQL runs there. ``history``: which timelines its own comes from, and where each was left.
-    ``written``: when its WAL last was.
+    ``written``: when its WAL last was. ``pair``: it is a synchronous pair's ``sole`` copy, or its ``other`` copy.
     """
 
     data: ControlData | None
@@ -86,6 +86,7 @@ class CopySeen:
     server_runs: bool = False
     history: Mapping[int, str] = field(default_factory=dict)
     written: str = ""
+    pair: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -511,7 +512,9 @@ def check(seen: Seen, *, force: bool) -> None:
         reason = (
             f"its WAL up to {seen.reached} differs from the primary's, although both are on timeline {data.timeline}"
         )
-    elif seen.tail.unexplained:
+    elif seen.copy.pair == "sole" and seen.tail.commits:
+        reason = f"it was running alone, and has acknowledged {seen.tail.words} that the primary lacks"
+    elif seen.tail.unexplained and seen.copy.pair != "other":  # such a copy has acknowledged none of them
         left = seen.diverged or seen.reached
         log = size(max(lsn(seen.reached) - lsn(left), 0))
         reason = f"it {seen.tail.unexplained} the failover, and took {seen.tail.words} ({log} of WAL)"

@@ -67,7 +67,7 @@ def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
     broken = {
         parts: [rule for rule in broken_rules(_states(was, now, parts), factor) if rule.name not in ends]
         for parts in permutations(PARTS)
-        if _has_its_agent(was, now, parts)
+        if _has_its_agents(was, now, parts)
     }
 
     def count_broken(parts: Sequence[Part]) -> tuple[int, int]:
@@ -84,7 +84,8 @@ def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
     return best
 
 
-def _has_its_agent(was: Timing, now: Timing, parts: Sequence[Part]) -> bool:
-    """Say whether the nodes have our resource agent whenever the CIB names it."""
-    comes = wrapped(now.helpers)
-    return wrapped(was.helpers) == comes or (parts.index("nodes") < parts.index("shared")) == comes
+def _has_its_agents(was: Timing, now: Timing, parts: Sequence[Part]) -> bool:
+    """Say whether the nodes have our resource agent, and that of the commit fence, whenever the CIB names them."""
+    nodes_first = parts.index("nodes") < parts.index("shared")
+    changes = ((wrapped(was.helpers), wrapped(now.helpers)), (was.only_pairs, now.only_pairs))
+    return all(comes in {had, nodes_first} for had, comes in changes)

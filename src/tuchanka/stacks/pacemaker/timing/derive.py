@@ -13,7 +13,7 @@ from tuchanka.stacks.pacemaker.adopt.cib import seconds
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.timing.qdevice import longest_heartbeat_ms
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms
-from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES, Timing
+from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES, STEADY, STEADY_WITH_WITNESS, Timing
 from tuchanka.topology.failover import IPMI_AGENTS, Fencing, FencingDevice
 from tuchanka.topology.types import Cluster, Topology
 
@@ -52,15 +52,18 @@ def timing_with_exact_watchdogs(topology: Topology, cluster: Cluster) -> Timing:
     the profile's other timeouts ask for.
     Raises TopologyError like ``derive``.
     """
+    pairs = [instance.is_pair for instance in cluster.instances]
+    needs_witness = cluster.witness and not all(pairs)
 
     def here(timing: Timing) -> Timing:
-        levels = Fencing(cluster.fencing.levels)
+        levels = Fencing(cluster.fencing.levels, commit_fence=cluster.fencing.commit_fence)
         archive = topology.archive is not None and any(one.archive for one in cluster.instances)
+        timing = replace(timing, has_pairs=any(pairs), only_pairs=all(pairs))
         return replace(
             timing, quorum_device=cluster.witness, fencing=levels, helpers=topology.helpers, archive=archive
         )
 
-    timing = here(derive(topology))
+    timing = here(derive(topology, needs_witness=needs_witness))
     if topology.on_servers:
         waits = max(map(_waits_s, cluster.fencing.devices), default=0.0)
         waits += cluster.found.fencing_wait_s if cluster.found else 0
@@ -73,7 +76,7 @@ def timing_with_exact_watchdogs(topology: Topology, cluster: Cluster) -> Timing:
         return timing
     if topology.adopted and not cluster.fencing.watchdog:
         return replace(timing, stonith_watchdog_timeout_ms=0)
-    profile = here(replace(PROFILES[topology.profile], **_as_made(topology)))
+    profile = here(replace(PROFILES[topology.profile], **_as_made(topology, needs_witness=needs_witness)))
     fencing = profile.stonith_watchdog_timeout_ms
     if not cluster.witness:
         shorter = fencing - profile.qdevice_sync_timeout_ms + timing.decision_ms
@@ -109,9 +112,10 @@ def without_failover(cluster: Cluster) -> dict[str, str]:
     return lost
 
 
-def derive(topology: Topology) -> Timing:
+def derive(topology: Topology, *, needs_witness: bool = False) -> Timing:
     """Return the profile's timeouts with the topology's overrides laid over them, for a cluster with a quorum device.
 
+    ``needs_witness``: without the witness's vote, half of the nodes would lose their quorum.
     Raises TopologyError (key ``profile`` or ``timing.KEY``) for an unknown profile, an unknown key, or a value
     that isn't a whole number from 1 to an hour.
     """
@@ -125,16 +129,25 @@ def derive(topology: Topology) -> Timing:
     overrides: dict[str, Any] = {
         key: _value(topology.source, key, value) for key, value in topology.overrides.items()
     }
-    timing = replace(base, helpers=topology.helpers, **(_as_made(topology) | overrides))
+    timing = replace(base, helpers=topology.helpers, **(_as_made(topology, needs_witness=needs_witness) | overrides))
     if "qdevice_timeout_ms" in overrides:
         return timing
     # Not kept as a deployment was made: it follows from the other timeouts, and ``apply`` brings it up to date.
     return replace(timing, qdevice_timeout_ms=2 * longest_heartbeat_ms(timing))
 
 
-def _as_made(topology: Topology) -> dict[str, Any]:
-    """Return what an existing lab has kept of its profile, as far as there still are such timeouts."""
-    return {key: value for key, value in topology.profile_was.items() if key in KEYS}
+def _as_made(topology: Topology, *, needs_witness: bool) -> dict[str, Any]:
+    """Return what an existing deployment has kept of its profile, and what the profile needs beside a witness.
+
+    The short timeouts of ``steady`` only hold together, so an override of one of them selects the long ones as well.
+    """
+    kept = {key: value for key, value in topology.profile_was.items() if key in KEYS}
+    is_short = topology.profile == STEADY.profile and kept.get("token_ms", STEADY.token_ms) == STEADY.token_ms
+    if is_short and (
+        needs_witness or topology.overrides.keys() & {*STEADY_WITH_WITNESS, "qdevice_timeout_ms", "watchdog_s"}
+    ):
+        return kept | STEADY_WITH_WITNESS
+    return kept
 
 
 def _value(source: str, key: str, value: object) -> int:

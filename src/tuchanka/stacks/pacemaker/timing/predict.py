@@ -18,6 +18,10 @@ SLACK_S = 0.5
 # "fast" on two cores: medians of 5.9 s (two nodes) and 6.5 s (four). "steady", three trials, 18.2 s, checks it.
 DEVICE_S = 0.35
 """A BMC that answers: the agent asks for the state, switches off, and asks again."""
+COMMIT_FENCE_S = 0.15
+"""The commit fence: the agent asks the keepers, which flush a file and add a rule to the firewall."""
+RELOAD_S = 0.2
+"""A pair's keeper flushes a file, and the server reloads its configuration."""
 REQUEST_S = 0.3
 """Until fencing is asked for: 0.1 s, and up to twice 0.1 s where Pacemaker's controller finds updates of the CIB
 pending and sleeps (controld_schedulerd.c), until ``pacemaker-watch`` wakes it."""
@@ -113,14 +117,25 @@ def _until_followed_s(timing: Timing, moved_s: float) -> float:
     return max(0.0, min(attempt, timing.wal_receiver_timeout_ms / 1000) - moved_s)
 
 
-def _failover(timing: Timing, *, device: bool) -> tuple[Phase, ...]:
-    """Return the phases where the node falls silent; ``device``: one answers that switches it off."""
+def predict_lost_standby_s(timing: Timing) -> float:
+    """Return how long the commits of a synchronous pair wait after the standby's node has fallen silent."""
+    detected, decided, *_ = failover(timing)
+    return detected.seconds + decided.seconds + RELOAD_S
+
+
+def _failover(timing: Timing, *, device: bool, silent: bool = True) -> tuple[Phase, ...]:
+    """Return the phases of a node's loss; ``device``: one answers that switches it off.
+
+    Only a node that is ``silent`` is fenced by its commits; a member of the cluster needs the next level.
+    """
     token = timing.token_ms / 1000
     consensus = timing.consensus_ms / 1000
     heartbeat = qdevice.heartbeat_ms(timing) / 1000
     late = qdevice.mean_vote_delay_ms(timing) / 1000 if timing.quorum_device else 0.0
     vote = f", then the quorum device's vote (heartbeat {heartbeat:g} s; corosync-qdevice(8))"
     made_sure, by = _made_sure(timing, device=device)
+    if silent and timing.fencing.commit_fence:
+        made_sure, by = COMMIT_FENCE_S, f"the commit fence, {COMMIT_FENCE_S:g} s (calibrated)"
     request = requested(timing)
     woken = f" (from 3.0.2 on up to {SLEEPS_S:g} s)"
     why = woken if timing.helpers.pacemaker_watch else ": its controller sleeps twice"
@@ -283,7 +298,7 @@ def _given_up(timing: Timing, fails_s: float, rule: str) -> tuple[Phase, ...]:
     A device switches it off. Without one it stops its own sbd from feeding the watchdog, while the others already
     wait out stonith-watchdog-timeout.
     """
-    detected, decided, fenced, *rest = failover(timing)
+    detected, decided, fenced, *rest = _failover(timing, device=timing.fencing.device, silent=False)
     asked = timing.monitor_primary_s / 2 + NOTICED_S + fails_s
     if timing.fencing.device:
         why = f"half of the monitor's interval of {timing.monitor_primary_s} s, {rule}"
@@ -311,7 +326,7 @@ def _given_up(timing: Timing, fails_s: float, rule: str) -> tuple[Phase, ...]:
 
 def left(timing: Timing) -> tuple[Phase, ...]:
     """The controller ends on a node that stays a member, about which nothing is decided: the others fence it."""
-    detected, _, *rest = failover(timing)
+    detected, _, *rest = _failover(timing, device=timing.fencing.device, silent=False)
     rule = f"measured time until the other nodes notice that Pacemaker's controller has exited: {LEFT_S:g} s"
     return (replace(detected, seconds=LEFT_S, rule=rule), *rest)
 

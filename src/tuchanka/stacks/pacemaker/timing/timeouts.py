@@ -15,6 +15,8 @@ from typing import Annotated, Literal
 from tuchanka.topology.failover import ALL, WATCHDOG, Fencing, Helpers
 
 NOTED_MS = 300
+STEADY_LINK_MS = 5000
+LEAST_STANDBY_PATIENCE_S = 2.0
 MONITOR_BUSY = 3
 """With first aid Pacemaker gives a monitor so many times its timeout."""
 
@@ -121,6 +123,14 @@ class Timing:
     stock_qdevice: bool = False
     # the slowest watchdog resets its node after this multiple of ``watchdog_s``
     reset_factor: float = 1.0
+    # whether any instance, and whether every instance, is a synchronous pair with a keeper
+    has_pairs: bool = False
+    only_pairs: bool = False
+
+    @property
+    def standby_patience_s(self) -> float:
+        """How long a pair's commits wait for a standby that is connected: as long as for a silent node."""
+        return max((self.token_ms + self.consensus_ms) / 1000, LEAST_STANDBY_PATIENCE_S)
 
     @property
     def reset_ms(self) -> int:
@@ -178,9 +188,11 @@ class Timing:
 
         corosync.conf(5) derives it from the token: half of it, so that traffic moves to another link before the token
         is lost. There is one link. Under a short token that is one round of the thread that compares, and one that
-        wakes up 10 ms late cuts a healthy node off. So it is five pings.
+        wakes up 10 ms late cuts a healthy node off. So it is five pings. With the short token of ``steady`` the link
+        also outlasts token and consensus, since a link that was given up needs two seconds to come back.
         """
-        return 5 * self.knet_ping_interval_ms
+        is_short = self.profile == STEADY.profile and self.token_ms <= STEADY.token_ms
+        return max(5 * self.knet_ping_interval_ms, STEADY_LINK_MS if is_short else 0)
 
     @property
     def watch_patience_s(self) -> float:
@@ -240,13 +252,14 @@ FAST = Timing(
 
 STEADY = Timing(
     profile="steady",
-    token_ms=3000,
-    consensus_ms=3600,
-    qdevice_timeout_ms=8000,
-    qdevice_sync_timeout_ms=4000,
+    # The watchdog ends a pause after 4 s in any case.
+    token_ms=2000,
+    consensus_ms=2400,
+    qdevice_timeout_ms=5000,
+    qdevice_sync_timeout_ms=2500,
     watchdog_s=5,
     sbd_servant_s=2,
-    stonith_watchdog_timeout_ms=10000,
+    stonith_watchdog_timeout_ms=8000,
     dc_deadtime_s=10,
     device_timeout_s=5,
     device_monitor_s=30,
@@ -274,6 +287,11 @@ STEADY = Timing(
     archive_push_timeout_s=60,
     archive_fetch_timeout_s=5,
 )
+
+STEADY_WITH_WITNESS: Mapping[str, int] = MappingProxyType(
+    {"token_ms": 3000, "consensus_ms": 3600, "qdevice_sync_timeout_ms": 4000, "stonith_watchdog_timeout_ms": 10000}
+)
+"""What ``steady`` needs so that half of the nodes, which depend on the witness's vote, also survive a pause of 4 s."""
 
 CAUTIOUS = Timing(
     profile="cautious",

@@ -1,0 +1,105 @@
+"""The state of a synchronous pair, from the files of its two keepers. Pure."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+
+from tuchanka.cluster.state import InstanceState, PairState
+from tuchanka.stacks.pacemaker.pair.settings import PairFiles
+from tuchanka.topology.types import Cluster
+
+
+@dataclass(frozen=True, slots=True)
+class KeeperReport:
+    """What a node shows of its copy. ``sole_since`` is in seconds since 1970; the rest needs a running keeper."""
+
+    sole_since: int | None = None
+    runs: bool = False
+    complete: bool = False
+    ticket: bool = False
+    why: str = ""
+
+
+def list_sections(cluster: Cluster, node: str) -> dict[str, str]:
+    """Return section → the shell command that shows the files of one keeper."""
+    pairs = (PairFiles(pair.name) for pair in cluster.instances if pair.is_pair and node in pair.nodes)
+    return {
+        f"pair {files.instance}": f"stat --format=%Y {files.sole} || echo -; cat {files.report}" for files in pairs
+    }
+
+
+def read_keepers(sections: Mapping[str, str]) -> dict[str, KeeperReport]:
+    """Return instance → what the sections have shown."""
+    return {
+        heading.removeprefix("pair "): _read_keeper(text)
+        for heading, text in sections.items()
+        if heading.startswith("pair ") and text
+    }
+
+
+def _read_keeper(text: str) -> KeeperReport:
+    since, _, report = text.partition("\n")
+    told = json.loads(report) if report.endswith("}") else {}
+    return KeeperReport(
+        int(since) if since.isdecimal() else None,
+        runs=bool(told),
+        complete=told.get("complete", False),
+        ticket=told.get("ticket", False),
+        why=told.get("why", ""),
+    )
+
+
+def judge_pair(instance: InstanceState, keepers: Mapping[str, KeeperReport]) -> PairState | None:
+    """Return the state of a pair; ``keepers`` has the nodes that have answered. ``None``: the state is unknown."""
+    sole = tuple(node for node, keeper in keepers.items() if keeper.sole_since is not None)
+    if instance.primary:
+        found = _judge_with_primary(instance, instance.primary, keepers)
+    else:
+        found = _judge_without_primary(instance, sole, keepers) if keepers else None
+    return found and replace(found, sole=sole)
+
+
+def _judge_with_primary(instance: InstanceState, primary: str, keepers: Mapping[str, KeeperReport]) -> PairState | None:
+    standby = next((copy for copy in instance.copies if copy.node != primary), None)
+    own = keepers.get(primary)
+    if own is None or standby is None:
+        return None
+    other, name = keepers.get(standby.node, KeeperReport()), standby.node
+    if own.sole_since is not None:
+        since = f"{datetime.fromtimestamp(own.sole_since, UTC):%Y-%m-%d %H:%M:%S} UTC"
+        why = own.why if own.runs else f"pair-keeper does not run on {primary}"
+        says = f"has been running alone on {primary} since {since}{why and f' ({why})'}"
+        return PairState(
+            "alone", primary, says, f"{name} cannot be promoted before it has caught up", own.sole_since, name
+        )
+    if standby.state != "streaming":
+        todo = f"see 'journalctl -t pair-keeper' on {primary}, or run 'tuchanka restore {name}'"
+        return PairState("waiting", name, f"blocks commits: they wait for {name}", todo)
+    for node, keeper, consequence in ((name, other, "take over"), (primary, own, "go on alone")):
+        if why := _find_weakness(keeper):
+            says = f"is synchronous, but {node} could not {consequence} ({why})"
+            todo = f"see 'journalctl -t pair-keeper -t corosync-qdevice' on {node}"
+            return PairState("synchronous", name, says, todo, held_back=name if node == name else "")
+    return PairState("synchronous", name, f"is synchronous: commits wait for {name}")
+
+
+def _find_weakness(keeper: KeeperReport) -> str:
+    if not keeper.runs:
+        return "pair-keeper does not run there"
+    if not keeper.complete:
+        return "its data is new, and has not been confirmed"
+    return "" if keeper.ticket else "it needs the witness and the other node's pair-keeper first"
+
+
+def _judge_without_primary(instance: InstanceState, sole: tuple[str, ...], keepers: Mapping[str, KeeperReport]) -> PairState:
+    nodes = [copy.node for copy in instance.copies]
+    runs = [node for node in nodes if keepers.get(node, KeeperReport()).runs]
+    awaited = next(iter(sole or [node for node in nodes if node not in runs]), "")
+    if not awaited or (awaited in runs and keepers[awaited].complete):
+        return PairState("waiting", awaited, f"is waiting for the promotion of {awaited or 'a copy'}")
+    why = "has the only complete copy" if sole else "may have acknowledged commits alone"
+    todo = "'tuchanka restore CLUSTER' brings that node back; if its data is lost, add --force to accept the loss"
+    held_back = next((node for node in nodes if node != awaited), "")
+    since = keepers[awaited].sole_since if sole else None
+    return PairState("waiting", awaited, f"is waiting for {awaited}, which {why}", todo, since, held_back)

@@ -1,0 +1,23 @@
+# shellcheck shell=sh
+# Puts changed files of the pairs in force. An instance that is no longer a pair loses its keeper and its marks:
+# they would be out of date when it becomes a pair again.
+# Variables: settings, run and kept are the keepers' directories.
+# shellcheck disable=SC2154
+set -e
+for mark in "$run"/*.preferred "$run"/*.conf "$run"/*/report "$kept"/*.data "$kept"/*.sole; do
+    name=${mark%/report}
+    name=${name##*/}
+    name=${name%.*}
+    if [ -e "$mark" ] && [ ! -e "$settings/$name.json" ]; then
+        systemctl stop "pair-keeper@$name.service" || [ ! -e "$run/$name/report" ]
+        rm -f "$run/$name.conf" "$run/$name.preferred" "$kept/$name.data" "$kept/$name.sole"
+        sync "$kept"
+    fi
+done
+systemctl daemon-reload
+for file in "$settings"/*.json; do
+    name=${file##*/}
+    if [ -e "$file" ] && systemctl is-active --quiet corosync; then
+        systemctl restart "pair-keeper@${name%.json}.service"
+    fi
+done

@@ -1,0 +1,75 @@
+"""The files of the synchronous pairs on a node: the keeper, its settings and unit, and the agents' parts. Pure."""
+
+import math
+from importlib import resources
+
+from tuchanka.files import File
+from tuchanka.node_program import program
+from tuchanka.postgres.config import synchronous_standby_names
+from tuchanka.quoting import with_variables
+from tuchanka.stacks.pacemaker.helpers.files import FOLDER, SBIN, UNITS
+from tuchanka.stacks.pacemaker.pair.settings import (
+    KEPT,
+    PROGRAM,
+    RUN,
+    SETTINGS,
+    Settings,
+    find_settings_file,
+    write_settings,
+)
+from tuchanka.stacks.pacemaker.render.fencing import COMMIT_AGENT
+from tuchanka.stacks.pacemaker.timing.timeouts import Timing
+from tuchanka.topology.types import Cluster, Instance
+
+PACKAGE = "tuchanka.stacks.pacemaker.pair"
+UNIT = "pair-keeper@.service"
+DROP_IN = f"{UNITS}/pacemaker.service.d/pairs.conf"
+PAIR_PATHS = (
+    f"{PROGRAM}/",
+    f"{SETTINGS}/",
+    f"{UNITS}/{UNIT}",
+    DROP_IN,
+    f"{FOLDER}/pair.pl",
+    f"{SBIN}/{COMMIT_AGENT}",
+)
+"""How the paths of all these files begin."""
+
+
+def _read(name: str) -> str:
+    return resources.files(PACKAGE).joinpath(name).read_text(encoding="utf-8")
+
+
+RESTART_KEEPERS = with_variables(_read("restart_keepers.sh"), settings=SETTINGS, run=RUN, kept=KEPT)
+
+
+def render_pair_files(cluster: Cluster, node: str, timing: Timing) -> dict[str, File]:
+    """Return path → file for the pairs that have a copy on the node."""
+    pairs = [instance for instance in cluster.instances if instance.is_pair and node in instance.nodes]
+    if not pairs:
+        return {}
+    wants = "".join(f"Wants={UNIT.replace('@', f'@{instance.name}')}\n" for instance in pairs)
+    return {
+        **{f"{PROGRAM}/{path}": File(text) for path, text in program(f"{PACKAGE}.keeper").items()},
+        **{find_settings_file(pair.name): File(_render_settings(cluster, pair, node, timing)) for pair in pairs},
+        f"{UNITS}/{UNIT}": File(_read(UNIT)),
+        DROP_IN: File(f"[Unit]\n{wants}"),
+        f"{FOLDER}/pair.pl": File(_read("pair.pl")),
+        f"{SBIN}/{COMMIT_AGENT}": File(_read(f"{COMMIT_AGENT}.pl"), mode=0o755),
+    }
+
+
+def _render_settings(cluster: Cluster, instance: Instance, node: str, timing: Timing) -> str:
+    peer = cluster.node(next((name for name in instance.nodes if name != node), node))
+    settings = Settings(
+        instance=instance.name,
+        peer=peer.name,
+        peer_address=str(peer.address),
+        data=instance.paths.data,
+        port=instance.port,
+        sockets=instance.paths.sockets,
+        standby_names=synchronous_standby_names(cluster, instance, node),
+        patience_s=timing.standby_patience_s,
+        reset_s=math.ceil(timing.stonith_watchdog_timeout_ms / 1000),
+        all_instances=tuple(other.name for other in cluster.instances) if timing.only_pairs else (),
+    )
+    return write_settings(settings)
