@@ -60,7 +60,9 @@ def judge_pair(instance: InstanceState, keepers: Mapping[str, KeeperReport]) -> 
     return found and replace(found, sole=sole)
 
 
-def _judge_with_primary(instance: InstanceState, primary: str, keepers: Mapping[str, KeeperReport]) -> PairState | None:
+def _judge_with_primary(
+    instance: InstanceState, primary: str, keepers: Mapping[str, KeeperReport]
+) -> PairState | None:
     standby = next((copy for copy in instance.copies if copy.node != primary), None)
     own = keepers.get(primary)
     if own is None or standby is None:
@@ -92,7 +94,9 @@ def _find_weakness(keeper: KeeperReport) -> str:
     return "" if keeper.ticket else "it needs the witness and the other node's pair-keeper first"
 
 
-def _judge_without_primary(instance: InstanceState, sole: tuple[str, ...], keepers: Mapping[str, KeeperReport]) -> PairState:
+def _judge_without_primary(
+    instance: InstanceState, sole: tuple[str, ...], keepers: Mapping[str, KeeperReport]
+) -> PairState:
     nodes = [copy.node for copy in instance.copies]
     runs = [node for node in nodes if keepers.get(node, KeeperReport()).runs]
     awaited = next(iter(sole or [node for node in nodes if node not in runs]), "")

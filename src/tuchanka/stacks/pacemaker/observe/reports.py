@@ -198,7 +198,7 @@ def _instance(
     state = InstanceState(instance.name, seen)
     inspected = {name: found for name in instance.nodes if (found := looks[name].inspected.get(instance.name))}
     listens = {name: listen_addresses(instance, cluster.node(name)) for name in instance.nodes}
-    keepers = {name: found for name in instance.nodes if (found := looks[name].keepers.get(instance.name))}
+    keepers = {name: keeper for name in instance.nodes if (keeper := looks[name].keepers.get(instance.name))}
     return replace(
         state,
         pair=judge_pair(state, keepers),

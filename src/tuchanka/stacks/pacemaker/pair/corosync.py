@@ -12,10 +12,9 @@ from pathlib import Path
 
 U32, U64, POINTER = ctypes.c_uint32, ctypes.c_uint64, ctypes.c_void_p
 OK, DISPATCH_ALL, AGREED, CURRENT_AND_CHANGES, STATISTICS = 1, 2, 2, 3, 1
-VOTE_IS_CAST = 128 | 256
+FLAGS, VOTE_IS_CAST = 7, 128 | 256
 QNETD_PORT, ESTABLISHED = 5403, "01"
 QDEVICE_PID = "/run/corosync-qdevice/corosync-qdevice.pid"
-ORDINARY_VOTES, EXPECTED_VOTES = 1, 3
 
 
 class CorosyncUnavailable(Exception):
@@ -31,13 +30,10 @@ class Standing:
     rings: int
 
 
-@dataclass(frozen=True, slots=True)
-class Votes:
-    """This node's votes, the expected votes, and whether the witness's vote is cast in the present membership."""
+class RingId(ctypes.Structure):
+    """Identifies a membership: votequorum_ring_id_t."""
 
-    own: int = 0
-    expected: int = 0
-    witness: bool = False
+    _fields_ = (("node", U32), ("sequence", U64))
 
 
 class Corosync:
@@ -50,6 +46,9 @@ class Corosync:
             CorosyncUnavailable: that failed.
         """
         self.members, self.quorate, self.losses = 0, False, 0
+        self.coming_members = 0
+        """Known sooner than ``members``: while Corosync waits for the quorum device's vote in the new membership."""
+        self._ring = RingId()
         self._mail: list[str] = []
         self._session = ""
         self._quorum, self._votes, self._cpg, self._cmap = (
@@ -59,14 +58,22 @@ class Corosync:
         self._callbacks = (
             ctypes.CFUNCTYPE(None, U64, U32, U64, U32, POINTER)(self._note_quorum),
             ctypes.CFUNCTYPE(None, U64, POINTER, U32, U32, POINTER, ctypes.c_size_t)(self._note_message),
+            ctypes.CFUNCTYPE(None, U64, U64, RingId, U32, POINTER)(self._note_ring),
         )
-        of_quorum, of_cpg = ((POINTER * 3)(ctypes.cast(callback, POINTER)) for callback in self._callbacks)
+        on_quorum, on_message, on_ring = (ctypes.cast(callback, POINTER) for callback in self._callbacks)
+        of_quorum, of_cpg, of_votes = (
+            (POINTER * 3)(on_quorum),
+            (POINTER * 3)(on_message),
+            (POINTER * 3)(0, 0, on_ring),
+        )
         name = ctypes.create_string_buffer(len(group).to_bytes(4, sys.byteorder) + group.encode(), 132)
-        descriptors = ctypes.c_int(), ctypes.c_int()
+        descriptors = ctypes.c_int(), ctypes.c_int(), ctypes.c_int()
         _require(self._quorum.quorum_initialize(ctypes.byref(self._of_quorum), of_quorum, ctypes.byref(U32())))
         _require(self._quorum.quorum_trackstart(self._of_quorum, CURRENT_AND_CHANGES))
         _require(self._quorum.quorum_fd_get(self._of_quorum, ctypes.byref(descriptors[0])))
-        _require(self._votes.votequorum_initialize(ctypes.byref(self._of_votes), None))
+        _require(self._votes.votequorum_initialize(ctypes.byref(self._of_votes), of_votes))
+        _require(self._votes.votequorum_trackstart(self._of_votes, U64(), CURRENT_AND_CHANGES))
+        _require(self._votes.votequorum_fd_get(self._of_votes, ctypes.byref(descriptors[2])))
         _require(self._cmap.cmap_initialize_map(ctypes.byref(self._of_cmap), STATISTICS))
         _require(self._cpg.cpg_initialize(ctypes.byref(self._of_cpg), of_cpg))
         _require(self._cpg.cpg_local_get(self._of_cpg, ctypes.byref(self._node)))
@@ -81,6 +88,7 @@ class Corosync:
             CorosyncUnavailable: Corosync has ended.
         """
         _require(self._quorum.quorum_dispatch(self._of_quorum, DISPATCH_ALL))
+        _require(self._votes.votequorum_dispatch(self._of_votes, DISPATCH_ALL))
 
     def receive(self) -> list[str]:
         """Follow the quorum, and return the peer's new messages."""
@@ -95,17 +103,15 @@ class Corosync:
         vector = (ctypes.c_size_t * 2)(ctypes.addressof(data), len(data) - 1)
         self._cpg.cpg_mcast_joined(self._of_cpg, AGREED, vector, 1)
 
-    def read_votes(self) -> Votes:
-        """Return the votes; none while Corosync forms a membership."""
+    def has_vote(self) -> bool:
+        """Say whether the quorum device's vote is cast in the present membership."""
         info = (U32 * 80)()
-        if self._votes.votequorum_getinfo(self._of_votes, self._node, info) != OK:
-            return Votes()
-        return Votes(info[2], info[4], info[7] & VOTE_IS_CAST == VOTE_IS_CAST)
+        status: int = self._votes.votequorum_getinfo(self._of_votes, self._node, info)
+        return status == OK and info[FLAGS] & VOTE_IS_CAST == VOTE_IS_CAST
 
-    def set_votes(self, votes: int) -> None:
-        """Give this node so many votes, until Corosync restarts or reloads; the caller repeats a refused change."""
-        self._votes.votequorum_setvotes(self._of_votes, self._node, U32(votes))
-        self._votes.votequorum_setexpected(self._of_votes, U32(EXPECTED_VOTES))
+    def cast_vote(self, *, vote: bool) -> None:
+        """Vote in place of corosync-qdevice. The vote expires unless it is repeated, and so may a refused call be."""
+        self._votes.votequorum_qdevice_poll(self._of_votes, b"Qdevice", int(vote), self._ring)
 
     def read_standing(self) -> Standing | None:
         """Return what a ticket is bound to now; ``None`` without a connection to the witness."""
@@ -119,8 +125,8 @@ class Corosync:
     def _find_session(self) -> str:
         """Return corosync-qdevice's socket to the witness. The long list of all sockets is read rarely."""
         held = set[str]()
-        with suppress(FileNotFoundError, ProcessLookupError, ValueError):
-            for link in Path(f"/proc/{int(Path(QDEVICE_PID).read_text(encoding='ascii'))}/fd").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):
+            for link in Path(f"/proc/{find_qdevice()}/fd").iterdir():
                 with suppress(FileNotFoundError):
                     held.add(str(link.readlink()))
         if held and self._session not in held:
@@ -132,9 +138,21 @@ class Corosync:
     def _note_quorum(self, _handle: int, quorate: int, _ring: int, members: int, _list: int) -> None:
         self.members, self.quorate, self.losses = members, bool(quorate), self.losses + (not quorate)
 
+    def _note_ring(self, _handle: int, _context: int, ring: RingId, members: int, _list: int) -> None:
+        self._ring, self.coming_members = RingId(ring.node, ring.sequence), members
+
     def _note_message(self, _handle: int, _group: int, node: int, _pid: int, text: int, length: int) -> None:
         if node != self._node.value:
             self._mail.append(ctypes.string_at(text, length).decode(errors="replace"))
+
+
+def find_qdevice() -> int:
+    """Return the process ID of corosync-qdevice, or 0."""
+    with suppress(FileNotFoundError, ProcessLookupError, ValueError):
+        pid = int(Path(QDEVICE_PID).read_text(encoding="ascii"))
+        if Path(f"/proc/{pid}/comm").read_text(encoding="ascii", errors="replace").startswith("corosync-qdev"):
+            return pid
+    return 0
 
 
 def _require(status: int) -> None:

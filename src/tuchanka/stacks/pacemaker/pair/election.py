@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable
 from dataclasses import astuple, dataclass, replace
 
-from tuchanka.stacks.pacemaker.pair.corosync import ORDINARY_VOTES, Corosync, Standing
+from tuchanka.stacks.pacemaker.pair.corosync import Corosync, Standing
 from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy
 
 LOG = logging.getLogger(__name__)
@@ -40,9 +40,7 @@ class Role:
     known: bool
 
     def __str__(self) -> str:
-        return " ".join(
-            str(int(value)) for value in (self.sole, self.primary, self.timeline, self.complete, self.known)
-        )
+        return " ".join(str(int(value)) for value in astuple(self))
 
     @classmethod
     def parse(cls, words: list[str]) -> "Role":
@@ -189,13 +187,8 @@ class Election:
         role = Role(
             copy.is_sole(), copy.is_primary(), copy.read_checkpoint_timeline(), copy.is_complete(), copy.is_known()
         )
-        if (
-            role.sole
-            and not role.primary
-            and peer
-            and peer > role
-            and (peer.primary or peer.timeline > role.timeline)
-        ):
+        is_outranked = peer and peer.sole and (peer.primary or peer.timeline > role.timeline)
+        if role.sole and not role.primary and is_outranked:
             self.give_up_sole("an administrator has promoted the other copy")
             role = replace(role, sole=False)
         if role != self._announced or now > self._announced_at + ANNOUNCE_S:
@@ -209,6 +202,5 @@ class Election:
         LOG.warning("running alone: %s", why)
 
     def _read_voted_standing(self) -> Standing | None:
-        """Return the standing if the witness's vote is cast, and the node depends on that vote for its quorum."""
-        votes, standing = self.corosync.read_votes(), self.corosync.read_standing()
-        return standing if votes.witness and votes.own == ORDINARY_VOTES else None
+        """Return the standing if the witness's vote is cast. No question is answered meanwhile."""
+        return self.corosync.read_standing() if self.corosync.has_vote() else None

@@ -17,9 +17,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from tuchanka.stacks.pacemaker.pair.commits import Commits
-from tuchanka.stacks.pacemaker.pair.corosync import EXPECTED_VOTES, ORDINARY_VOTES, Corosync, CorosyncUnavailable
+from tuchanka.stacks.pacemaker.pair.corosync import Corosync, CorosyncUnavailable
 from tuchanka.stacks.pacemaker.pair.election import Election, Role
 from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy, read_file, replace_file
+from tuchanka.stacks.pacemaker.pair.own_vote import OwnVote
 from tuchanka.stacks.pacemaker.pair.session import Session
 from tuchanka.stacks.pacemaker.pair.settings import PairFiles, Settings, find_settings_file, read_settings
 
@@ -28,7 +29,6 @@ TICK_S = 0.2
 REQUEST_S = 1.0
 PROMOTE_S = 4.0
 NFT_S = 2.0
-LONE_VOTES = 2
 FOLLOWS_S = 30.0
 """A primary that was to be fenced has been reset by then, and a promotion that was allowed has begun."""
 STREAMS = "select 1 from pg_stat_wal_receiver where status = 'streaming'"
@@ -55,6 +55,7 @@ class Keeper:
         self.session = Session(settings.sockets, settings.port)
         self.election = Election(corosync, copy, self.has_received)
         self.commits = Commits(settings, self.election, self.session)
+        self.own_vote = OwnVote(settings, corosync, copy.files)
         self._unused_timeline = 0
         """The timeline of a standby that became sole for its promotion, until that promotion."""
         self._follows_since = time.monotonic()
@@ -65,7 +66,7 @@ class Keeper:
             self.election.listen()
             self.take_turn()
             _feed_watchdog()
-            if requests in select.select([requests, *self.corosync.descriptors], [], [], TICK_S)[0]:
+            if requests.fileno() in select.select([requests.fileno(), *self.corosync.descriptors], [], [], TICK_S)[0]:
                 self._serve(requests)
 
     def take_turn(self) -> None:
@@ -83,7 +84,7 @@ class Keeper:
             if self.corosync.members == 1 and self.copy.find_postmaster():
                 self.election.reserve(f"{self.settings.peer} has left the cluster")
         role = self.election.announce_role()
-        self.keep_quorum()
+        self.own_vote.keep_quorum()
         self.election.renew_ticket()
         self._publish(role)
 
@@ -94,21 +95,6 @@ class Keeper:
             self._follows_since = time.monotonic()
         elif time.monotonic() > self._follows_since + FOLLOWS_S:
             self.election.give_up_sole(f"this copy streams from {self.settings.peer}")
-
-    def keep_quorum(self) -> None:
-        """Give a lone node a second vote while it has the sole copy of every instance, so that it needs no witness.
-
-        The other node can get the witness's vote meanwhile, but no copy there can be promoted. The vote is taken back
-        only while the witness votes: for a moment Corosync expects four votes, of which two nodes are no quorum.
-        """
-        votes, instances = self.corosync.read_votes(), self.settings.all_instances
-        if self.corosync.members == 1:
-            is_sole = bool(instances) and all(Path(PairFiles(name).sole).exists() for name in instances)
-            wanted = LONE_VOTES if is_sole else ORDINARY_VOTES
-        else:
-            wanted = ORDINARY_VOTES if votes.witness else 0
-        if wanted and votes.own and (votes.own, votes.expected) != (wanted, EXPECTED_VOTES):
-            self.corosync.set_votes(wanted)
 
     def allow_promotion(self) -> bool:
         """Become sole, and let commits return from the first moment after the promotion."""

@@ -63,7 +63,7 @@ class Session:
                     break
                 return None
             result = ctypes.c_void_p(libpq.PQgetResult(self._connection))
-            if not result:
+            if result.value is None:
                 return row
             if libpq.PQresultStatus(result) in SUCCEEDED:
                 fields = libpq.PQnfields(result) if libpq.PQntuples(result) else 0
@@ -92,5 +92,5 @@ class Session:
 
     def _wait(self, state: int, end: float) -> bool:
         descriptors = [self._libpq.PQsocket(self._connection)]
-        waited = (descriptors, [], []) if state == READING else ([], descriptors, [])
-        return any(select.select(*waited, max(0.0, end - time.monotonic())))
+        reading, writing = (descriptors, []) if state == READING else ([], descriptors)
+        return any(select.select(reading, writing, [], max(0.0, end - time.monotonic())))

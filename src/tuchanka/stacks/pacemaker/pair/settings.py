@@ -38,6 +38,11 @@ class PairFiles:
         return f"{self.run}/{self.instance}.preferred"
 
     @property
+    def own_vote(self) -> str:
+        """Exists while the keeper votes in place of corosync-qdevice."""
+        return f"{self.run}/own-vote-{self.instance}"
+
+    @property
     def socket(self) -> str:
         """Takes the requests of the resource agent and the fence agent."""
         return f"{self.run}/{self.instance}/socket"

@@ -8,6 +8,7 @@ from tuchanka.node_program import program
 from tuchanka.postgres.config import synchronous_standby_names
 from tuchanka.quoting import with_variables
 from tuchanka.stacks.pacemaker.helpers.files import FOLDER, SBIN, UNITS
+from tuchanka.stacks.pacemaker.pair.own_vote import STEP_ASIDE
 from tuchanka.stacks.pacemaker.pair.settings import (
     KEPT,
     PROGRAM,
@@ -24,7 +25,14 @@ from tuchanka.topology.types import Cluster, Instance
 PACKAGE = "tuchanka.stacks.pacemaker.pair"
 UNIT = "pair-keeper@.service"
 DROP_IN = f"{UNITS}/pacemaker.service.d/pairs.conf"
+QDEVICE_DROP_IN = f"{UNITS}/corosync-qdevice.service.d/pairs.conf"
+STEPS_ASIDE = f"""\
+# pair-keeper ends the daemon with this signal, and votes in its place, while this node is running alone.
+[Service]
+SuccessExitStatus={STEP_ASIDE.name}
+"""
 PAIR_PATHS = (
+    QDEVICE_DROP_IN,
     f"{PROGRAM}/",
     f"{SETTINGS}/",
     f"{UNITS}/{UNIT}",
@@ -53,6 +61,7 @@ def render_pair_files(cluster: Cluster, node: str, timing: Timing) -> dict[str, 
         **{find_settings_file(pair.name): File(_render_settings(cluster, pair, node, timing)) for pair in pairs},
         f"{UNITS}/{UNIT}": File(_read(UNIT)),
         DROP_IN: File(f"[Unit]\n{wants}"),
+        QDEVICE_DROP_IN: File(STEPS_ASIDE),
         f"{FOLDER}/pair.pl": File(_read("pair.pl")),
         f"{SBIN}/{COMMIT_AGENT}": File(_read(f"{COMMIT_AGENT}.pl"), mode=0o755),
     }

@@ -146,7 +146,7 @@ def _as_made(topology: Topology, *, needs_witness: bool) -> dict[str, Any]:
     if is_short and (
         needs_witness or topology.overrides.keys() & {*STEADY_WITH_WITNESS, "qdevice_timeout_ms", "watchdog_s"}
     ):
-        return kept | STEADY_WITH_WITNESS
+        return {**kept, **STEADY_WITH_WITNESS}
     return kept
 
 

@@ -291,7 +291,7 @@ STEADY = Timing(
 STEADY_WITH_WITNESS: Mapping[str, int] = MappingProxyType(
     {"token_ms": 3000, "consensus_ms": 3600, "qdevice_sync_timeout_ms": 4000, "stonith_watchdog_timeout_ms": 10000}
 )
-"""What ``steady`` needs so that half of the nodes, which depend on the witness's vote, also survive a pause of 4 s."""
+"""With these, half of the nodes, which depend on the witness's vote, also survive a pause of 4 s under ``steady``."""
 
 CAUTIOUS = Timing(
     profile="cautious",
