@@ -26,7 +26,10 @@ def script(cluster: Cluster, node: str, moment: Moment) -> str:
         "crm": limited(5, "crm_mon --output-as=xml --one-shot --failcounts --show-node-attributes"),
         "cib": limited(5, "cibadmin --query --scope configuration"),
     }
-    return side_by_side(own | node_facts.sections(cluster, node, moment, DAEMONS, CORES))
+    # A keeper stops corosync-qdevice while its node is running alone.
+    only_pairs = all(instance.is_pair for instance in cluster.instances)
+    daemons = DAEMONS.replace("corosync-qdevic|", "") if only_pairs else DAEMONS
+    return side_by_side(own | node_facts.sections(cluster, node, moment, daemons, CORES))
 
 
 def read(cluster: Cluster, node: str, text: str, watchdog: str) -> NodeFacts:

@@ -92,8 +92,13 @@ class Commits:
             self._retry_s = min(2 * self._retry_s, LONGEST_RETRY_S)
             waits = bool(returned and self.see_probe_wait(probe, int(returned[0])))
         self.copy.name_standbys(None if waits else "")
+        standby = self.election.peer  # before the position: data that is replaced later has not caught up
         position = waits and self.wait_for_standby(self.settings.patience_s)
-        if position and self.election.ask_peer("confirmed", self.copy.find_newest_timeline(), position):
+        if (
+            standby
+            and position
+            and self.election.ask_peer("confirmed", self.copy.find_newest_timeline(), position, standby.data)
+        ):
             self.election.give_up_sole(f"{self.settings.peer} has every commit")
             self._retry_s = RETRY_S
             return ""

@@ -16,6 +16,7 @@ import random
 import secrets
 import select
 import time
+import zlib
 from collections.abc import Callable
 from dataclasses import astuple, dataclass, replace
 
@@ -31,13 +32,14 @@ RETRY_S = (0.05, 0.3)
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """What a keeper announces of its copy; see ``LocalCopy``."""
+    """What a keeper announces of its copy; see ``LocalCopy``. ``data`` identifies the data directory."""
 
     sole: bool
     primary: bool
     timeline: int
     complete: bool
     known: bool
+    data: int
 
     def __str__(self) -> str:
         return " ".join(str(int(value)) for value in astuple(self))
@@ -45,8 +47,8 @@ class Role:
     @classmethod
     def parse(cls, words: list[str]) -> "Role":
         """Read what ``str`` wrote."""
-        sole, primary, timeline, complete, known = map(int, words[:5])
-        return cls(bool(sole), bool(primary), timeline, bool(complete), bool(known))
+        sole, primary, timeline, complete, known, data = map(int, words[:6])
+        return cls(bool(sole), bool(primary), timeline, bool(complete), bool(known), data)
 
 
 class Election:
@@ -107,8 +109,10 @@ class Election:
                 return self.copy.is_known() and not self.copy.is_sole()
             case "consent", [asker]:
                 return self.give_consent(to_primary=asker == "primary")
-            case "confirmed", [_, _] if self.copy.is_complete():
-                return not self.copy.is_primary()
+            case "confirmed", [_, _, data] if int(data) != self._identify_data() or self.copy.is_primary():
+                return False
+            case "confirmed", _ if self.copy.is_complete():
+                return True
             case (("confirmed" | "received"), [timeline, position]):
                 return self._has_received(int(timeline), int(position)) and self.copy.record_complete()
         return False
@@ -184,9 +188,8 @@ class Election:
         Two copies are sole only after an administrator has accepted the loss of one; that copy gives way here.
         """
         copy, peer, now = self.copy, self.peer, time.monotonic()
-        role = Role(
-            copy.is_sole(), copy.is_primary(), copy.read_checkpoint_timeline(), copy.is_complete(), copy.is_known()
-        )
+        timeline, data = copy.read_checkpoint_timeline(), self._identify_data()
+        role = Role(copy.is_sole(), copy.is_primary(), timeline, copy.is_complete(), copy.is_known(), data)
         is_outranked = peer and peer.sole and (peer.primary or peer.timeline > role.timeline)
         if role.sole and not role.primary and is_outranked:
             self.give_up_sole("an administrator has promoted the other copy")
@@ -195,6 +198,9 @@ class Election:
             self.corosync.send(f"role {role}")
             self._announced, self._announced_at = role, now
         return role
+
+    def _identify_data(self) -> int:
+        return zlib.crc32(" ".join(self.copy.identify_data()).encode())
 
     def _take_sole(self, why: str) -> None:
         self.ticket = None

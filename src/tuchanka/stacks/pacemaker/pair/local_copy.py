@@ -100,17 +100,17 @@ class LocalCopy:
 
         pg_basebackup, pg_rewind and a restore from an archive each leave a new backup label, whoever runs them.
         """
-        recorded, found = (read_file(self.files.record) or "").split(), self._identify()
+        recorded, found = (read_file(self.files.record) or "").split(), self.identify_data()
         return bool(found) and found == recorded[: len(found)]
 
     def record_complete(self) -> bool:
         """Record that the data directory has every acknowledged commit; false if it has no usable data."""
-        found = self._identify()
+        found = self.identify_data()
         if found and not self.is_complete():
             replace_file(self.files.record, " ".join(found) + "\n", durable=True)
         return bool(found)
 
-    def _identify(self) -> list[str]:
+    def identify_data(self) -> list[str]:
         """Return the system identifier and the digest of the last backup label, if there is one."""
         system = self._read_control()[0]
         if not system or Path(f"{self.data}.rewinding").exists():

@@ -1,0 +1,34 @@
+"""The protocol holds in every state, each shortcut breaks it, and the model's steps are functions of the keeper."""
+
+import re
+
+import pytest
+
+from tests.stacks.pacemaker.pair.model import DATA, ELECTION, Layer, search
+from tuchanka.stacks.pacemaker.pair.commits import Commits
+from tuchanka.stacks.pacemaker.pair.election import Election
+from tuchanka.stacks.pacemaker.pair.keeper import Keeper
+from tuchanka.stacks.pacemaker.pair.own_vote import OwnVote
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("layer", [ELECTION, DATA], ids=["election", "data"])
+def test_the_protocol_holds_and_every_state_heals(layer: Layer) -> None:
+    found = search(layer)
+    assert (found.wrong, found.way) == ("", ())
+    assert found.states > 10_000
+    functions = {name[0] for step in found.steps if (name := re.match(r"\w+_\w+|claim", step))}
+    assert len(functions) >= 8
+    assert functions <= {name for part in (Election, Commits, Keeper, OwnVote) for name in vars(part)}
+
+
+@pytest.mark.parametrize("shortcut", DATA.shortcuts)
+def test_each_shortcut_of_the_commits_breaks_an_invariant(shortcut: str) -> None:
+    assert search(DATA, shortcut).way
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("shortcut", ELECTION.shortcuts)
+def test_each_shortcut_of_the_election_breaks_an_invariant(shortcut: str) -> None:
+    assert search(ELECTION, shortcut).way
