@@ -29,6 +29,7 @@ from tuchanka.measure.events.kinds import (
     LoadServed,
     LogWaits,
     MachineStopped,
+    PinnedWritesCounted,
     PointRestored,
     Read,
     RecorderLate,
@@ -105,6 +106,7 @@ class TrialRecord:
     fencings: tuple[Fencing, ...] | None = None
     alarms: tuple[AlarmsSeen, ...] = ()
     transactions: tuple[TransactionsJudged, ...] = ()
+    pinned: tuple[PinnedWritesCounted, ...] = ()
     drill: DrillStarted | None = None
     attempts: tuple[Attempt, ...] = ()
     application_timed_out: bool = False
@@ -264,6 +266,7 @@ def _record(every: _Beats, own: _Numbered, losses: tuple[Loss, ...] | None) -> T
         audits=own.of(Audited),
         alarms=own.of(AlarmsSeen),
         transactions=own.of(TransactionsJudged),
+        pinned=own.of(PinnedWritesCounted),
         drill=drills[-1] if drills else None,
         attempts=tuple(sorted(beats(Attempt), key=lambda attempt: attempt.t)),
         application_timed_out=bool(own.of(ApplicationTimedOut)),

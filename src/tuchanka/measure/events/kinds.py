@@ -299,6 +299,18 @@ class CommitsCounted(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class PinnedWritesCounted(Event):
+    """Of the commits that ``node``, the old primary, has ``acknowledged`` at its own address, so many are ``lost``."""
+
+    kind: ClassVar[str] = "pinned-writes-counted"
+    trial: int
+    instance: str
+    node: str
+    acknowledged: int
+    lost: int
+
+
+@dataclass(frozen=True, slots=True)
 class Journal(Event):
     """An entry of a node's journal, with its time on the host's clock. ``unit`` is the syslog identifier."""
 

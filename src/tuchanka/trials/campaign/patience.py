@@ -24,7 +24,7 @@ from tuchanka.measure.load.config import Load
 from tuchanka.prediction import Reaction
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.loaded import loaded
-from tuchanka.waiting import wait_until
+from tuchanka.waiting import truth, wait_until
 
 FILE = "interruptions.jsonl"
 LEAST_S = EDGES[0]
@@ -94,6 +94,7 @@ async def interrupt_all(
                 continue
             with progress.step(f"{number} of {count}", f"{kind} of {seconds:.2f} s") as note:
                 acknowledged.clear()
+                await wait_until(truth(lambda: bool(acknowledged)), deadline_s=PRIMARY_S, what="the first beat")
                 await asyncio.sleep(BEATS_S)
                 found = await interrupt(lab, cluster, instance, kind, seconds)
                 found = replace(found, away=round(without_writes(acknowledged), 2))

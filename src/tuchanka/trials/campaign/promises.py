@@ -14,13 +14,15 @@ NONE: Mapping[str, str] = MappingProxyType({})
 BY_NAME = {one.name: one.promise for one in EXAMINERS}
 CHECKED_BY: Mapping[Guarantee, tuple[str, ...]] = MappingProxyType(
     {
-        "durable": ("commits", "commits in place", "reads stay"),
-        "replicated": ("commits",),
+        "durable": ("commits", "one history", "commits in place", "reads stay"),
+        "replicated": ("commits", "one history"),
         "undamaged": ("rows", "checksums"),
     }
 )
 """Guarantee → the checks that can't be promised without it."""
 OF_ONE_STACK = frozenset(check for name in NAMES for check in traits_of(name).own_checks)
+OF_STOPPED_PRIMARY = frozenset({"one primary", "margin", "fencing", "VIPs"})
+"""The checks that the old primary has stopped before its successor starts, which the commit fence does not promise."""
 OF_CLUSTER = frozenset(one.name for one in EXAMINERS if one.about == "cluster")
 
 
@@ -48,6 +50,10 @@ def promises(
         found.pop("most advanced", None)  # one standby is no choice
     if why := keeps_commits(cluster, instance, fault, broken=broken, primary=primary):
         found["commits"] = f"no acknowledged commit is lost: {why}"
+        if instance.is_pair and primary and "commits" not in fault.exempt:
+            found["one history"] = BY_NAME["one history"]
+    if cluster.fencing.commit_fence:
+        found = {name: promise for name, promise in found.items() if name not in OF_STOPPED_PRIMARY}
     if instance.standby_vips:
         found["reads in order"] = BY_NAME["reads in order"]
         if why := keeps_reads(instance, fault, broken=broken, primary=primary):
@@ -88,6 +94,8 @@ def keeps_commits(
         if primary is not None and primary not in broken and fault.gives_up == "target":
             return "the fault does not affect the primary"
         return ""
+    if instance.is_pair:
+        return "commits wait for the standby as long as that standby can be promoted"
     if nodes <= set(broken) or primary not in broken:
         return "commits are synchronous, and a node that has these commits survives"
     others = [node.name for node in standbys_in_order(cluster, instance, primary)]

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from tuchanka.cluster.alarms import figures_of, judged
-from tuchanka.cluster.health import against, problems, restarts
+from tuchanka.cluster.health import against, describe_pairs, problems, restarts
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
 from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Cluster, Topology
@@ -120,7 +120,7 @@ def findings(
         picture=None if unknown else seen(topology, cluster, state, wrong, when=""),
         alarms=tuple(alarms),
         problems=wrong,
-        notes=tuple(restarts(state)),
+        notes=(*describe_pairs(state), *restarts(state)),
         unready=unready,
     )
 

@@ -34,6 +34,13 @@ EXAMINERS: tuple[Examiner, ...] = (
     Examiner("bystanders", "only nodes that the fault hit are stopped", safety.bystanders),
     Examiner("VIPs", "no VIP is on two nodes", safety.vips),
     Examiner("commits", "no acknowledged commit is lost", safety.commits_kept, always=False, about="instance"),
+    Examiner(
+        "one history",
+        "no two nodes acknowledge different histories",
+        safety.one_history,
+        always=False,
+        about="instance",
+    ),
     Examiner("commits in place", "no acknowledged commit is lost if the primary does not move", safety.kept_in_place),
     Examiner("refused commits", "no refused write is committed", safety.refused_is_gone),
     Examiner("transactions", "transactions satisfy their isolation level", safety.isolated, always=False),

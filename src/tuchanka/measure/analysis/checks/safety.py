@@ -85,6 +85,19 @@ def commits_kept(trial: TrialRecord) -> Judgement:
     return judged(harm, unknown)
 
 
+def one_history(trial: TrialRecord) -> Judgement:
+    """Check that the final primary has every commit that the old primary acknowledged, at the VIP or its own address."""
+    if not any(count.acknowledged for count in trial.pinned):
+        return judged([], ["no write at the old primary's own address was acknowledged and counted"])
+    harm = [
+        f"{count.node} acknowledged {count.lost} commits at its own address that the final primary lacks"
+        for count in trial.pinned
+        if count.lost
+    ]
+    seen = "; ".join(f"{count.acknowledged} commits at the address of {count.node}" for count in trial.pinned)
+    return judged(harm, [], seen) if harm or commits_kept(trial).outcome == "kept" else commits_kept(trial)
+
+
 def _counts(one: Watched) -> Iterator[tuple[str, Commits | None]]:
     """Yield whose commits were counted, and what was found: of the heartbeat, and of the load if there is one."""
     yield one.instance, commits(one)

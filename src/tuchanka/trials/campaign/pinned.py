@@ -1,0 +1,77 @@
+"""A second writer, pinned to the old primary's own address: it keeps writing there after the VIP has moved."""
+
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field, replace
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.manage.heartbeat import configure, recording
+from tuchanka.manage.operations.outage import count_commits
+from tuchanka.measure.analysis.beats import find_lost
+from tuchanka.measure.events.kinds import Event, PinnedWritesCounted, Write
+from tuchanka.ranges import length, to_ranges
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.trials.campaign.evidence import ask_primary
+
+RATE = 5.0
+"""Writes per second. Each write that waits for a standby holds one of the server's connections."""
+
+
+@dataclass(slots=True)
+class Writer:
+    """A writer to one address. ``acknowledged`` maps the number of each acknowledged write to the time of that."""
+
+    deployment: Deployment
+    cluster: Cluster
+    instance: Instance
+    run: str
+    acknowledged: dict[int, float] = field(default_factory=dict)
+
+    def note(self, event: Event) -> None:
+        """Take in an event of the writer's process."""
+        if isinstance(event, Write) and event.outcome == "acknowledged":
+            self.acknowledged[event.seq] = event.t
+
+    async def count_lost(self) -> int:
+        """Return how many of the writes that are acknowledged by now the instance's primary lacks."""
+        acknowledged = to_ranges(sorted(self.acknowledged))
+
+        async def count(primary: str) -> int:
+            found = await count_commits(
+                self.deployment, self.cluster, self.instance, primary=primary, run=self.run, trial=0, up_to=0
+            )
+            return length(find_lost(acknowledged, found.ranges))
+
+        return await ask_primary(self.deployment, self.cluster, self.instance, count, what="to count commits on")
+
+
+@asynccontextmanager
+async def write_to(
+    deployment: Deployment, cluster: Cluster, instance: Instance, address: object, rate: float = RATE
+) -> AsyncIterator[Writer]:
+    """Write to the server at this address as long as the block runs."""
+    config = configure(deployment, [(cluster, instance)], rate=rate)
+    pinned = replace(config.instances[0], primary=str(address), readers=(), probes=(), vip="")
+    writer = Writer(deployment, cluster, instance, config.run)
+    async with recording(deployment, replace(config, instances=(pinned,)), writer.note):
+        yield writer
+
+
+@asynccontextmanager
+async def pin_writer(
+    deployment: Deployment,
+    cluster: Cluster,
+    instance: Instance,
+    node: str | None,
+    trial: int,
+    add: Callable[[Event], None],
+) -> AsyncIterator[None]:
+    """Write to a node as long as the block runs, and record what is left of that; nothing without a node."""
+    if node is None:
+        yield
+        return
+    async with write_to(deployment, cluster, instance, cluster.node(node).address) as writer:
+        yield
+    lost = await writer.count_lost()
+    add(PinnedWritesCounted(time.monotonic(), trial, instance.name, node, len(writer.acknowledged), lost))
