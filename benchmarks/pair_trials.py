@@ -1,8 +1,8 @@
 """Random faults on synchronous pairs: ``sudo .venv/bin/python benchmarks/pair_trials.py --out DIR --trials 200``.
 
 Each pair has one writer at its VIP, and one at each node's own address. A third of the trials have two overlapping
-faults. After every trial, the primary must have every commit that any of the three writers saw acknowledged, so no two
-nodes have acknowledged different histories. A run goes on with what ``--out`` has; runs with other seeds add up.
+faults. After every trial, the primary must have every commit that any of the three writers saw acknowledged, so no
+two nodes have acknowledged different histories. A run goes on with what ``--out`` has; runs with other seeds add up.
 """
 
 import argparse
@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import asdict, dataclass, field
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from random import Random
 
@@ -45,6 +46,8 @@ profile = "{profile}"
 network = {{ subnet = "192.168.98.0/24", host = "192.168.98.254" }}
 sites = {{ dc1 = {{}}, dc2 = {{}}, dc3 = {{}} }}
 witness = {{ name = "witness", address = "192.168.98.251", site = "dc3" }}
+# Monitors take most of an idle pair's processor time, and play no part in these faults.
+timing = {{ monitor_primary_s = 4, monitor_standby_s = 11, vip_monitor_s = 30 }}
 """
 PAIR = """
 [clusters.pair{n}]
@@ -68,7 +71,7 @@ CHECKPOINTER = 'kill -{} $(pgrep -P "$(head -n 1 {}/postmaster.pid)" -f checkpoi
 
 @dataclass
 class Result:
-    """One trial. ``waited`` says why there was no service until the faults had ended, ``failed`` why ``up`` failed."""
+    """One trial. ``waited`` says why there was no service while the faults lasted, ``failed`` why ``up`` failed."""
 
     number: int
     pair: str
@@ -181,7 +184,7 @@ class Trial:
         await self.run(node, f"systemctl {verb} {unit}")
 
     async def blackout(self) -> None:
-        """The nodes return as an administrator starts them with systemctl; the witness returns before, between or last."""
+        """The nodes and the witness return in any order; an administrator starts the cluster with systemctl."""
         nodes = [self.primary, self.standby]
         names = dict(zip((*nodes, "witness"), ("primary", "standby", "witness"), strict=True))
         first = self.random.choice([None, *nodes])
@@ -261,7 +264,7 @@ async def run_trial(trial: Trial, faults: tuple[str, ...], writers: list[Writer]
         if not await wait_for_service(trial, writers[0], since):
             result.waited = await describe_wait(lab, cluster)
         times = [since, *(t for t in writers[0].acknowledged.values() if t > since)]
-        result.outage_s = round(max((b - a for a, b in zip(times, times[1:], strict=False)), default=0.0), 1)
+        result.outage_s = round(max((b - a for a, b in pairwise(times)), default=0.0), 1)
         for undo in trial.undo:
             await undo()
         try:
@@ -299,7 +302,7 @@ async def try_pair(
         await wait_until(truth(lambda: bool(writers[0].acknowledged)), deadline_s=60, what="the first commit")
         while numbers and not (history.folder / "stop").exists():
             number = numbers.pop(0)
-            random, result = Random(f"{wanted.seed} {number}"), Result(number, cluster.name)
+            random, result = Random(f"{wanted.seed} {number}"), Result(number, cluster.name)  # noqa: S311 - repeatable
             roles = await stack.read_roles(lab, cluster, instance)
             primary, standby = sorted(roles, key=lambda node: roles[node] != "primary")
             trial = Trial(lab, cluster, primary, standby, random, result, 1 if wanted.profile == "fast" else 2.2)
@@ -325,7 +328,8 @@ def summarize(results: list[Result]) -> dict[str, dict[str, str]]:
             "failovers": str(sum(done.failover for done in group)),
             "waited for `tuchanka up`": str(sum(bool(done.waited) for done in group)),
             "needed a decision": str(sum(bool(done.failed) for done in group)),
-            "acknowledged commits lost": f"{sum(done.lost for done in group)} of {sum(done.acknowledged for done in group)}",
+            "commits acknowledged": str(sum(done.acknowledged for done in group)),
+            "lost": str(sum(done.lost for done in group)),
         }
         for name, group in groups.items()
     }
@@ -334,7 +338,7 @@ def summarize(results: list[Result]) -> dict[str, dict[str, str]]:
 def run_trials(wanted: argparse.Namespace) -> None:
     folder = wanted.out / f"seed-{wanted.seed}"
     folder.mkdir(parents=True, exist_ok=True)
-    pairs = (PAIR.format(n=n, fence=str(n % 3 != 0).lower()) for n in range(1, wanted.pairs + 1))
+    pairs = (PAIR.format(n=n, fence=str(n % 2 == 1).lower()) for n in range(1, wanted.pairs + 1))
     (folder / "topology.toml").write_text(
         TOP.format(name=f"pairs{wanted.seed}", profile=wanted.profile) + "".join(pairs)
     )
@@ -357,7 +361,7 @@ def main() -> int:
     parser.add_argument("--trials", type=int, default=200, help="0 only shows and records the results")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--profile", choices=("fast", "steady"), default="fast")
-    parser.add_argument("--pairs", type=int, default=3, help="side by side; every third has no commit fence")
+    parser.add_argument("--pairs", type=int, default=2, help="side by side; every second has no commit fence")
     parser.add_argument("--workloads", type=int, default=20, help="failovers with serializable transactions")
     parser.add_argument("--fault", action="append", choices=sorted({*LOSSES, *WEAKNESSES, "blackout"}))
     parser.add_argument("--keep", action="store_true", help="leave the lab running")
@@ -368,9 +372,8 @@ def main() -> int:
     for done in (done for done in results if done.waited or done.failed):
         print(f"{' + '.join(done.faults)}: {done.failed or done.waited}")
     judged = [done for done in results if done.transactions and done.failover]
-    print(
-        f"{len(judged)} failovers with transactions; anomalies: {Counter(name for done in results for name in done.anomalies)}"
-    )
+    anomalies = Counter(name for done in results for name in done.anomalies)
+    print(f"{len(judged)} failovers with serializable transactions; anomalies: {dict(anomalies)}")
     print(json.dumps(summarize(results), indent=2))
     if not wanted.trials:
         record("pair trials", "benchmarks/pair_trials.py", summarize(results))

@@ -23,9 +23,16 @@ from tuchanka.measure.events.kinds import KINDS
 from tuchanka.postgres.effective import GUARDED
 from tuchanka.prediction import Prediction
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, timing_of
-from tuchanka.stacks.pacemaker.timing.predict import fenced_when_paused_s, predict, predict_power_off, safety_margin_s
+from tuchanka.stacks.pacemaker.timing.predict import (
+    fenced_when_paused_s,
+    predict,
+    predict_lost_standby_s,
+    predict_power_off,
+    safety_margin_s,
+)
 from tuchanka.stacks.pacemaker.timing.rules import RULES, SUSE_RULES
 from tuchanka.stacks.pacemaker.timing.timeouts import CAUTIOUS, PROFILES, Timing
+from tuchanka.topology.failover import WATCHDOG, Fencing
 from tuchanka.topology.load import load
 from tuchanka.topology.values import CONTROLLED
 from tuchanka.trials.campaign.promises import CHECKED_BY
@@ -121,10 +128,21 @@ def power_loss(timings: Mapping[str, Timing]) -> str:
     )
 
 
-def from_example(name: str) -> dict[str, Timing]:
+def from_example(name: str, fencing: Fencing | None = None) -> dict[str, Timing]:
     """Return the timing of an example's first cluster, under each profile."""
     topology = load(EXAMPLES / name)
-    return {profile: timing_of(replace(topology, profile=profile), topology.clusters[0]) for profile in PROFILES}
+    cluster = replace(topology.clusters[0], fencing=fencing or topology.clusters[0].fencing)
+    return {profile: timing_of(replace(topology, profile=profile), cluster) for profile in PROFILES}
+
+
+def pairs() -> str:
+    fenced, plain = from_example("pair.toml").values(), from_example("pair.toml", WATCHDOG).values()
+    rows = [
+        ["loss of the primary, with the commit fence", *(seconds(predict_power_off(timing)) for timing in fenced)],
+        ["loss of the primary, with a watchdog only", *(seconds(predict_power_off(timing)) for timing in plain)],
+        ["loss of the standby", *(f"{predict_lost_standby_s(timing):.1f} s" for timing in plain)],
+    ]
+    return table(["predicted write outage", *PROFILES], rows, right=len(PROFILES))
 
 
 def reactions() -> str:
@@ -220,7 +238,8 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "postgresql.conf": postgresql_conf,
     "timeouts": timeouts,
     "rules": rules,
-    "power loss": partial(power_loss, PROFILES),
+    "power loss": lambda: power_loss(from_example("fencing.toml", fencing=WATCHDOG)),
+    "pairs": pairs,
     "without a quorum device": lambda: power_loss(from_example("three-sites.toml")),
     "reactions": reactions,
     "families": families,

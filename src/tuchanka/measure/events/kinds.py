@@ -300,7 +300,7 @@ class CommitsCounted(Event):
 
 @dataclass(frozen=True, slots=True)
 class PinnedWritesCounted(Event):
-    """Of the commits that ``node``, the old primary, has ``acknowledged`` at its own address, so many are ``lost``."""
+    """The commits that the old primary, ``node``, ``acknowledged`` at its own address, and how many are ``lost``."""
 
     kind: ClassVar[str] = "pinned-writes-counted"
     trial: int

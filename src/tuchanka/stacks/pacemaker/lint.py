@@ -144,6 +144,8 @@ def _not_fixed(key: str, replication: str) -> Iterator[Remark]:
         yield Remark(
             "warning", f"{key}.found.replication", what, "remove this key, and set synchronous if it applies"
         )
+
+
 def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
     """What the keeper of a synchronous pair and the commit fence rely on, and how long commits wait."""
     for instance in (instance for instance in cluster.instances if instance.is_pair):

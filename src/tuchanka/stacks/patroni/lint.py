@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from tuchanka.stacks.patroni.names import instances_on, members
-from tuchanka.stacks.patroni.settings import LEAST, predict, predict_lost_standby_s, rules, settings_of
+from tuchanka.stacks.patroni.settings import LEAST, Settings, predict, predict_lost_standby_s, rules, settings_of
 from tuchanka.topology.remarks import Remark, counted, describe_fallback, instance_key
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Instance, Synchronous, Topology
 
 LEAST_MEMBERS = 3
 
@@ -117,11 +117,15 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
         )
         yield Remark("warning", key, what, f"accept that, or add [{key}.synchronous]")
         return
-    if instance.synchronous.other_site_first:
+    yield from _synchronous(key, instance, instance.synchronous, settings)
+
+
+def _synchronous(key: str, instance: Instance, synchronous: Synchronous, settings: Settings) -> Iterator[Remark]:
+    if synchronous.other_site_first:
         what = "Patroni itself chooses the synchronous standbys, whatever their site"
         yield Remark("error", f"{key}.synchronous.other_site_first", what, "write false")
-    if instance.synchronous.count > len(instance.nodes) - 1:
-        what = f"asks for {counted(instance.synchronous.count, 'standby')} of {len(instance.nodes) - 1}"
+    if synchronous.count > len(instance.nodes) - 1:
+        what = f"asks for {counted(synchronous.count, 'standby')} of {len(instance.nodes) - 1}"
         yield Remark("error", f"{key}.synchronous.count", what, "lower the count, or add a node")
     elif instance.is_pair and settings.synchronous_mode_strict:
         what = "contradicts synchronous_mode_strict, with which commits wait for a lost standby"
@@ -131,7 +135,7 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
         yield describe_fallback(
             f"{key}.synchronous.fallback", "Patroni", standby_s=lost_s, primary_s=failover.seconds
         )
-    elif settings.synchronous_mode_strict and instance.synchronous.count == len(instance.nodes) - 1:
+    elif settings.synchronous_mode_strict and synchronous.count == len(instance.nodes) - 1:
         what = "synchronous_mode_strict: the loss of any standby, and so every failover, blocks commits"
         yield Remark(
             "warning",

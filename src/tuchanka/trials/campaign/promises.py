@@ -22,7 +22,7 @@ CHECKED_BY: Mapping[Guarantee, tuple[str, ...]] = MappingProxyType(
 """Guarantee → the checks that can't be promised without it."""
 OF_ONE_STACK = frozenset(check for name in NAMES for check in traits_of(name).own_checks)
 OF_STOPPED_PRIMARY = frozenset({"one primary", "margin", "fencing", "VIPs"})
-"""The checks that the old primary has stopped before its successor starts, which the commit fence does not promise."""
+"""These check that the old primary stops before its successor starts, which the commit fence does not promise."""
 OF_CLUSTER = frozenset(one.name for one in EXAMINERS if one.about == "cluster")
 
 

@@ -299,6 +299,16 @@ async def give_addresses_back(target: Target) -> None:
 
 FAULTS = (
     cut_fault(
+        "cut-from-cluster",
+        "node",
+        lambda target: both_ways(target.machine_names, others(target)),
+        does="cuts a node off from the other nodes and the witness, but not from the clients",
+        expect="the node resets itself, and a standby is promoted; a synchronous primary acknowledges nothing meanwhile",
+        proves="A primary that clients can still reach does not acknowledge commits that its successor lacks.",
+        returns=survives,
+        predicts="failover",
+    ),
+    cut_fault(
         "cut-replication",
         "node",
         lambda target: (cut for cluster in target.clusters for cut in replication(cluster, target.machine_names)),

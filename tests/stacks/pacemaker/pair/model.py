@@ -1,9 +1,9 @@
 """The protocol of a synchronous pair as two state machines, which ``search`` explores exhaustively.
 
-There are no clocks: any step may be delayed without end, which covers pauses, partitions and dead watchdogs. Pacemaker
-is an adversary that may ask for any promotion at any time. A step of the keeper begins with the name of its function;
-the other steps are faults, or belong to Corosync, corosync-qnetd and PostgreSQL. A *shortcut* is a simplification of
-the protocol that has to break an invariant.
+There are no clocks: any step may be delayed without end, which covers pauses, partitions and dead watchdogs.
+Pacemaker is an adversary that may ask for any promotion at any time. A step of the keeper begins with the name of its
+function; the other steps are faults, or belong to Corosync, corosync-qnetd and PostgreSQL. A *shortcut* is a
+simplification of the protocol that has to break an invariant.
 
 - ``ELECTION``: tickets, consent and the witness. The mark is given up at any time. At most one node is sole.
 - ``DATA``: PostgreSQL with three commits. The mark is taken at any time while the other node is not sole. A node that

@@ -86,7 +86,7 @@ def commits_kept(trial: TrialRecord) -> Judgement:
 
 
 def one_history(trial: TrialRecord) -> Judgement:
-    """Check that the final primary has every commit that the old primary acknowledged, at the VIP or its own address."""
+    """Check that the final primary has every commit that the old primary acknowledged, at any address."""
     if not any(count.acknowledged for count in trial.pinned):
         return judged([], ["no write at the old primary's own address was acknowledged and counted"])
     harm = [

@@ -113,7 +113,7 @@ class Election:
                 return False
             case "confirmed", _ if self.copy.is_complete():
                 return True
-            case (("confirmed" | "received"), [timeline, position]):
+            case (("confirmed" | "received"), [timeline, position, *_]):
                 return self._has_received(int(timeline), int(position)) and self.copy.record_complete()
         return False
 

@@ -1,0 +1,140 @@
+"""Two keepers' elections on real files, with Corosync's events played by the test."""
+
+import struct
+from pathlib import Path
+
+import pytest
+
+from tuchanka.stacks.pacemaker.pair.corosync import Standing
+from tuchanka.stacks.pacemaker.pair.election import Election
+from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy
+from tuchanka.stacks.pacemaker.pair.settings import PairFiles
+
+SYSTEM = 7
+
+
+class Ring:
+    """What one node's Corosync shows; a message reaches the peer at once."""
+
+    descriptors = ()
+
+    def __init__(self):
+        self.members, self.quorate, self.losses, self.rings, self.session, self.vote = 2, True, 0, 1, "first", True
+        self.mail, self.peer = [], None
+
+    def receive(self):
+        mail, self.mail = self.mail, []
+        return mail
+
+    def send(self, text):
+        if self.members == 2:
+            self.peer.corosync.mail.append(text)
+            if not text.startswith(("yes", "no")):
+                self.peer.listen()
+
+    def has_vote(self):
+        return self.vote
+
+    def read_standing(self):
+        return Standing(self.session, self.losses, self.rings) if self.session else None
+
+    def form(self, members):
+        self.members, self.rings = members, self.rings + 1
+
+
+def make_node(folder: Path) -> Election:
+    (folder / "data/global").mkdir(parents=True)
+    (folder / "data/global/pg_control").write_bytes(struct.pack("=Q8xi28xI", SYSTEM, 5, 1))
+    copy = LocalCopy(str(folder / "data"), PairFiles("shop", str(folder / "run"), str(folder / "kept")))
+    copy.record_complete()
+    return Election(Ring(), copy, lambda _timeline, position: position <= 100)
+
+
+@pytest.fixture
+def pair(tmp_path, monkeypatch):
+    monkeypatch.setattr("os.geteuid", lambda: 1000)  # the files are the test's own
+    a, b = make_node(tmp_path / "a"), make_node(tmp_path / "b")
+    a.corosync.peer, b.corosync.peer = b, a
+    for node in (a, b):
+        node.renew_ticket()
+        assert node.has_ticket()
+    return a, b
+
+
+def test_a_ticket_lets_the_survivor_claim(pair):
+    a, _ = pair
+    assert not a.claim("test"), "the peer is still a member"
+    a.corosync.form(1)
+    assert a.claim("test")
+    assert Path(a.copy.files.sole).exists()
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        lambda ring: setattr(ring, "session", "second"),
+        lambda ring: setattr(ring, "session", ""),
+        lambda ring: setattr(ring, "losses", 1),
+        lambda ring: setattr(ring, "vote", False),
+        lambda ring: setattr(ring, "quorate", False),
+        lambda ring: ring.form(1),
+    ],
+    ids=["new session", "no session", "lost quorum", "no vote", "no quorum", "second ring"],
+)
+def test_no_claim_after_an_event_that_could_have_let_the_peer_claim(pair, event):
+    a, _ = pair
+    a.corosync.form(1)
+    event(a.corosync)
+    assert not a.become_sole("test")
+    assert not a.copy.is_sole()
+
+
+def test_consent_costs_the_ticket_and_a_sole_copy_gives_none(pair):
+    a, b = pair
+    assert a.become_sole("test")
+    assert not b.become_sole("test")
+    assert not b.ask_peer("ticket")
+    b.corosync.form(1)
+    assert not b.claim("test")
+
+
+def test_replaced_data_is_not_promoted_before_it_has_caught_up(pair):
+    a, b = pair
+    before = b.announce_role().data
+    (b.copy.data / "backup_label").write_text("START WAL LOCATION: 0/2000028\n")
+    assert not b.become_sole("test")
+    now = b.announce_role().data
+    assert not a.ask_peer("confirmed", 1, 100, before), "the position was noted for the old data"
+    assert not a.ask_peer("confirmed", 1, 101, now)
+    assert a.ask_peer("confirmed", 1, 100, now)
+    (b.copy.data / "backup_label").rename(b.copy.data / "backup_label.old")
+    assert b.become_sole("test")
+
+
+def test_a_reinstalled_node_does_not_let_a_standby_be_promoted(pair):
+    a, b = pair
+    Path(a.copy.files.record).unlink()
+    assert not b.become_sole("test")
+    assert not b.ask_peer("ticket")
+    assert a.give_consent(to_primary=True)
+
+
+def test_a_claim_in_advance_gives_way_to_a_promotion_but_not_to_the_old_primary(pair):
+    a, b = pair
+    b.corosync.form(1)
+    b.reserve("test")
+    assert b.copy.is_sole()
+    b.corosync.form(2)
+    assert not b.give_consent(to_primary=True)
+    assert a.become_sole("test")
+    assert not b.copy.is_sole()
+
+
+def test_a_lost_sole_copy_gives_way_to_the_copy_that_was_promoted_by_force(pair):
+    a, b = pair
+    for node in pair:
+        node.copy.set_sole(sole=True)
+    (b.copy.data / "global/pg_control").write_bytes(struct.pack("=Q8xi28xI", SYSTEM, 5, 2))
+    for node in (a, b, a):
+        node.announce_role()
+    assert (a.copy.is_sole(), b.copy.is_sole()) == (False, True)
