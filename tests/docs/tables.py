@@ -153,7 +153,7 @@ def reactions() -> str:
     for reaction, faults in groupby(asked, key=asked.__getitem__):
         times = [
             f"{seconds(predict(ours, reaction))} ({seconds(predict(plain[profile], reaction))})"
-            for profile, ours in PROFILES.items()
+            for profile, ours in from_example("fencing.toml", WATCHDOG).items()
         ]
         rows.append([reaction, ", ".join(f"`{fault}`" for fault in faults), *times])
     return table(["reaction", "faults", *PROFILES], rows, right=len(PROFILES))

@@ -46,7 +46,9 @@ def instance(role: str, streams: str | None = "streaming") -> InstanceState:
         (instance("stopped"), {B: replace(READY, sole_since=5)}, "waiting", f"the promotion of {B}", ""),
     ],
 )
-def test_the_state_is_told_in_words(seen, keepers, mode, words, held_back):
+def test_the_state_is_told_in_words(
+    seen: InstanceState, keepers: dict[str, KeeperReport], mode: str, words: str, held_back: str
+):
     pair = judge_pair(seen, keepers)
     assert (pair.mode, pair.held_back) == (mode, held_back)
     assert words in pair.says
@@ -76,7 +78,7 @@ def at(position: str, marks: Marks) -> Found:
     ],
     ids=["the mark before the WAL", "more WAL", "sole without its peer", "a paired copy is lost", "a new pair"],
 )
-def test_a_cold_start_without_a_loss(a, b, best):
+def test_a_cold_start_without_a_loss(a: Found, b: Found, best: str):
     cold = plan(a, b)
     assert (cold.best, cold.losses) == ({"krogan2": best}, {})
 
@@ -86,7 +88,7 @@ def test_a_cold_start_without_a_loss(a, b, best):
     [Found(away=True), Found(marks=Marks(sole=True, known=True)), Found()],
     ids=["unreachable", "the sole copy's data is gone", "reinstalled"],
 )
-def test_a_cold_start_that_may_lose_commits_is_refused_and_names_them(a):
+def test_a_cold_start_that_may_lose_commits_is_refused_and_names_them(a: Found):
     with pytest.raises(RestoreRefused, match=rf"{A} .* after WAL position 0/5 \(written at 2027.* --force"):
         plan(a, at("0/5", PAIRED)).refuse_losses(CLUSTER.name)
 
@@ -101,13 +103,13 @@ def test_a_cold_start_that_may_lose_commits_is_refused_and_names_them(a):
         ("witness = true", 'witness = true\nstack = "patroni"', "Patroni always waits"),
     ],
 )
-def test_the_lint_refuses_what_the_protocol_does_not_cover(old, new, words):
+def test_the_lint_refuses_what_the_protocol_does_not_cover(old: str, new: str, words: str):
     findings = check_topology(parse(TEXT.replace(old, new), "pair.toml"))
     assert any(words in str(finding) for finding in findings if finding.severity == "error")
 
 
 @pytest.mark.parametrize("stack", ["pacemaker", "patroni"])
-def test_check_says_how_long_commits_block(stack):
+def test_check_says_how_long_commits_block(stack: str):
     (finding,) = check_topology(parse(TEXT.replace(FENCE, f'stack = "{stack}"'), "pair.toml"))
     assert f"under {stack.capitalize()}, commits block for about" in str(finding)
 

@@ -1,6 +1,7 @@
 """Two keepers' elections on real files, with Corosync's events played by the test."""
 
 import struct
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -18,7 +19,7 @@ class Ring:
 
     descriptors = ()
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.members, self.quorate, self.losses, self.rings, self.session, self.vote = 2, True, 0, 1, "first", True
         self.mail, self.peer = [], None
 
@@ -26,7 +27,7 @@ class Ring:
         mail, self.mail = self.mail, []
         return mail
 
-    def send(self, text):
+    def send(self, text: str):
         if self.members == 2:
             self.peer.corosync.mail.append(text)
             if not text.startswith(("yes", "no")):
@@ -38,7 +39,7 @@ class Ring:
     def read_standing(self):
         return Standing(self.session, self.losses, self.rings) if self.session else None
 
-    def form(self, members):
+    def form(self, members: int):
         self.members, self.rings = members, self.rings + 1
 
 
@@ -51,7 +52,7 @@ def make_node(folder: Path) -> Election:
 
 
 @pytest.fixture
-def pair(tmp_path, monkeypatch):
+def pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("os.geteuid", lambda: 1000)  # the files are the test's own
     a, b = make_node(tmp_path / "a"), make_node(tmp_path / "b")
     a.corosync.peer, b.corosync.peer = b, a
@@ -61,7 +62,7 @@ def pair(tmp_path, monkeypatch):
     return a, b
 
 
-def test_a_ticket_lets_the_survivor_claim(pair):
+def test_a_ticket_lets_the_survivor_claim(pair: tuple[Election, Election]):
     a, _ = pair
     assert not a.claim("test"), "the peer is still a member"
     a.corosync.form(1)
@@ -81,7 +82,9 @@ def test_a_ticket_lets_the_survivor_claim(pair):
     ],
     ids=["new session", "no session", "lost quorum", "no vote", "no quorum", "second ring"],
 )
-def test_no_claim_after_an_event_that_could_have_let_the_peer_claim(pair, event):
+def test_no_claim_after_an_event_that_could_have_let_the_peer_claim(
+    pair: tuple[Election, Election], event: Callable[[Ring], None]
+):
     a, _ = pair
     a.corosync.form(1)
     event(a.corosync)
@@ -89,7 +92,7 @@ def test_no_claim_after_an_event_that_could_have_let_the_peer_claim(pair, event)
     assert not a.copy.is_sole()
 
 
-def test_consent_costs_the_ticket_and_a_sole_copy_gives_none(pair):
+def test_consent_costs_the_ticket_and_a_sole_copy_gives_none(pair: tuple[Election, Election]):
     a, b = pair
     assert a.become_sole("test")
     assert not b.become_sole("test")
@@ -98,7 +101,7 @@ def test_consent_costs_the_ticket_and_a_sole_copy_gives_none(pair):
     assert not b.claim("test")
 
 
-def test_replaced_data_is_not_promoted_before_it_has_caught_up(pair):
+def test_replaced_data_is_not_promoted_before_it_has_caught_up(pair: tuple[Election, Election]):
     a, b = pair
     before = b.announce_role().data
     (b.copy.data / "backup_label").write_text("START WAL LOCATION: 0/2000028\n")
@@ -111,7 +114,7 @@ def test_replaced_data_is_not_promoted_before_it_has_caught_up(pair):
     assert b.become_sole("test")
 
 
-def test_a_reinstalled_node_does_not_let_a_standby_be_promoted(pair):
+def test_a_reinstalled_node_does_not_let_a_standby_be_promoted(pair: tuple[Election, Election]):
     a, b = pair
     Path(a.copy.files.record).unlink()
     assert not b.become_sole("test")
@@ -119,7 +122,7 @@ def test_a_reinstalled_node_does_not_let_a_standby_be_promoted(pair):
     assert a.give_consent(to_primary=True)
 
 
-def test_a_claim_in_advance_gives_way_to_a_promotion_but_not_to_the_old_primary(pair):
+def test_a_claim_in_advance_gives_way_to_a_promotion_but_not_to_the_old_primary(pair: tuple[Election, Election]):
     a, b = pair
     b.corosync.form(1)
     b.reserve("test")
@@ -130,7 +133,7 @@ def test_a_claim_in_advance_gives_way_to_a_promotion_but_not_to_the_old_primary(
     assert not b.copy.is_sole()
 
 
-def test_a_lost_sole_copy_gives_way_to_the_copy_that_was_promoted_by_force(pair):
+def test_a_lost_sole_copy_gives_way_to_the_copy_that_was_promoted_by_force(pair: tuple[Election, Election]):
     a, b = pair
     for node in pair:
         node.copy.set_sole(sole=True)
