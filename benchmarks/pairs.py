@@ -1,8 +1,8 @@
 """A synchronous pair under both stacks, in one run: ``sudo .venv/bin/python benchmarks/pairs.py --out DIR``.
 
 Pacemaker has the profile ``steady`` and the commit fence, and Patroni its shortest timeouts. Each loses the power of
-its primary and of its standby. The Pacemaker pair is also paused and cut off for almost 4 s, and runs pgbench with and
-without waiting for the standby. Takes about ten minutes, and removes its labs.
+its primary and of its standby. The Pacemaker pair is also paused and cut off for almost 4 s, and runs pgbench
+with and without waiting for the standby. Takes about ten minutes, and removes its labs.
 """
 
 import argparse

@@ -22,7 +22,8 @@ def test_the_lint_finds_nothing(example: Path):
     assert [one for one in said if one.severity == "error"] == []
     # With two nodes a commit can't wait for a standby without depending on it.
     lossy = [cluster for cluster in topology.clusters if len(cluster.nodes) == 2]
-    assert [one.key for one in said] == [f"clusters.{c.name}.instances.{i.name}" for c in lossy for i in c.instances]
+    keys = [one.key.removesuffix(".synchronous.fallback") for one in said]  # a synchronous pair's promise is stated
+    assert keys == [f"clusters.{c.name}.instances.{i.name}" for c in lossy for i in c.instances]
 
 
 def test_of_a_stock_cluster_nothing_is_ours_but_what_the_lab_needs():

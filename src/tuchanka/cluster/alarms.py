@@ -205,7 +205,7 @@ ALARMS = (
     Alarm(
         *("PairWaiting", "critical", "tuchanka_pair_waiting", "==", 1, 30),
         says="is the copy that its synchronous pair is waiting for: no commit is acknowledged without it",
-        todo="run 'tuchanka restore CLUSTER'; if that copy is lost for good, add --force to accept the loss",
+        todo="run 'tuchanka restore CLUSTER'; if that copy is permanently lost, add --force to accept the loss",
     ),
     Alarm(
         *("VipAway", "critical", "tuchanka_vip_nodes", "!=", 1, 60),

@@ -60,6 +60,17 @@ def test_a_synchronous_instance_is_healthy_once_a_standby_could_be_promoted() ->
         assert problems(state, cluster) == ((told,) if wrong else ())
 
 
+def test_a_pair_with_fallback_says_whether_it_runs_alone() -> None:
+    topology = changed((VIP, f"{VIP}\nsynchronous = {{ fallback = true }}"))
+    (cluster,) = topology.clusters
+    for standby, expected in ((None, ("alone", A)), (B, ("synchronous", B))):
+        keys = {**(PRIMARY.keys or {}), SYNC: json.dumps({"leader": A, "sync_standby": standby})}
+        state = join_reports(topology, cluster, {A: replace(PRIMARY, keys=keys), B: replace(STANDBY, keys=keys)})
+        pair = state.instance("krogan2").pair
+        assert pair is not None
+        assert (pair.mode, pair.node) == expected
+
+
 def test_without_an_answer_of_etcd_nothing_is_known() -> None:
     silent = {"keys": None, "etcds": {}}
     state = seen(replace(PRIMARY, **silent), replace(STANDBY, **silent))

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tuchanka.postgres.controldata import lsn
+from tuchanka.cluster.state import PairState
 from tuchanka.postgres.readiness import Reason
 from tuchanka.sizes import size
 from tuchanka.stacks.patroni.names import NAMESPACE, InstanceNames
@@ -50,6 +51,24 @@ class Race:
         if self.config.get("synchronous_mode") not in {True, "true", "on"} or not self.sync.get("leader"):
             return ()
         return tuple(filter(None, str(self.sync.get("sync_standby") or "").split(",")))
+
+    def judge_pair(self, leader: str | None) -> PairState | None:
+        """Return the state of a synchronous pair with fallback; ``None`` for other instances, or if it is unknown.
+
+        Patroni does not record which node once ran alone, so either node may have commits that the other lacks.
+        """
+        instance, last = self.names.instance, str(self.sync.get("leader") or "")
+        if not instance.is_pair or not last:
+            return None
+        if leader and self.awaits:
+            says = f"is synchronous: commits wait for {self.awaits[0]}"
+            return PairState("synchronous", self.awaits[0], says, sole=instance.nodes)
+        if leader:
+            return PairState("alone", leader, f"is running alone on {leader}", sole=instance.nodes)
+        if self.awaits:
+            return None  # a failover is under way
+        todo = "'tuchanka restore CLUSTER' brings that node back"
+        return PairState("waiting", last, f"is waiting for {last}, which ran alone", todo, sole=instance.nodes)
 
     def against(self, node: str, received: str | None) -> Iterator[Reason]:
         """Yield what keeps the standby there from being promoted, however healthy it is."""

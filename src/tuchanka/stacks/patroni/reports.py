@@ -427,7 +427,7 @@ def _instance(
         found += tuple(_findings(one, race, looks, leader))
         return replace(one, found=found, pending=readiness.pending(looks.get(one.node)))
 
-    return InstanceState(instance.name, tuple(map(looked, seen)))
+    return InstanceState(instance.name, tuple(map(looked, seen)), pair=race.judge_pair(leader))
 
 
 def _of_etcd(copy: PatroniCopy, race: Race, *, stuck: bool, whole: bool) -> Iterator[Reason]:

@@ -18,6 +18,7 @@ from tuchanka.api.running import run as run_to_end
 from tuchanka.api.watching import omit_uncreated
 from tuchanka.cluster.contract.stack import journal_rules
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.state import PairState
 from tuchanka.errors import InputError, UnknownName
 from tuchanka.manage.adopt.failover import Entry, read_failovers
 from tuchanka.manage.operations.losses import find_losses
@@ -89,11 +90,11 @@ def moment_of(text: str, now: float) -> float:
         raise InputError(f"{text!r} is not a time", where="--since", hint=hint) from None
 
 
-async def _find_losses(deployment: Deployment, instance: str, since: float) -> list[Loss]:
+async def _examine(deployment: Deployment, instance: str, since: float) -> tuple[list[Loss], PairState | None]:
+    """Return what failovers have discarded, and the present state of a synchronous pair."""
     cluster = deployment.topology.cluster_with_instance(instance)
-    return await find_losses(
-        deployment, await deployment.stack_of(cluster).observe(deployment, cluster), cluster.instance(instance), since
-    )
+    state = await deployment.stack_of(cluster).observe(deployment, cluster)
+    return await find_losses(deployment, state, cluster.instance(instance), since), state.instance(instance).pair
 
 
 def _explain_failovers(context: typer.Context, since: float) -> None:
@@ -108,17 +109,28 @@ def _explain_failovers(context: typer.Context, since: float) -> None:
         for instance, points in failovers.items():
             began = min((entry.t for entry in points.values()), default=None)
             told = _failover_story(instance, points, began or 0.0)
-            losses = run_to_end(_find_losses(deployment, instance, began or since))
-            data.append({"instance": instance, "began": began, **asdict(told), "lost": [*map(asdict, losses)]})
+            losses, pair = run_to_end(_examine(deployment, instance, began or since))
+            found = {"lost": [*map(asdict, losses)], "pair": pair and asdict(pair)}
+            data.append({"instance": instance, "began": began, **asdict(told), **found})
             if not settings(context).json:
                 when = f"{datetime.fromtimestamp(began or since, UTC):%Y-%m-%d %H:%M:%S} UTC"
                 what = f"its last promotion, from {when}" if began else f"no promotion in the journals since {when}"
                 show(Text(f"{instance}: {what}", "bold"))
                 _show(told)
-                for loss in losses:
-                    show(Text(f"lost: {loss.amount}; their WAL is in {loss.directory} on {loss.node}", "red"))
+                _show_consequences(instance, losses, pair)
     if settings(context).json:
         show_json(data)
+
+
+def _show_consequences(instance: str, losses: list[Loss], pair: PairState | None) -> None:
+    for loss in losses:
+        where = f"{loss.amount}; their WAL is in {loss.directory} on {loss.node}"
+        if pair is None or loss.node in pair.sole:
+            show(Text(f"lost: {where}", "red"))
+        else:
+            show(Text(f"discarded: {where}. No client got an acknowledgement, unless 'restore --force' was used."))
+    if pair:
+        show(Text(f"{instance} {pair.says}"))
 
 
 def _failover_story(instance: str, points: Mapping[str, Entry], began: float) -> Story:

@@ -98,7 +98,7 @@ class LocalCopy:
     def is_complete(self) -> bool:
         """Say whether the data directory is still the directory that had every acknowledged commit.
 
-        pg_basebackup, pg_rewind and a restore from an archive each leave a new backup label, whoever runs them.
+        pg_basebackup, pg_rewind and a restore from an archive each leave a new backup label, also when run by hand.
         """
         recorded, found = (read_file(self.files.record) or "").split(), self.identify_data()
         return bool(found) and found == recorded[: len(found)]

@@ -1,0 +1,1 @@
+stacks/pacemaker/pair/pair.pl, as it is

@@ -1,0 +1,96 @@
+"""A connection to the local PostgreSQL server through libpq, on which no call waits longer than its deadline."""
+
+import ctypes
+import select
+import time
+from functools import cache
+
+from tuchanka.stacks.pacemaker.pair.local_copy import as_postgres
+
+ASK_S = 1.0
+CONNECT_S = 30.0
+"""A busy server may need several calls to accept a connection; the attempt is kept for so long."""
+FAILED, READING, WRITING, CONNECTED = 0, 1, 2, 3
+"""libpq's PostgresPollingStatusType."""
+SUCCEEDED = (1, 2)
+"""PGRES_COMMAND_OK and PGRES_TUPLES_OK."""
+OPTIONS = (
+    "-c synchronous_commit=on -c default_transaction_read_only=off "
+    "-c statement_timeout=0 -c log_statement=none -c log_min_duration_statement=-1 -c log_duration=off"
+)
+
+
+@cache
+def _load_libpq() -> ctypes.CDLL:
+    libpq = ctypes.CDLL("libpq.so.5")
+    libpq.PQconnectStart.restype = libpq.PQgetResult.restype = ctypes.c_void_p
+    libpq.PQgetvalue.restype = ctypes.c_char_p
+    return libpq
+
+
+class Session:
+    """Connects as the superuser when it is first used, and again after a failure."""
+
+    def __init__(self, sockets: str, port: int) -> None:
+        self._libpq = _load_libpq()
+        login = "user=postgres dbname=postgres application_name=pair-keeper"
+        self._target = f"host={sockets} port={port} {login} options='{OPTIONS}'"
+        self._connection: ctypes.c_void_p | None = None
+        self._state, self._began = FAILED, 0.0
+
+    def ask(self, query: str) -> list[str] | None:
+        """Return the first row of the result, an empty list for no row, or ``None`` if the server gave no answer."""
+        return self.receive(ASK_S, abandon=True) if self.send(query) else None
+
+    def send(self, query: str) -> bool:
+        """Start a query, and say whether that was possible."""
+        if not self._connect(time.monotonic() + ASK_S):
+            return False
+        if not self._libpq.PQsendQuery(self._connection, query.encode()):
+            self.close()
+        return self._connection is not None
+
+    def receive(self, seconds: float, *, abandon: bool = False) -> list[str] | None:
+        """Return the result as ``ask`` does; with ``abandon``, a query that is late loses its connection."""
+        libpq, end, row = self._libpq, time.monotonic() + seconds, None
+        while self._connection is not None:
+            if not libpq.PQconsumeInput(self._connection):
+                break
+            if libpq.PQisBusy(self._connection):
+                if self._wait(READING, end):
+                    continue
+                if abandon:
+                    break
+                return None
+            result = ctypes.c_void_p(libpq.PQgetResult(self._connection))
+            if result.value is None:
+                return row
+            if libpq.PQresultStatus(result) in SUCCEEDED:
+                fields = libpq.PQnfields(result) if libpq.PQntuples(result) else 0
+                row = [libpq.PQgetvalue(result, 0, field).decode(errors="replace") for field in range(fields)]
+            libpq.PQclear(result)
+        self.close()
+        return None
+
+    def close(self) -> None:
+        """Close the connection. A query that runs is not cancelled."""
+        if self._connection is not None:
+            self._libpq.PQfinish(self._connection)
+        self._connection, self._state = None, FAILED
+
+    def _connect(self, end: float) -> bool:
+        if self._connection is None:
+            with as_postgres():
+                self._connection = ctypes.c_void_p(self._libpq.PQconnectStart(self._target.encode()))
+            self._state = WRITING if self._libpq.PQsocket(self._connection) >= 0 else FAILED
+            self._began = time.monotonic()
+        while self._state in {READING, WRITING} and self._wait(self._state, end):
+            self._state = self._libpq.PQconnectPoll(self._connection)
+        if self._state == FAILED or (self._state != CONNECTED and time.monotonic() > self._began + CONNECT_S):
+            self.close()
+        return self._state == CONNECTED
+
+    def _wait(self, state: int, end: float) -> bool:
+        descriptors = [self._libpq.PQsocket(self._connection)]
+        reading, writing = (descriptors, []) if state == READING else ([], descriptors)
+        return any(select.select(reading, writing, [], max(0.0, end - time.monotonic())))

@@ -1,0 +1,90 @@
+"""The settings of one keeper, and the files that it shares with PostgreSQL, the resource agent and tuchanka."""
+
+import json
+from dataclasses import asdict, dataclass
+
+PROGRAM = "/usr/lib/tuchanka/pair"
+SETTINGS = "/etc/tuchanka/pair"
+RUN = "/run/tuchanka-pair"
+KEPT = "/var/lib/tuchanka/pair"
+
+
+@dataclass(frozen=True, slots=True)
+class PairFiles:
+    """The files of one instance's keeper. Those in ``kept`` survive a reboot, and no base backup copies them."""
+
+    instance: str
+    run: str = RUN
+    kept: str = KEPT
+
+    @property
+    def sole(self) -> str:
+        """Exists on the sole copy: the only copy that may be promoted, or commit without its standby."""
+        return f"{self.kept}/{self.instance}.sole"
+
+    @property
+    def record(self) -> str:
+        """Identifies the data directory that was last known to have every acknowledged commit."""
+        return f"{self.kept}/{self.instance}.data"
+
+    @property
+    def names(self) -> str:
+        """Overrides ``synchronous_standby_names``; postgresql.conf includes the file if it exists."""
+        return f"{self.run}/{self.instance}.conf"
+
+    @property
+    def preferred(self) -> str:
+        """Exists on the node that should get the witness's vote in a tie."""
+        return f"{self.run}/{self.instance}.preferred"
+
+    @property
+    def own_vote(self) -> str:
+        """Exists while the keeper votes in place of corosync-qdevice."""
+        return f"{self.run}/own-vote-{self.instance}"
+
+    @property
+    def socket(self) -> str:
+        """Takes the requests of the resource agent and the fence agent."""
+        return f"{self.run}/{self.instance}/socket"
+
+    @property
+    def report(self) -> str:
+        """Has the keeper's state as JSON; systemd removes the file when the keeper ends."""
+        return f"{self.run}/{self.instance}/report"
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """What one keeper is told.
+
+    ``standby_names`` is the value of ``synchronous_standby_names`` in postgresql.conf. The primary goes on alone when
+    its standby has not confirmed a commit for ``patience_s``. A fenced peer is kept out of Corosync for ``reset_s``.
+    ``all_instances`` are those of the cluster if all of them are pairs, and is empty otherwise.
+    """
+
+    instance: str
+    peer: str
+    peer_address: str
+    data: str
+    port: int
+    sockets: str
+    standby_names: str
+    patience_s: float
+    reset_s: int
+    all_instances: tuple[str, ...]
+
+
+def find_settings_file(instance: str) -> str:
+    """Return the path of the settings; the file exists exactly for instances that are pairs."""
+    return f"{SETTINGS}/{instance}.json"
+
+
+def write_settings(settings: Settings) -> str:
+    """Return the text of the settings file."""
+    return json.dumps(asdict(settings), indent=2) + "\n"
+
+
+def read_settings(text: str) -> Settings:
+    """Read what ``write_settings`` wrote."""
+    fields = json.loads(text)
+    return Settings(**{**fields, "all_instances": tuple(fields["all_instances"])})
