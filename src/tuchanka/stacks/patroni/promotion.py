@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from tuchanka.postgres.controldata import lsn
 from tuchanka.cluster.state import PairState
+from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.readiness import Reason
 from tuchanka.sizes import size
 from tuchanka.stacks.patroni.names import NAMESPACE, InstanceNames

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from tuchanka.api.checking import check_topology
 from tuchanka.cluster.state import Copy, InstanceState
 from tuchanka.errors import RestoreRefused
-from tuchanka.api.checking import check_topology
 from tuchanka.postgres.controldata import ControlData
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, read_keepers
 from tuchanka.stacks.pacemaker.restore.cold_start import Found, make_cold_plan
