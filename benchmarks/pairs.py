@@ -13,6 +13,7 @@ import statistics
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Literal
 
 from pgbench import PGBENCH, changed
 from results import record
@@ -25,7 +26,10 @@ from tuchanka.trials.campaign.patience import interrupt
 PACEMAKER = (Path(__file__).parents[1] / "examples/pair.toml").read_text(encoding="utf-8")
 TIGHT = 'stack = "patroni"\npatroni = { profile = "tight", watchdog = "required" }'
 TOPOLOGIES = {"Pacemaker": PACEMAKER, "Patroni": changed(PACEMAKER, [("fencing = { commit_fence = true }", TIGHT)])}
-INTERRUPTIONS = (("pause", 3.5), ("cut", 3.5), ("pause", 3.8), ("cut", 3.8), ("pause", 3.8), ("cut", 3.8))
+INTERRUPTIONS: tuple[tuple[Literal["pause", "cut"], float], ...] = (
+    *(("pause", 3.5), ("cut", 3.5)),
+    *(("pause", 3.8), ("cut", 3.8)) * 2,
+)
 AS_POSTGRES = ("--", "runuser", "-u", "postgres", "--")
 GOALS_S = {"primary": 7.0, "standby": 6.0}
 

@@ -45,7 +45,7 @@ def pair(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         lab.run("--topology", str(topology), "up", seconds=UP_S)
         client.make_database(lab, NODES[0], "select")
         with client.client(lab, [VIPS[INSTANCE]]) as writer:
-            run_with(lab, PAIR, "apply", "--yes")
+            run_with(lab, PAIR, "apply", "--yes", CLUSTER)
             assert not writer.lost(NODES[0], least=1)
         assert (read_pair(lab)["mode"], lab.primary) == ("synchronous", NODES[0])
         yield lab
@@ -102,7 +102,7 @@ def test_only_force_promotes_the_other_copy_and_names_the_loss(pair: RealLab) ->
 def test_apply_makes_the_pair_asynchronous_again_and_leaves_nothing(pair: RealLab) -> None:
     primary = pair.primary
     with client.client(pair, [VIPS[INSTANCE]]) as writer:
-        run_with(pair, ASYNCHRONOUS, "apply", "--yes")
+        run_with(pair, ASYNCHRONOUS, "apply", "--yes", CLUSTER)
         assert not writer.lost(primary, least=1)
     assert (pair.primary, pair.sql(primary, "show synchronous_standby_names")) == (primary, "")
     for node in NODES:
