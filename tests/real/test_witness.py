@@ -10,13 +10,15 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, NODES, UP_S, RealLab, machine, new_lab, wait_for
 from tuchanka.stacks.pacemaker.timing import qdevice
-from tuchanka.stacks.pacemaker.timing.timeouts import STEADY
-from tuchanka.topology.load import default_text
+from tuchanka.stacks.pacemaker.timing.derive import derive
+from tuchanka.topology.load import default_text, parse
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 SLACK_S = 0.5
 """For the commands that begin and end a silence."""
+TOPOLOGY = default_text().replace('profile = "fast"', 'profile = "steady"')
+STEADY = derive(parse(TOPOLOGY, "steady.toml"), needs_witness=True)
 HEARTBEAT_S = qdevice.heartbeat_ms(STEADY) / 1000
 DROP = """\
 nft 'table inet silence {{ chain in {{ type filter hook input priority 0; tcp dport 5403 drop; }}; }}'
@@ -28,7 +30,7 @@ sleep {}; nft delete table inet silence
 def steady(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     assert watched
     topology = tmp_path_factory.mktemp("steady") / "steady.toml"
-    topology.write_text(default_text().replace('profile = "fast"', 'profile = "steady"'))
+    topology.write_text(TOPOLOGY)
     with new_lab() as lab:
         lab.run("--topology", str(topology), "up", CLUSTER, seconds=UP_S)
         pin = f"for pid in $(ps -e -o pid=); do taskset -a -c -p {max(os.sched_getaffinity(0))} $pid; done"

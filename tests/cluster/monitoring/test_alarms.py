@@ -18,7 +18,7 @@ from tuchanka.cluster.alarms import ALARMS, HELP, figures, figures_of, judged
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.prometheus import as_figures, registry, rules
-from tuchanka.cluster.state import ClusterState, Copy, DeviceState
+from tuchanka.cluster.state import ClusterState, Copy, DeviceState, PairState
 from tuchanka.postgres.readiness import Reason
 from tuchanka.services.zabbix.service import template
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
@@ -83,7 +83,8 @@ def test_a_service_that_fails_is_an_alarm_but_not_that_of_a_lost_node() -> None:
 
 def test_every_figure_is_told_and_explained() -> None:
     device = DeviceState(A, "fence-a", nodes=(B,), failed=False, askable=True)
-    seen = [(CLUSTER, replace(HEALTHY, devices=(device,))), (test_reports.CLUSTER, test_reports.seen())]
+    pairs = tuple(replace(one, pair=PairState("synchronous", B, "is synchronous")) for one in HEALTHY.instances)
+    seen = [(CLUSTER, replace(HEALTHY, devices=(device,), instances=pairs)), (test_reports.CLUSTER, test_reports.seen())]
     found = figures_of(seen, {"depot": ()}, {"krogan2": 0})
     text = generate_latest(registry((*found, *as_figures(judged(found))))).decode()
     for name in HELP:

@@ -87,7 +87,7 @@ def test_what_it_is_told_comes_back_and_has_no_way_to_a_device(name: str) -> Non
     found = monitored(load(EXAMPLES / name))
     text = write_monitored(found)
     assert read_monitored(text) == found
-    assert '"parameters": {}' in text or "fence" not in text
+    assert '"parameters": {}' in text or "fence" not in text.replace('"commit_fence"', "")
 
 
 def test_it_needs_nothing_that_its_machine_lacks() -> None:

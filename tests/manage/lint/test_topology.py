@@ -178,7 +178,7 @@ def test_two_synchronous_nodes_do_not_survive_a_failover():
     key = "clusters.tuchanka2.instances.krogan2.synchronous.count"
     assert found(text)[key] == (
         "error: requires every standby (1): losing any node, and therefore every failover, blocks commits until "
-        "the node is repaired; add a node, or remove the table (asynchronous replication)"
+        "the node is repaired; set fallback = true, add a node, or remove the table (asynchronous replication)"
     )
 
 

@@ -40,6 +40,7 @@ from tuchanka.measure.events.kinds import (
     Healthy,
     Journal,
     MachineStopped,
+    PinnedWritesCounted,
     Read,
     RoleProbe,
     ServiceStable,
@@ -92,6 +93,7 @@ HARMS = (
         swap(Write, after(129, lambda e: replace(e, outcome="indeterminate"))),
         matter="writes",
     ),
+    Harm("the old primary acknowledged alone", "one history", swap(PinnedWritesCounted, lambda e: replace(e, lost=3))),
     Harm("reads stay stale", "reads", swap(Read, after(INJECTED, lambda e: replace(e, age=9.0)))),
     Harm("two primaries", ("one primary", "margin"), swap(RoleProbe, still_primary), FAILOVER, "roles"),
     Harm("two primaries for a moment", "one primary", swap(RoleProbe, for_a_moment), matter="roles"),
@@ -266,6 +268,7 @@ HARMS = (
 # What can't be known is no pass either. Each leaves out what a check needs.
 UNKNOWN = (
     Harm("never stable", "stable", swap(ServiceStable, lambda _: None)),
+    Harm("no writes at the old address", "one history", swap(PinnedWritesCounted, lambda _: None)),
     Harm("a blind recorder", "recorder", swap(Write, lambda e: None if 107 < e.due < 110 else e)),
     Harm("no roles", ("one primary", "margin", "most advanced"), swap(RoleProbe, lambda _: None)),
     Harm(

@@ -11,6 +11,7 @@ from tuchanka.measure.events.kinds import (
     Audited,
     CommitsCounted,
     Event,
+    PinnedWritesCounted,
     Read,
     RoleProbe,
     Streaming,
@@ -38,8 +39,10 @@ Mutate = Callable[[list[Event]], list[Event]]
 
 
 def promising(events: list[Event]) -> list[Event]:
-    """Promise everything that can be promised."""
-    return change(events, TrialStarted, lambda event: replace(event, promises=ALL))
+    """Promise everything that can be promised; a second writer has used the old primary's own address."""
+    (started,) = (event for event in events if isinstance(event, TrialStarted))
+    pinned = PinnedWritesCounted(max(event.t for event in events), started.trial, INSTANCE, OLD, 20, 0)
+    return [*change(events, TrialStarted, lambda event: replace(event, promises=ALL)), pinned]
 
 
 def with_third(events: list[Event], ahead: int = 0) -> list[Event]:

@@ -54,6 +54,9 @@ class World:
         self.started = True
         self.state = join_reports(CLUSTER, healthy())
 
+    async def plan(self, *_: object) -> module.cold_start.ColdPlan:
+        return module.cold_start.ColdPlan({}, {}, (), ())
+
     async def nothing(self, *_: object) -> None:
         """Do nothing."""
 
@@ -62,7 +65,7 @@ def world(folder: Path, monkeypatch: pytest.MonkeyPatch, state: ClusterState) ->
     made = World(folder, state)
     for name, double in (("observe", made.observe), ("settle", made.settle), ("restore_all", made.nothing)):
         monkeypatch.setattr(module, name, double)
-    monkeypatch.setattr(module.cold_start, "plan", made.nothing)
+    monkeypatch.setattr(module.cold_start, "plan", made.plan)
     monkeypatch.setattr(module.cold_start, "carry_out", made.start)
 
     async def healthy_now(*_: object, **__: object) -> ClusterState:

@@ -17,7 +17,7 @@ from tuchanka.stacks.pacemaker.timing.predict import (
     predict_power_off,
 )
 from tuchanka.stacks.pacemaker.timing.predict import PHASES as OF_REACTION
-from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES, STEADY, Timing
+from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES, STEADY, STEADY_WITH_WITNESS, Timing
 from tuchanka.topology.failover import STOCK, Helpers
 from tuchanka.trials.faults.catalogue import CATALOGUE, REACTIONS
 
@@ -75,7 +75,8 @@ def test_no_tolerance_is_as_long_as_the_reaction():
 
 def test_the_power_losses_of_steady_were_left_out_of_the_calibration():
     (median,) = (one.figures["write outage"] for one in read() if one.table == "steady")
-    assert predict_power_off(STEADY).seconds == pytest.approx(float(median.removesuffix(" s")), abs=1)
+    measured_with = replace(STEADY, qdevice_timeout_ms=8000, **STEADY_WITH_WITNESS)
+    assert predict_power_off(measured_with).seconds == pytest.approx(float(median.removesuffix(" s")), abs=1)
 
 
 LONGER = ("token_ms", "consensus_ms", "stonith_watchdog_timeout_ms", "watchdog_s", "monitor_primary_s")

@@ -11,11 +11,12 @@ from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import derive
 from tuchanka.stacks.pacemaker.timing.predict import fenced_when_paused_s
 from tuchanka.stacks.pacemaker.timing.rules import quorum_device_decides_in_time, stale_vote_expires_in_time
-from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES, STEADY
+from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES
 from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.load import load
 
 DEFAULT = load(None)
+STEADY = derive(replace(DEFAULT, profile="steady"), needs_witness=True)
 
 
 def test_a_lone_primary_survives_the_pause_that_a_pair_survives():
@@ -35,7 +36,7 @@ def test_the_profiles_list_the_timeout_that_is_derived(profile: str):
 def test_an_existing_deployment_gets_the_longer_timeout_unless_its_topology_sets_another():
     steady = replace(DEFAULT, profile="steady")
     existing = replace(steady, profile_was=profile_timeouts(steady) | {"qdevice_timeout_ms": 2000})
-    assert derive(existing).qdevice_timeout_ms == 8000
+    assert derive(existing, needs_witness=True).qdevice_timeout_ms == 8000
     assert derive(replace(existing, overrides={"qdevice_timeout_ms": 3000})).qdevice_timeout_ms == 3000
 
 

@@ -65,6 +65,7 @@ def test_a_pair_with_fallback_says_whether_it_runs_alone() -> None:
     (cluster,) = topology.clusters
     for standby, expected in ((None, ("alone", A)), (B, ("synchronous", B))):
         keys = {**(PRIMARY.keys or {}), SYNC: json.dumps({"leader": A, "sync_standby": standby})}
+        keys[SYNC.replace("/sync", "/config")] = json.dumps({"synchronous_mode": True})
         state = join_reports(topology, cluster, {A: replace(PRIMARY, keys=keys), B: replace(STANDBY, keys=keys)})
         pair = state.instance("krogan2").pair
         assert pair is not None

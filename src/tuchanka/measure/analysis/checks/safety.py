@@ -86,7 +86,7 @@ def commits_kept(trial: TrialRecord) -> Judgement:
 
 
 def one_history(trial: TrialRecord) -> Judgement:
-    """Check that the final primary has every commit that the old primary acknowledged, at any address."""
+    """Check that the final primary has every commit that the old primary acknowledged at its own address."""
     if not any(count.acknowledged for count in trial.pinned):
         return judged([], ["no write at the old primary's own address was acknowledged and counted"])
     harm = [
@@ -95,7 +95,7 @@ def one_history(trial: TrialRecord) -> Judgement:
         if count.lost
     ]
     seen = "; ".join(f"{count.acknowledged} commits at the address of {count.node}" for count in trial.pinned)
-    return judged(harm, [], seen) if harm or commits_kept(trial).outcome == "kept" else commits_kept(trial)
+    return judged(harm, [], seen)
 
 
 def _counts(one: Watched) -> Iterator[tuple[str, Commits | None]]:
