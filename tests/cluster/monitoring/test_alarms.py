@@ -84,7 +84,10 @@ def test_a_service_that_fails_is_an_alarm_but_not_that_of_a_lost_node() -> None:
 def test_every_figure_is_told_and_explained() -> None:
     device = DeviceState(A, "fence-a", nodes=(B,), failed=False, askable=True)
     pairs = tuple(replace(one, pair=PairState("synchronous", B, "is synchronous")) for one in HEALTHY.instances)
-    seen = [(CLUSTER, replace(HEALTHY, devices=(device,), instances=pairs)), (test_reports.CLUSTER, test_reports.seen())]
+    seen = [
+        (CLUSTER, replace(HEALTHY, devices=(device,), instances=pairs)),
+        (test_reports.CLUSTER, test_reports.seen()),
+    ]
     found = figures_of(seen, {"depot": ()}, {"krogan2": 0})
     text = generate_latest(registry((*found, *as_figures(judged(found))))).decode()
     for name in HELP:

@@ -93,7 +93,9 @@ HARMS = (
         swap(Write, after(129, lambda e: replace(e, outcome="indeterminate"))),
         matter="writes",
     ),
-    Harm("the old primary acknowledged alone", "one history", swap(PinnedWritesCounted, lambda e: replace(e, lost=3))),
+    Harm(
+        "the old primary acknowledged alone", "one history", swap(PinnedWritesCounted, lambda e: replace(e, lost=3))
+    ),
     Harm("reads stay stale", "reads", swap(Read, after(INJECTED, lambda e: replace(e, age=9.0)))),
     Harm("two primaries", ("one primary", "margin"), swap(RoleProbe, still_primary), FAILOVER, "roles"),
     Harm("two primaries for a moment", "one primary", swap(RoleProbe, for_a_moment), matter="roles"),

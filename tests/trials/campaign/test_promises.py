@@ -55,11 +55,22 @@ def test_asynchronous_keeps_where_the_primary_is_not_hit_or_nothing_is_by_surpri
 
 def test_every_check_is_promised_somewhere_and_in_order() -> None:
     of_services = {"unhindered", "waiting log", "archive", "point in time", "lost log"}
+    of_pairs = {"one history"}
     names = [
         one.name
         for one in EXAMINERS
         if one.name
-        not in {*of_services, "move", "move taken back", "told", "transactions", "application", "RTO", "RPO"}
+        not in {
+            *of_services,
+            *of_pairs,
+            "move",
+            "move taken back",
+            "told",
+            "transactions",
+            "application",
+            "RTO",
+            "RPO",
+        }
     ]
     four = promises(FOUR, FOUR.instances[0], POWER_OFF, broken=[A], primary=A)
     assert list(four) == names
