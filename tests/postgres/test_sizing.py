@@ -15,7 +15,7 @@ from tuchanka.postgres.sizing import GB, SLOT_BOUND, Disk, Hardware, Sizing, siz
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 
-SERVERS = (ROOT / "examples/servers.toml").read_text()
+SERVERS = (ROOT / "tests/servers.toml").read_text()
 PLAIN = parse(SERVERS, "servers.toml")
 WITH_DATA_DISK = parse(SERVERS.replace("[network]", 'machine.data_disk = "4GiB"\n[network]'), "servers.toml")
 DATA, WAL = Disk("/dev/data", 1024 * GB), Disk("/dev/wal", 64 * GB)

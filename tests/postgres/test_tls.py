@@ -18,7 +18,7 @@ from tuchanka.topology.types import Topology
 
 
 def topology(*keys: str) -> Topology:
-    return parse("\n".join(((ROOT / "examples/servers.toml").read_text(), *keys)), "servers.toml")
+    return parse("\n".join(((ROOT / "tests/servers.toml").read_text(), *keys)), "servers.toml")
 
 
 def settings(*keys: str) -> dict[str, str]:

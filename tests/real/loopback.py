@@ -13,7 +13,7 @@ from pathlib import Path
 from tests.patience import HANGS_S, until
 
 START = Path(__file__).with_name("loopback.sh")
-EXAMPLE = Path(__file__).parents[2] / "examples/servers.toml"
+EXAMPLE = Path(__file__).parents[2] / "tests/servers.toml"
 NOWHERE = "  ProxyCommand false\n"
 
 

@@ -20,7 +20,7 @@ from tests.real.test_deploy import APPLY
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
-SERVERS = (ROOT / "examples/servers.toml").read_text().replace('max_lag = "16MiB"', "")
+SERVERS = (ROOT / "tests/servers.toml").read_text().replace('max_lag = "16MiB"', "")
 NODES, MOUNT_POINT = ("pg1", "pg2"), "/mnt/archive"
 KEYS = '[archive]\npassphrase_file = "passphrase"\nasynchronous = true\nprocesses = 3\n'
 ON_HOST = f'[services.vault]\naddress = "10.77.0.14"\nsite = "dc3"\nruns = ["repository"]\n{KEYS}host = "vault"\n'

@@ -32,7 +32,7 @@ from tuchanka.trials.faults.resources import FORK_BOMB
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
-SERVERS = (ROOT / "examples/servers.toml").read_text()
+SERVERS = (ROOT / "tests/servers.toml").read_text()
 DEPOT = "10.77.0.14"
 GROUPS = '[accounts.groups]\ndba = ["pg_monitor"]\n'
 OWNERS = f"""{GROUPS}[accounts.people]

@@ -16,7 +16,7 @@ from tuchanka.services.archive.paths import CONF, REPOSITORY_CONF, SETTINGS
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 
-SERVERS = (ROOT / "examples/servers.toml").read_text()
+SERVERS = (ROOT / "tests/servers.toml").read_text()
 LAB = SERVERS.replace('provider = "servers"', "").replace("[network]", '[network]\nhost = "10.77.0.254"')
 VAULT = '[services.vault]\naddress = "10.77.0.14"\nsite = "dc3"\nruns = ["repository"]\n'
 ARCHIVE = '[archive]\npassphrase_file = "pass"\n'

@@ -138,6 +138,6 @@ primary_vip = { name = "v", address = "10.1.0.9" }
     ],
 )
 def test_a_difference_has_the_kind_of_change_that_its_key_declares(old: str, new: str, kinds: set[str]):
-    text = (ROOT / "examples/servers.toml").read_text()
+    text = (ROOT / "tests/servers.toml").read_text()
     changes = find_key_changes(parse(text, "was"), parse(text.replace(old, new), "now"))
     assert {change.kind for change in changes} == kinds

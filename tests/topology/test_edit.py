@@ -11,7 +11,7 @@ from tuchanka.errors import DeploymentError
 from tuchanka.topology.edit import set_key
 from tuchanka.topology.load import parse
 
-HEAD = (Path(__file__).parents[2] / "examples/servers.toml").read_text().partition("[clusters.prod.instances")[0]
+HEAD = (Path(__file__).parents[2] / "tests/servers.toml").read_text().partition("[clusters.prod.instances")[0]
 WRITE, READ = '{ name = "shop", address = "10.77.0.101" }', '{ name = "shop-read", address = "10.77.0.102" }'
 SPELLINGS = {
     "dotted": f"""\

@@ -16,7 +16,7 @@ from tuchanka.stacks.pacemaker.restore.node_state import read_settings
 from tuchanka.topology.load import default_text, parse
 from tuchanka.topology.types import Instance, Topology
 
-SERVERS = (ROOT / "examples/servers.toml").read_text()
+SERVERS = (ROOT / "tests/servers.toml").read_text()
 PATRONI = SERVERS.replace("witness = true\n", 'witness = true\nstack = "patroni"\n').partition("standby_vips")[0]
 BOTH = 'data_directory = "/srv/data/{version}/shop/"\nwal_directory = "/srv/wal/{version}/shop"'
 

@@ -30,7 +30,7 @@ from tuchanka.services.base import TLS_KEY
 from tuchanka.topology.load import parse
 
 STANZA = "shop"
-SERVERS = (Path(__file__).parents[3] / "examples/servers.toml").read_text(encoding="utf-8")
+SERVERS = (Path(__file__).parents[3] / "tests/servers.toml").read_text(encoding="utf-8")
 HOST = '[services.vault]\naddress = "10.77.0.14"\nsite = "dc3"\nruns = ["repository"]\n'
 SERVER_CONF = """
 archive_mode = on

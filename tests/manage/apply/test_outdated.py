@@ -7,7 +7,7 @@ from tuchanka.manage.apply.changes import DONE, Change
 from tuchanka.manage.apply.outdated import find_reverts
 from tuchanka.topology.load import parse
 
-BASE = (ROOT / "examples/servers.toml").read_text()
+BASE = (ROOT / "tests/servers.toml").read_text()
 SECOND = BASE + 'settings.work_mem = "8MB"\n'
 THIRD = BASE + 'settings.work_mem = "16MB"\n'
 FOURTH = THIRD + "settings.max_connections = 120\n"

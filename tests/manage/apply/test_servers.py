@@ -18,7 +18,7 @@ from tuchanka.topology.load import load, parse
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.drills import DRILLS, is_in_window, refuse_forbidden
 
-PROD = load(ROOT / "examples/servers.toml")
+PROD = load(ROOT / "tests/servers.toml")
 FIT = {
     "system": "/usr/bin/apt-get",
     "addresses": "127.0.0.1\n10.77.0.11",
@@ -55,7 +55,7 @@ def test_what_is_in_the_way_is_named(section: str, shown: str, words: str, also_
 
 @pytest.mark.parametrize(("machine", "ports"), [("pg1", ["2379", "2380", "8008"]), ("qw", ["2379", "2380"])])
 def test_the_ports_of_etcd_and_patroni_have_to_be_free(machine: str, ports: list[str]):
-    text = (ROOT / "examples/servers.toml").read_text().replace("witness = true", 'witness = true\nstack = "patroni"')
+    text = (ROOT / "tests/servers.toml").read_text().replace("witness = true", 'witness = true\nstack = "patroni"')
     shown = FIT | {"addresses": "10.77.0.11 10.77.0.13", "listening": "*:2379\n*:2380\n0.0.0.0:8008"}
     found = find_obstacles(parse(text.partition("standby_vips")[0], "my.toml"), machine, shown, ours=False)
     assert [obstacle.what for obstacle in found] == [f"the port {port} is in use" for port in ports]
@@ -108,7 +108,7 @@ ARCHIVE = '[archive]\nendpoint = "s3.example.com"\nbucket = "pg-wal"\nkey_file =
 
 
 def test_an_archive_on_servers_has_a_passphrase_that_outlives_them_and_calls_nodes_by_address():
-    text = (ROOT / "examples/servers.toml").read_text() + ARCHIVE
+    text = (ROOT / "tests/servers.toml").read_text() + ARCHIVE
     with pytest.raises(TopologyError, match=r"archive\.passphrase_file: this key is missing"):
         parse(text, "my.toml")
     topology = parse(f'{text}passphrase_file = "passphrase"\n', "my.toml")

@@ -50,7 +50,7 @@ from tuchanka.topology.types import Instance, Topology
 
 pytestmark = pytest.mark.slow
 
-EXAMPLE = (ROOT / "examples/servers.toml").read_text()
+EXAMPLE = (ROOT / "tests/servers.toml").read_text()
 OWN_SETTINGS = r"""
 search_path = '"$user", sales'
 shop.greeting = 'it''s a \\ shop'

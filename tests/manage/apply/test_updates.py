@@ -22,7 +22,7 @@ from tuchanka.stacks.pacemaker.helpers.files import AGENT, SERVER
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
 
-PROD = load(ROOT / "examples/servers.toml")
+PROD = load(ROOT / "tests/servers.toml")
 COROSYNC, SBD = "/etc/corosync/corosync.conf", "/etc/default/sbd"
 KEY = "/etc/tuchanka/new.key"
 

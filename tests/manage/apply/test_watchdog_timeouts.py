@@ -37,7 +37,7 @@ from tuchanka.stacks.patroni import settings as patroni
 from tuchanka.topology.load import default_text, parse
 from tuchanka.topology.types import Topology
 
-TEXT = (EXAMPLES / "servers.toml").read_text()
+TEXT = (EXAMPLES.parent / "tests/servers.toml").read_text()
 PACEMAKER = parse(TEXT, "my.toml")
 PATRONI = parse(TEXT.partition("standby_vips")[0].replace("witness = true", 'witness = true\nstack = "patroni"'), "")
 TCO, SOFTDOG = Device("iTCO_wdt", "board"), Device("Software Watchdog", "board")

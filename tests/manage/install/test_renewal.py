@@ -19,7 +19,7 @@ from tuchanka.manage.install import renewal
 from tuchanka.stacks.pacemaker import configuration
 from tuchanka.topology.load import load
 
-TOPOLOGY = load(ROOT / "examples/servers.toml")
+TOPOLOGY = load(ROOT / "tests/servers.toml")
 
 
 class Node:
