@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.results import read
 from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.apply.compare import compare_shared_keys
@@ -79,9 +80,10 @@ def test_a_new_dcs_has_what_was_rendered():
 
 
 @pytest.mark.parametrize("example", [None, "stock", "three-sites", "patroni"])
-def test_the_outage_of_a_switchover_is_a_figure_of_the_manual(example: str | None):
-    pages = "".join((ROOT / "docs" / page).read_text() for page in ("reference/figures.md", "how-to/choose.md"))
-    rows = "".join(line for line in pages.splitlines() if line.startswith("| `switchover` |"))
+def test_the_outage_of_a_switchover_is_a_measured_figure(example: str | None):
+    rows = [row for row in read() if row.table == "switchover by nodes" or row.row == "switchover"]
+    figures = (row.figures.get(column) for row in rows for column in ("Pacemaker", "Patroni", "write outage"))
+    measured = {round(float(figure.split()[0]), 1) for figure in figures if figure}
     topology = load(ROOT / f"examples/{example}.toml" if example else None)
     for cluster in topology.clusters:
-        assert f"| {configuration_of(cluster).switchover_s(topology, cluster):.1f} s |" in rows
+        assert configuration_of(cluster).switchover_s(topology, cluster) in measured

@@ -163,8 +163,8 @@ class PacemakerConfiguration:
         return between.order(cluster, first, others, last)
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> float:
-        """Source: docs/reference/figures.md, and docs/how-to/choose.md for three nodes."""
-        by_nodes = {2: 0.7, 3: 2.3, 4: 2.5} if topology.helpers.paf_shortcuts else {2: 3.5, 3: 6.0}
+        """Source: benchmarks/results.jsonl."""
+        by_nodes = {2: 0.4, 3: 0.8, 4: 1.6} if topology.helpers.paf_shortcuts else {2: 3.5, 3: 6.0}
         return by_nodes[min(by_nodes, key=lambda nodes: abs(nodes - len(cluster.nodes)))]
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:

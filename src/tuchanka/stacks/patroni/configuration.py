@@ -177,9 +177,9 @@ class PatroniConfiguration:
         return lease.order_parts(earlier, now.cluster(cluster))
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> float:
-        """Source: docs/how-to/choose.md."""
+        """Source: benchmarks/results.jsonl, on three nodes."""
         del topology, cluster
-        return 1.6
+        return 1.5
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
         """Ask etcd. A pause is no configuration: ``status`` shows it."""
