@@ -17,7 +17,7 @@ from tuchanka.sections import read_sections, side_by_side
 from tuchanka.stacks.common.survey import ASK_S, FILES
 from tuchanka.stacks.reader import readers
 
-IN_BUNDLES = re.compile(r"cib\.xml|corosync\.conf|sbd|hosts|patroni[^/]*\.ya?ml")
+IN_BUNDLES = re.compile(r"cib\.xml(\.live)?|corosync\.conf|sbd|hosts|patroni[^/]*\.ya?ml")
 LARGEST = 32 << 20
 KINDS = "a crm_report bundle, a CIB with corosync.conf, or patroni.yml"
 

@@ -113,7 +113,7 @@ def _configuration(hosts: Sequence[Host]) -> tuple[Host, Corosync, Cib]:
             else "use sudo, or add the account to the group haclient"
         )
         raise DeploymentError(f"{hosts[0]['user']} can't read the CIB", where=hosts[0].ssh, hint=hint)
-    host = max(readable, key=lambda host: len(_corosync(host).joined))
+    host = min(readable, key=lambda host: (-len(_corosync(host).joined), host.ssh))
     configuration = ElementTree.fromstring(host["cib"])  # noqa: S314 - Pacemaker wrote it, on the user's own server
     if any(
         not resource.get("id") for tag in ("primitive", "clone", "master") for resource in configuration.iter(tag)

@@ -91,7 +91,9 @@ def main(case: Case, work: Path) -> None:
     environment = os.environ | {"HOME": str(work), "TMPDIR": str(work), "COLUMNS": "200", "NO_COLOR": "1"}
     results = {}
     for command in dict.fromkeys(("adopt", *case.get("expect", {}))):
-        words = ["adopt", *case.nodes] if command == "adopt" else ["--topology", "my.toml", *command.split()]
+        words = (
+            ["adopt", *reversed(case.nodes)] if command == "adopt" else ["--topology", "my.toml", *command.split()]
+        )
         program = Path(sys.executable).with_name("tuchanka")
         done = subprocess.run(
             [program, *words], cwd=work, env=environment, capture_output=True, text=True, check=False
