@@ -42,7 +42,7 @@ def last_failover(entries: Iterable[Entry], rules: Sequence[JournalRule]) -> dic
     if not promotions:
         return {}
     *earlier, promotion = promotions
-    since = max([promotion.t - CAUSE_S, *(entry.t for entry in earlier)])
+    since = max([promotion.t - CAUSE_S, *(entry.t for entry in earlier if entry.t < promotion.t)])
     # A node that is cut off tells of a cluster of its own.
     before = [
         (rule, entry)
