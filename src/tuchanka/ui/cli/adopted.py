@@ -30,7 +30,7 @@ def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None
     name, _, rest = conninfo.partition(" ")
     if name not in instances:
         name, rest = "", conninfo
-    Target.of(rest)  # refuses what libpq can't read, and shows no password
+    rest = Target.of(rest).conninfo  # refuses what libpq can't read, and shows no password
     if conninfo_to_dict(rest).keys() & {"host", "hostaddr", "service"}:
         return rest, nodes
     first = next(iter(instances))
