@@ -108,7 +108,7 @@ async def plan_node(
         if not is_running and (
             why := "--force was given" if force else await _judge(deployment, state, instance, node)
         ):
-            text = f"{instance.name}: keep the data on {node} under another name, and copy the primary"
+            text = f"{instance.name}: rename the data to {instance.paths.data}.before-TIME, and copy the primary"
             steps.append(PlannedStep(COPY, instance.name, text, why))
         if not is_running or instance.name in state.node(node).failures:
             steps.append(PlannedStep(REJOIN, instance.name, f"{instance.name}: clear the failures on {node}"))

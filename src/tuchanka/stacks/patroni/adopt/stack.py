@@ -1,5 +1,6 @@
 """Patroni as it runs an adopted cluster: with its own units and configuration. Its DCS is never changed."""
 
+import time
 from functools import partial
 
 from tuchanka.cluster.contract.operate import Operation, Unfinished
@@ -7,18 +8,22 @@ from tuchanka.cluster.contract.restore import Restore
 from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.errors import DeploymentError, SwitchoverRefused
+from tuchanka.errors import DeploymentError, RestoreRefused, SwitchoverRefused
 from tuchanka.files import File
 from tuchanka.machines.base import make_ready
 from tuchanka.postgres.long_work import wait_for_servers
 from tuchanka.stacks.common.adopted import begin_empty_audit, complete_state
+from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.patroni import operate, planned_work
 from tuchanka.stacks.patroni.names import STANDBY_DROP_IN, InstanceNames, instances_on, units
-from tuchanka.stacks.patroni.reports import PatroniState
+from tuchanka.stacks.patroni.reports import PatroniCopy, PatroniState
 from tuchanka.stacks.patroni.settings import settings_of
 from tuchanka.stacks.patroni.stack import Patroni
 from tuchanka.topology.types import Cluster
+from tuchanka.waiting import wait_until
 
+REWIND_LOOPS = 3
+"""A Patroni that can rewind a copy has begun within so many of its loops."""
 NEVER_STARTS = "# 'tuchanka unstandby' removes this file.\n[Unit]\nConditionPathExists=!/\n"
 """Keeps a unit stopped across a reboot, and leaves it enabled or disabled as its owner has it."""
 
@@ -47,10 +52,50 @@ async def _start(deployment: Deployment, cluster: Cluster, node: str) -> None:
     await machine.run(["systemctl", "start", *units(deployment.topology, node)], timeout=operate.START_S)
 
 
+def find_stuck(state: PatroniState, node: str) -> tuple[str, str] | None:
+    """Return an instance whose copy on the node can't follow its primary as it is, and why. Pure."""
+    for seen in state.instances:
+        copy = seen.copy(node)
+        if isinstance(copy, PatroniCopy) and (copy.diverged or copy.doing == "start failed"):
+            return seen.name, copy.diverged or copy.stopped
+    return None
+
+
 async def _restore(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> None:
+    """Start a node's units, and wait until its copies stream. No data is deleted.
+
+    Raises:
+        RestoreRefused: Patroni doesn't repair a copy, as when pg_rewind can't log in.
+    """
+    since: float | None = None
+    missing, servers = tuple[str, ...](), ServerProgress(deployment, cluster)
+
+    async def is_back() -> bool:
+        nonlocal since, missing
+        state = await operate.observe(deployment, cluster)
+        await servers.measure(state)
+        if stuck := find_stuck(state, node):
+            since = since or time.monotonic()
+            if time.monotonic() - since > REWIND_LOOPS * settings_of(cluster).loop_wait:
+                names, member = InstanceNames(cluster.instance(stuck[0])), cluster.node(node).known_as or node
+                reinit = f"patronictl -c {names.config} reinit {names.scope} {member}"
+                hint = f"read Patroni's log; '{reinit}' replaces the data"
+                raise RestoreRefused(f"{' '.join(stuck)}, and Patroni has not repaired it", where=node, hint=hint)
+        missing = operate.missing(state, node)
+        note(", ".join(missing))
+        return not missing
+
     with progress.step("restore", node) as note:
         await _start(deployment, cluster, node)
-        await operate.wait_healthy(deployment, cluster, note=note, node=node)
+        await wait_until(
+            is_back,
+            deadline_s=operate.HEALTHY_S,
+            interval_s=0.5,
+            what=f"the return of {node}",
+            why_not=lambda: ", ".join(missing),
+            remaining=servers.remaining,
+            hint="run 'tuchanka status' for details",
+        )
 
 
 class AdoptedPatroni(Patroni):
