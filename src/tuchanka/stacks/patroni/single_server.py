@@ -49,6 +49,11 @@ async def take_over(deployment: Deployment, cluster: Cluster, note: Note) -> Non
     hint = "see 'journalctl -u patroni@*' on the single server's node, then run apply again"
     await wait_until(has_leaders, deadline_s=operate.START_S, interval_s=0.5, what="Patroni's leader lock", hint=hint)
     await operate.start(deployment, cluster, note)
+    await operate.wait_healthy(deployment, cluster, note=note)
+    # Patroni copies the settings of a running standby into its own file, and drops them at its next reload.
+    for instance in instances:
+        for node in instance.nodes:
+            await deployment.machine(node).run(["systemctl", "reload", InstanceNames(instance).patroni])
 
 
 async def let_go(deployment: Deployment, cluster: Cluster) -> None:

@@ -108,6 +108,12 @@ def list_changes(server: SingleServer, instance: Instance, rendered: Mapping[str
         was, becomes = server.configured.get(name, server.running.get(name, "")), rendered.get(name)
         if becomes is None and name not in server.configured:
             continue
+        if (
+            becomes
+            and name.endswith("_timeout")
+            and amount(was, "ms", whole=True) == amount(becomes, "ms", whole=True)
+        ):
+            continue
         if becomes is None or becomes.lower() not in {was.lower(), server.running.get(name, was).lower()}:
             reason = REASONS.get(name, "the cluster needs this value" if name in MINIMUMS else "the cluster sets it")
             shown = "*" if name.endswith(("_conninfo", "_command")) else mask_secrets(was)
