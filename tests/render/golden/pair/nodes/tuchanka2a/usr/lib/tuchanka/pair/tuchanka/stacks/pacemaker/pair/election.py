@@ -139,7 +139,7 @@ class Election:
             return
         before = self._read_voted_standing()
         if before is not None and before != self.ticket:
-            self._renew_at = time.monotonic() + random.uniform(*RETRY_S)
+            self._renew_at = time.monotonic() + random.uniform(*RETRY_S)  # noqa: S311 - no secret
             if self.ask_peer("ticket") and self._read_voted_standing() == before:
                 self.ticket = before
 
