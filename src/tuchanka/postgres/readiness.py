@@ -343,7 +343,7 @@ def of_primary(server: Facts) -> Iterator[Reason]:
             f"{'end that, then ' if held else ''}run 'vacuum (freeze)' in that database, and check autovacuum",
         )
     for slot in server.slots:
-        if slot["status"] == "lost":
+        if slot["status"] == "lost" or slot.get("why"):
             yield _lost(slot)
         elif slot["status"] == "unreserved":
             yield Reason(
@@ -351,7 +351,7 @@ def of_primary(server: Facts) -> Iterator[Reason]:
                 f"has the slot {slot['name']}, which is about to lose required WAL",
                 f"reconnect the slot's client, or run 'select pg_drop_replication_slot('{slot['name']}')'",
             )
-        elif slot["name"].startswith(COPY_SLOT) and (slot["kept"] or 0) > (slot["safe"] or MUCH_WAL):
+        elif slot["name"].startswith(COPY_SLOT) and slot["kept"] and slot["kept"] > (slot["safe"] or MUCH_WAL):
             yield Reason(
                 "slot",
                 (
@@ -360,7 +360,7 @@ def of_primary(server: Facts) -> Iterator[Reason]:
                 ),
                 "restore the standby's node, or raise max_slot_wal_keep_size if disk space allows",
             )
-        elif not slot["active"] and (slot["kept"] or 0) > (slot["safe"] or MUCH_WAL):
+        elif not slot["active"] and slot["kept"] and slot["kept"] > (slot["safe"] or MUCH_WAL):
             yield Reason(
                 "slot",
                 f"retains {size(slot['kept'])} of WAL for the inactive slot {slot['name']}",
