@@ -66,7 +66,8 @@ def test_a_stale_standby_is_not_promoted_and_the_sole_primary_needs_no_witness(p
     primary, standby = lose_standby(pair)
     assert f"has been running alone on {primary} since" in read_pair(pair)["says"]
     keeper = ("journalctl", "--boot", "--identifier=pair-keeper")
-    wait_for(lambda: "without the witness" in pair.execute(primary, *keeper), "the keeper's own vote", every=0.5)
+    qdevice = ("systemctl", "is-active", "corosync-qdevice")
+    wait_for(lambda: "inactive" in pair.execute(primary, *qdevice, status=None), "the keeper's own vote", every=0.5)
     pair.run("power-off", "witness")
     pair.sql(primary, "select pg_sleep(3); insert into alone values (2)")
     assert pair.state()["quorum"]["quorate"]

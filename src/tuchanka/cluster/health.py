@@ -44,7 +44,12 @@ def _serving_alone(state: ClusterState, cluster: Cluster) -> Iterator[str]:
     """Name the servers that take writes while the cluster runs nowhere."""
     for instance in state.instances:
         for copy in instance.copies:
-            if copy.writes_outside:
+            if copy.writes_outside and cluster.instance(instance.name).data_from == copy.node:
+                yield (
+                    f"the cluster is not running on any node, and {instance.name} on {copy.node} is a single server: "
+                    f"no standby would be promoted; run 'tuchanka apply' to hand that server over to the cluster"
+                )
+            elif copy.writes_outside:
                 yield (
                     f"the cluster is not running on any node, and {instance.name} on {copy.node} accepts writes "
                     f"without it: no standby would be promoted; stop that server before 'tuchanka up {cluster.name}'"
