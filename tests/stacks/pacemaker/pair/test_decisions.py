@@ -118,6 +118,7 @@ def test_steady_is_short_for_a_pair_and_keeps_the_tolerated_pause_for_every_clus
     pair = timing_of(TOPOLOGY, CLUSTER)
     assert predict_power_off(pair).seconds < 7
     assert predict_lost_standby_s(pair) < 6
+    assert pair.qdevice_sync_timeout_ms >= pair.consensus_ms + 500  # the nodes may report so far apart
     other = parse(TEXT.replace(FALLBACK, "").replace(FENCE, ""), "pair.toml")
     asynchronous = timing_of(other, other.clusters[0])
     assert fenced_when_paused_s(pair) == fenced_when_paused_s(asynchronous) == 4

@@ -63,7 +63,7 @@ def timing_with_exact_watchdogs(topology: Topology, cluster: Cluster) -> Timing:
             timing, quorum_device=cluster.witness, fencing=levels, helpers=topology.helpers, archive=archive
         )
 
-    timing = here(derive(topology, needs_witness=needs_witness))
+    timing = here(derive(topology, needs_witness=needs_witness, only_pairs=all(pairs)))
     if topology.on_servers:
         waits = max(map(_waits_s, cluster.fencing.devices), default=0.0)
         waits += cluster.found.fencing_wait_s if cluster.found else 0
@@ -112,7 +112,7 @@ def without_failover(cluster: Cluster) -> dict[str, str]:
     return lost
 
 
-def derive(topology: Topology, *, needs_witness: bool = False) -> Timing:
+def derive(topology: Topology, *, needs_witness: bool = False, only_pairs: bool = False) -> Timing:
     """Return the profile's timeouts with the topology's overrides laid over them, for a cluster with a quorum device.
 
     ``needs_witness``: without the witness's vote, half of the nodes would lose their quorum.
@@ -129,7 +129,8 @@ def derive(topology: Topology, *, needs_witness: bool = False) -> Timing:
     overrides: dict[str, Any] = {
         key: _value(topology.source, key, value) for key, value in topology.overrides.items()
     }
-    timing = replace(base, helpers=topology.helpers, **(_as_made(topology, needs_witness=needs_witness) | overrides))
+    values = _as_made(topology, needs_witness=needs_witness) | overrides
+    timing = replace(base, helpers=topology.helpers, only_pairs=only_pairs, **values)
     if "qdevice_timeout_ms" in overrides:
         return timing
     # Not kept as a deployment was made: it follows from the other timeouts, and ``apply`` brings it up to date.

@@ -23,6 +23,9 @@ HEARTBEAT_SHARE = 0.8
 HEARTBEAT_LEAST_MS, STOCK_HEARTBEAT_MOST_MS = 100, 120_000
 """The lower bound that both daemons are given (by default 1 s), and the default upper bound."""
 
+PAIR_VOTE_DELAY_MS = 600
+"""The longest wait of a synchronous pair for the vote. Its lone primary needs no long heartbeat: it votes itself."""
+
 RETRANSMISSION_MS = 205
 """Linux resends a lost segment after this time on a local network, and then after twice the time so far."""
 
@@ -37,7 +40,8 @@ def longest_heartbeat_ms(timing: Timing) -> int:
         return STOCK_HEARTBEAT_MOST_MS
     lost_ms, sync_ms = timing.token_ms + timing.consensus_ms, timing.qdevice_sync_timeout_ms
     heartbeats = COEFFICIENT if timing.helpers.pacemaker_watch else COEFFICIENT + 1
-    return max(int(min(lost_ms, sync_ms, (lost_ms + sync_ms / 2) / heartbeats)), HEARTBEAT_LEAST_MS)
+    delay_ms = min(sync_ms / 2, PAIR_VOTE_DELAY_MS) if timing.only_pairs else sync_ms / 2
+    return max(int(min(lost_ms, sync_ms, (lost_ms + delay_ms) / heartbeats)), HEARTBEAT_LEAST_MS)
 
 
 def heartbeat_ms(timing: Timing) -> float:

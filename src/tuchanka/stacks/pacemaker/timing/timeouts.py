@@ -255,11 +255,12 @@ STEADY = Timing(
     # The watchdog ends a pause after 4 s in any case.
     token_ms=2000,
     consensus_ms=2400,
-    qdevice_timeout_ms=5000,
-    qdevice_sync_timeout_ms=2500,
+    qdevice_timeout_ms=5900,
+    # After a cut in one direction, the nodes report to the witness up to consensus_ms apart. Both wait for its vote.
+    qdevice_sync_timeout_ms=3000,
     watchdog_s=5,
     sbd_servant_s=2,
-    stonith_watchdog_timeout_ms=8000,
+    stonith_watchdog_timeout_ms=8500,
     dc_deadtime_s=10,
     device_timeout_s=5,
     device_monitor_s=30,
