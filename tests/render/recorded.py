@@ -6,6 +6,7 @@ import tuchanka
 from tuchanka.services.accounts.names import ROLES_PROGRAM as ROLES
 from tuchanka.services.archive.paths import KEEPER
 from tuchanka.services.zabbix.service import COLLECTOR
+from tuchanka.stacks.pacemaker.pair.settings import PROGRAM as PAIR_KEEPER
 from tuchanka.stacks.pacemaker.render.files import PROGRAM as RESTORE
 
 SOURCE = Path(tuchanka.__file__).parent
@@ -18,7 +19,7 @@ AS_THEY_ARE = {
 
 def recorded(tree: dict[str, str]) -> dict[str, str]:
     """Return what is made for the machines: of a program that is only copied its name, of those in Python nothing."""
-    programs = (f"{RESTORE}/", f"{KEEPER}/", f"{ROLES}/", f"{COLLECTOR}/")
+    programs = (f"{RESTORE}/", f"{KEEPER}/", f"{ROLES}/", f"{COLLECTOR}/", f"{PAIR_KEEPER}/")
     return {
         path: AS_THEY_ARE.get(text, text)
         for path, text in tree.items()

@@ -25,4 +25,4 @@ def test_the_revision_grows_when_the_files_of_the_machines_change():
     now = f"{REVISION} {hash_files()}\n"
     if updating() and int(RECORD.read_text().split()[0]) < REVISION:
         RECORD.write_text(now)
-    assert RECORD.read_text() == now, "increase REVISION in lab/revision.py, then run this test with UPDATE_GOLDEN=1"
+    assert RECORD.read_text() == now, "increase REVISION in revision.py, then run this test with UPDATE_GOLDEN=1"
