@@ -16,6 +16,8 @@ from tuchanka.topology.types import Instance
 __all__ = ["bed"]  # a fixture
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
+DRILLS = '\n[drills]\nallow = ["switchover", "kill-postgres"]\n'
+
 
 def primaries(bed: Bed) -> dict[str, str]:
     (state,) = bed.json("status")
@@ -38,7 +40,7 @@ def operate(bed: Bed, *words: str) -> str:
 @pytest.fixture
 def managed(bed: Bed, tmp_path: Path) -> Iterator[Bed]:
     own = Bed(bed.name, tmp_path / "managed.toml")
-    own.file.write_text(f"managed = true\n{bed.file.read_text()}")
+    own.file.write_text(f"managed = true\n{bed.file.read_text()}{DRILLS}")
     cluster, table = load(own.file).clusters[0], f"rows_{time.monotonic_ns()}"
     for name, node in primaries(own).items():
         sql(own, node, cluster.instance(name), f"create table {table} as select generate_series(1, 1000)")
@@ -77,6 +79,21 @@ def test_restore_after_a_power_loss(managed: Bed) -> None:
     if managed.name != "pat":
         data = load(managed.file).clusters[0].instance(name).paths.data
         assert managed.on(node, f"cat {data}.before-*/PG_VERSION")
+
+
+def test_drills(managed: Bed, tmp_path: Path) -> None:
+    cluster = load(managed.file).clusters[0]
+    for node in managed.nodes:
+        for instance in cluster.instances:
+            managed.on(
+                node, f"echo host heartbeat heartbeat samenet scram-sha-256 >> {instance.paths.config}/pg_hba.conf"
+            )
+            sql(managed, node, instance, "select pg_reload_conf()")
+    if managed.name == "pair":  # check has an error about its tie breaker
+        assert "auto_tie_breaker" in managed.tuchanka("test", "--yes", cluster.name, check=False).stderr
+        return
+    faults = ("--fault", "switchover", "--fault", "kill-postgres")
+    operate(managed, "test", *faults, "--rounds", "1", "--yes", cluster.name, "--out", str(tmp_path / "run"))
 
 
 def test_switchover(managed: Bed) -> None:

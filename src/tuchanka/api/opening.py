@@ -46,24 +46,10 @@ ADOPTED = frozenset(
 """The commands that accept an adopted cluster; they don't change it."""
 FROM_FILES = frozenset({"topology", "check", "timing"})
 """The commands that accept a cluster that was adopted from files; they contact no server."""
-MANAGED = ADOPTED | {"switchover", "standby", "unstandby", "maintenance", "restore", "exec", "logs"}
+MANAGED = ADOPTED | {"switchover", "standby", "unstandby", "maintenance", "restore", "test", "exec", "logs"}
 """The commands that accept an adopted cluster with ``managed = true``."""
 DEPLOYED = MANAGED | {
-    *(
-        "apply",
-        "test",
-        "forget",
-        "up",
-        "cluster",
-        "fence",
-        "update",
-        "upgrade",
-        "move",
-        "jobs",
-        "heartbeat",
-        "psql",
-        "uri",
-    ),
+    *("apply", "forget", "up", "cluster", "fence", "update", "upgrade", "move", "jobs", "heartbeat", "psql", "uri"),
     *("render", "archive", "roles", "watchdog", "reboot", "hand-back"),
 }
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""
@@ -319,9 +305,11 @@ def lock_deployment(call: Call) -> Iterator[Lab | Servers]:
     Raises:
         DeploymentBusy: another command or call holds the lock.
     """
-    topology, _ = load_topology(call)
+    topology, text = load_topology(call)
     if topology.on_servers:
         with lock_servers(call) as servers:
+            if topology.adopted:  # it has no shared state; a drill's report takes the topology from here
+                servers.folder.topology_file.write_text(text, encoding="utf-8")
             yield servers if topology.adopted else _require_deployed(call, servers, topology)
     else:
         with lock_lab(call) as lab:

@@ -87,9 +87,9 @@ class Servers:
         """Return the passwords and keys, made on the first call.
 
         Raises:
-            DeploymentError: the cluster is adopted.
+            DeploymentError: the cluster is adopted, and not managed.
         """
-        if self.topology.adopted:
+        if self.topology.adopted and not self.topology.managed:
             raise DeploymentError(
                 "tuchanka has no passwords or keys for an adopted cluster", where=self.topology.source
             )

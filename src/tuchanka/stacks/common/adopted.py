@@ -6,9 +6,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
+from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
+from tuchanka.measure.events.kinds import Event
 from tuchanka.postgres.readiness import Reason
 from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.topology.found import FoundCluster, FoundInstance
@@ -65,3 +67,14 @@ async def complete_state(deployment: Deployment, cluster: Cluster, state: State)
         for seen in state.instances
     )
     return replace(state, instances=instances)
+
+
+async def begin_empty_audit(deployment: Deployment, cluster: Cluster) -> FinishAudit:
+    """Record nothing after a drill: an audit compares a cluster with tuchanka's own configuration."""
+    del deployment, cluster
+
+    async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:
+        del trial, unsettled
+        return ()
+
+    return finish

@@ -15,6 +15,7 @@ from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
 from tuchanka.errors import DeploymentError, TuchankaError
+from tuchanka.manage.adopt.drills import prepare_heartbeat
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.objectives import Objectives
@@ -71,6 +72,9 @@ async def run_campaign(deployment: Deployment, todo: Todo, history: History, pro
     if isinstance(deployment, Lab):
         with progress.step("heal", "everything"):
             await heal_lab(deployment, [machine.name for machine in deployment.machines_of(clusters)])
+    for cluster in clusters if deployment.topology.adopted else ():
+        with progress.step("heartbeat database", cluster.name):
+            await together(*(prepare_heartbeat(deployment, cluster, instance) for instance in cluster.instances))
     history.add(await run_started(deployment, clusters, todo.command))
     history.add(todo.objectives.to_event(time.monotonic(), todo.application.kind if todo.application else ""))
     campaign = _Campaign(deployment, todo, history, progress, clusters)

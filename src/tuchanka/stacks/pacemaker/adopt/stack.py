@@ -12,7 +12,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress, Silent
 from tuchanka.errors import SwitchoverRefused
 from tuchanka.postgres.readiness import Reason
-from tuchanka.stacks.common.adopted import ASK_S, complete_state
+from tuchanka.stacks.common.adopted import ASK_S, begin_empty_audit, complete_state
 from tuchanka.stacks.pacemaker.adopt import rejoin
 from tuchanka.stacks.pacemaker.adopt.tools import Tools, clone_of, has_lock_file
 from tuchanka.stacks.pacemaker.observe import crm, nodes
@@ -178,6 +178,19 @@ class AdoptedPacemaker(Pacemaker):
                 await plan.carry_out(progress)
             steps += plan.steps
         return tuple(steps)
+
+    async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
+        """Restore what a drill has left, and wait until the cluster is healthy."""
+
+        def missing(state: PacemakerState) -> str:
+            return next((f"{seen.name} has no primary" for seen in state.instances if not seen.primary), "")
+
+        with progress.step("healthy", cluster.name) as note:
+            await control.wait_for(deployment, cluster, missing, "a primary", note)
+            await self.restore_all(deployment, cluster, progress, force=False, away=())
+            await control.wait_healthy(deployment, cluster, note=note)
+
+    begin_audit = staticmethod(begin_empty_audit)
 
 
 STACK: Stack = AdoptedPacemaker()

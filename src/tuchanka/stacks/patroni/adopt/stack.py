@@ -12,7 +12,7 @@ from tuchanka.errors import DeploymentError, RestoreRefused, SwitchoverRefused
 from tuchanka.files import File
 from tuchanka.machines.base import make_ready
 from tuchanka.postgres.long_work import wait_for_servers
-from tuchanka.stacks.common.adopted import complete_state
+from tuchanka.stacks.common.adopted import begin_empty_audit, complete_state
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.patroni import operate, planned_work
 from tuchanka.stacks.patroni.names import STANDBY_DROP_IN, InstanceNames, instances_on, units
@@ -163,6 +163,8 @@ class AdoptedPatroni(Patroni):
                 if not node.stack_running:
                     await _start(deployment, cluster, node.name)
             await operate.wait_healthy(deployment, cluster, note=note)
+
+    begin_audit = staticmethod(begin_empty_audit)
 
 
 STACK: Stack = AdoptedPatroni()
