@@ -66,19 +66,16 @@ def test_restore_after_a_power_loss(managed: Bed) -> None:
     name, node = [*before.items()][-1]
     if managed.name == "pair" and node == "srv1":  # no node would take over from the tie breaker
         node = json.loads(operate(managed, "--json", "switchover", name))["to"]
+    instance = load(managed.file).clusters[0].instance(name)
+    if managed.name == "pat":  # WAL that no standby has; the cluster's pg_hba.conf doesn't let pg_rewind in
+        managed.on(node, "pkill -STOP -f '^postgres: .*walsender'")
+        sql(managed, node, instance, "create table unsent as select generate_series(1, 1000)")
     managed.run(*BED, "off", node)
     until(lambda: len(now := primaries(managed)) == len(before) and node not in now.values(), "the failover")
     managed.run(*BED, "on", node)
-    if managed.name == "pat":  # its pg_hba.conf doesn't let pg_rewind in
-        if (done := managed.tuchanka("restore", node, check=False)).returncode:
-            assert f"reinit 17-main {node}" in done.stderr
-            managed.on(node, f"patronictl -c /etc/patroni/17-main.yml reinit 17-main {node} --force")
-    else:
-        operate(managed, "restore", node)
+    operate(managed, "restore", node)
     until(lambda: managed.json("status")[0]["healthy"], "a healthy cluster")
-    if managed.name != "pat":
-        data = load(managed.file).clusters[0].instance(name).paths.data
-        assert managed.on(node, f"cat {data}.before-*/PG_VERSION")
+    assert managed.on(node, f"cat {instance.paths.data}.before-*/PG_VERSION")
 
 
 def test_drills(managed: Bed, tmp_path: Path) -> None:

@@ -20,13 +20,18 @@ from tests.manage.apply.single_topology import complete_topology
 from tests.patience import HANGS_S, until
 from tests.real.test_adopt import BED, Bed, roles
 from tests.real.test_deploy import APPLY
+from tuchanka.topology.load import load
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
-KINDS = {"pacemaker": (), "patroni": ("--data-checksums",)}
-"""The stack, and the options of the server's initdb."""
+KINDS = {"patroni": ("13", "--data-checksums"), "pacemaker": ("12",)}
+"""The stack → the servers' release of Debian, and the options of initdb. Patroni's instance is synchronous."""
 SIZE_MB = int(os.environ.get("SINGLE_MB", "2048"))
-DATA, OWN = "/var/lib/postgresql/17/store", "/etc/postgresql/17/store"
+DATA, OWN = "/var/lib/postgresql/1[57]/store", "/etc/postgresql/1[57]/store"
+SUBSCRIBE = (
+    "create table goods (n int, name text)",
+    "create subscription copy connection 'port=5432 dbname=shop' publication goods with (copy_data = false)",
+)
 FILL = f"create table bulk as select n, repeat('x', 980) as filler from generate_series(1, {SIZE_MB << 10}) n"  # noqa: S608
 OWN_FILES = f"cd {OWN}; cksum *.conf conf.d/*; sort {DATA}/postgresql.auto.conf | cksum"
 SETTINGS = (
@@ -36,7 +41,7 @@ SETTINGS += " union select '', current_setting('shop.greeting') order by 1"
 CLIENT = {"user": "clerk", "password": "clerk", "dbname": "shop", "target_session_attrs": "read-write"}
 MOMENTS = (
     ("pg2", "test -e /etc/tuchanka/tls.pem"),
-    ("pg2", "test -e /etc/postgresql/17/shop/pg_hba.conf && test -e /srv/pgwal/archive"),
+    ("pg2", "test -e /etc/postgresql/1[57]/shop/pg_hba.conf && test -e /srv/pgwal/archive"),
     ("pg1", f"grep -q tuchanka {OWN}/pg_hba.conf"),
     ("pg1", "systemctl is-active --quiet tuchanka-hold-wal-shop"),
     ("pg2", f"test -e {DATA}.copying/base -o -e {DATA}/base"),
@@ -57,9 +62,18 @@ class Written:
     longest_s: float = 0
 
 
-def ask(bed: Bed, node: str, query: str, database: str = "shop") -> str:
-    psql = ("runuser", "-u", "postgres", "--", "psql", "-XAt", "-p", "5432", "-d", database, "-c", query)
+def ask(bed: Bed, node: str, query: str, database: str = "shop", port: str = "5432") -> str:
+    psql = ("runuser", "-u", "postgres", "--", "psql", "-XAt", "-p", port, "-d", database, "-c", query)
     return bed.run(*BED, "console", node, *psql).stdout.strip()
+
+
+def ask_subscriber(bed: Bed, query: str) -> str:
+    """Ask Debian's own cluster on the single server's node."""
+    return ask(bed, "pg1", query, "postgres", "5433")
+
+
+def unit_of(bed: Bed) -> str:
+    return f"postgresql@{load(bed.file).clusters[0].instances[0].postgresql}-store"
 
 
 def find_lost(bed: Bed, node: str, written: Written) -> set[int]:
@@ -67,7 +81,7 @@ def find_lost(bed: Bed, node: str, written: Written) -> set[int]:
 
 
 @contextmanager
-def writing(bed: Bed, *hosts: str) -> Iterator[Written]:
+def writing(bed: Bed, *hosts: str, **options: str) -> Iterator[Written]:
     argv, pipe = [*BED, "inside", sys.executable, str(Path(__file__).with_name("writer.py"))], subprocess.PIPE
     written = Written(set())
     with subprocess.Popen(
@@ -76,7 +90,7 @@ def writing(bed: Bed, *hosts: str) -> Iterator[Written]:
         assert client.stdin
         assert client.stdout
         try:
-            client.stdin.write(json.dumps(CLIENT | {"hosts": hosts}) + "\n")
+            client.stdin.write(json.dumps(CLIENT | options | {"hosts": hosts}) + "\n")
             client.stdin.flush()
             assert client.stdout.readline() == '"ready"\n'
             yield written
@@ -107,7 +121,7 @@ def holds(bed: Bed, node: str, test: str) -> Callable[[], bool]:
 
 def count_starts(bed: Bed) -> int:
     """Count by the server's own log, and by the journal, to which it logs in the cluster."""
-    logs = "cat /var/log/postgresql/postgresql-17-store.log; journalctl -t postgres-shop"
+    logs = "cat /var/log/postgresql/postgresql-*-store.log; journalctl -t postgres-shop"
     return int(bed.on("pg1", f"{{ {logs}; }} | grep -c 'LOG:  starting PostgreSQL'"))
 
 
@@ -121,14 +135,17 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
     )
     try:
         is_new = not made.config.exists()
-        made.run(*BED, "up", "--lived-in", "pg1", "pg2", "qw")
+        debian, *options = KINDS[request.param]
+        made.run(*BED, "up", "--lived-in", *(f"{name}:{debian}" for name in ("pg1", "pg2", "qw")))
         if is_new:
             script = (ROOT / "tests/real/bed/single.sh").read_text()
-            made.run(*BED, "console", "pg1", "bash", "-c", script, "single", *KINDS[request.param])
+            made.run(*BED, "console", "pg1", "bash", "-c", script, "single", *options)
             ask(made, "pg1", "select pg_drop_replication_slot('reader')")  # it would keep all WAL of the filling
             ask(made, "pg1", FILL)
             ask(made, "pg1", "select pg_create_logical_replication_slot('reader', 'pgoutput')")
         text = complete_topology(made.tuchanka("adopt", "--ssh-config", str(made.config), "pg1").stdout)
+        if request.param == "patroni":
+            text = text.replace('max_lag = "16MiB"', "synchronous = { count = 1 }")
         made.file.write_text(text.replace('stack = "pacemaker"', f'stack = "{request.param}"'))
         yield made
     finally:
@@ -143,6 +160,8 @@ def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
         "lacks /srv/pgwal/archive, which the server uses"
     ]
     bed.on("pg2", "install -d -o postgres /srv/pgwal/archive")
+    for statement in SUBSCRIBE:
+        ask_subscriber(bed, statement)
     with writing(bed, "10.77.0.11") as written:
         for node, test in MOMENTS:
             kill_when(bed, holds(bed, node, test), *APPLY)
@@ -153,13 +172,16 @@ def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
     assert [ask(bed, node, SETTINGS) for node in ("pg1", "pg2")] == [settings, settings]
     assert bed.on("pg2", "psql -p 5432 -U clerk -Atc 'select current_user' shop") == "clerk\n"
     assert ask(bed, "pg1", "select count(*) from pg_replication_slots where slot_name in ('reader', 'barman')") == "2"
+    ask(bed, "pg1", "insert into goods values (0, 'new')")
+    until(lambda: ask_subscriber(bed, "select name from goods") == "new", "the row at the subscriber")
+    ask_subscriber(bed, "drop subscription copy")
 
     bed.run(*BED, "off", "pg1")
     until(lambda: ask(bed, "pg2", "select pg_is_in_recovery()") == "f", "the failover")
-    assert (find_lost(bed, "pg2", written), ask(bed, "pg2", "select count(*) from goods")) == (set(), "100000")
+    assert (find_lost(bed, "pg2", written), ask(bed, "pg2", "select count(*) from goods")) == (set(), "100001")
     bed.run(*BED, "on", "pg1")
     until(lambda: not bed.tuchanka("exec", "pg1", "--", "true", check=False).returncode, "the boot")
-    assert bed.on("pg1", "systemctl is-active postgresql@17-store; true") == "inactive\n"
+    assert bed.on("pg1", f"systemctl is-active {unit_of(bed)}; true") == "inactive\n"
     bed.tuchanka("restore", "pg1")
     assert "is not the only primary" in bed.tuchanka("hand-back", "--yes", "prod", check=False).stderr
     bed.tuchanka("switchover", "shop", "--to", "pg1")
@@ -169,6 +191,6 @@ def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
         bed.tuchanka("hand-back", "--yes", "prod")
     assert (find_lost(bed, "pg1", written), bed.on("pg1", OWN_FILES)) == (set(), files)
     bed.run(*BED, "cycle", "pg1")
-    until(holds(bed, "pg1", "systemctl is-active --quiet postgresql@17-store"), "Debian's unit")
+    until(holds(bed, "pg1", f"systemctl is-active --quiet {unit_of(bed)}"), "Debian's unit")
     assert ask(bed, "pg1", SETTINGS) == settings
     assert ask(bed, "pg1", "select count(*) from pg_roles where rolname ~ 'replicator|heartbeat|rewinder'") == "0"

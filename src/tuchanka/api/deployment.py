@@ -183,7 +183,11 @@ class Deployment:
             NotConfirmed: the plan changes a cluster that wasn't confirmed.
         """
         from tuchanka.api.applying import ApplyOptions, apply_changes
+        from tuchanka.api.applying_managed import apply_to_managed
         from tuchanka.manage.install.renewal import Renewable
+
+        def work(call: Call) -> ApplyResult:
+            return (apply_to_managed if load_topology(call)[0].adopted else apply_changes)(call, options, reviewer)
 
         renewable = [str(kind.value) for kind in Renewable]
         for unknown in sorted({*_as_tuple(renew)} - {*renewable}):
@@ -197,7 +201,7 @@ class Deployment:
             dry_run=dry_run,
         )
         reviewer = self._output.reviewer or _FunctionReviewer(confirm if callable(confirm) else None)
-        done = self._call("apply", lambda call: apply_changes(call, options, reviewer), max_rate=max_rate)
+        done = self._call("apply", work, max_rate=max_rate)
         self._output.show_applied(done)
         return results.Applied(
             plan=_convert_plan(done.proposal),

@@ -46,10 +46,10 @@ ADOPTED = frozenset(
 """The commands that accept an adopted cluster; they don't change it."""
 FROM_FILES = frozenset({"topology", "check", "timing"})
 """The commands that accept a cluster that was adopted from files; they contact no server."""
-MANAGED = ADOPTED | {"switchover", "standby", "unstandby", "maintenance", "restore", "test", "exec", "logs"}
+MANAGED = ADOPTED | {"apply", "switchover", "standby", "unstandby", "maintenance", "restore", "test", "exec", "logs"}
 """The commands that accept an adopted cluster with ``managed = true``."""
 DEPLOYED = MANAGED | {
-    *("apply", "forget", "up", "cluster", "fence", "update", "upgrade", "move", "jobs", "heartbeat", "psql", "uri"),
+    *("forget", "up", "cluster", "fence", "update", "upgrade", "move", "jobs", "heartbeat", "psql", "uri"),
     *("render", "archive", "roles", "watchdog", "reboot", "hand-back"),
 }
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""

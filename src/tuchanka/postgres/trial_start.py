@@ -22,7 +22,7 @@ TRIAL_DIRECTORY = Path(__file__).with_name("trial_directory.sh").read_text(encod
 SCRIPT = """\
 trial=$(make_trial_directory "$1" "$3") && set -- "$1" "$2" "$trial" || exit 0
 trap 'remove_trial_directory "$1" "$3"' EXIT
-"$1/initdb" -D "$3" -A trust --no-sync --no-instructions >/dev/null || exit 0
+"$1/initdb" -D "$3" -A trust --no-sync >/dev/null || exit 0
 options="-c data_directory=$3 -c unix_socket_directories=$3 -c external_pid_file=$3/pid -c listen_addresses="
 options="$options -c log_destination=stderr -c logging_collector=off -c log_line_prefix= -c log_min_messages=warning"
 options="$options -c lc_messages=C -c archive_mode=off -c shared_buffers=16MB -c huge_pages=off"

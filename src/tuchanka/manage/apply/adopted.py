@@ -10,13 +10,22 @@ from tuchanka.manage.apply.plan import find_primaries, list_unseen_servers, obse
 from tuchanka.manage.apply.server import CONFIGURED, Server
 from tuchanka.manage.apply.wanted import Wanted
 from tuchanka.topology.differ import differences
-from tuchanka.topology.types import Instance
+from tuchanka.topology.types import Instance, Topology
 from tuchanka.topology.values import SECRET_NAME, is_setting
 from tuchanka.waiting import both
 
 
-async def plan_adopted(servers: Deployment) -> Plan:
-    """Compare the topology with the one that ``adopt`` would write now, and with each running server.
+def describe_key_drift(now: Topology, topology: Topology) -> tuple[str, ...]:
+    """Return a line for each key, other than a setting, that the servers have otherwise than the topology. Pure."""
+    return tuple(
+        line.replace(": was ", ": is ", 1).replace(", is now ", ", wanted ", 1)
+        for line in differences(now, topology)
+        if ".settings." not in line.partition(": ")[0]
+    )
+
+
+async def compare_adopted(servers: Deployment) -> tuple[Topology, Plan]:
+    """Return the topology that ``adopt`` would write now, and how it and each running server differ from the file.
 
     Raises:
         TuchankaError: a cluster can't be read.
@@ -26,20 +35,14 @@ async def plan_adopted(servers: Deployment) -> Plan:
         Wanted(node.name, {}, {}, (), {}, SECRET_NAME) for cluster in topology.clusters for node in cluster.nodes
     ]
     now, (seen, silent) = await both(topology_now(topology), observe_machines(servers, topology, nodes))
-    keys = (
-        line.replace(": was ", ": is ", 1).replace(", is now ", ", wanted ", 1)
-        for line in differences(now, topology)
-        if ".settings." not in line.partition(": ")[0]
-    )
     found: list[Difference] = []
     for instance in (instance for cluster in topology.clusters for instance in cluster.instances):
         running = {
             node: shown.servers[instance.name] for node, shown in seen.items() if instance.name in shown.servers
         }
         found += compare_adopted_settings(instance, running)
-    return Plan(
-        tuple(keys), tuple(found), {}, find_primaries(seen), silent, tuple(list_unseen_servers(topology, seen))
-    )
+    unseen = tuple(list_unseen_servers(topology, seen))
+    return now, Plan(describe_key_drift(now, topology), tuple(found), {}, find_primaries(seen), silent, unseen)
 
 
 def compare_adopted_settings(instance: Instance, servers: Mapping[str, Server]) -> Iterator[Difference]:

@@ -6,7 +6,7 @@
 programs=$1 data=$2
 trial=$(make_trial_directory "$programs" "$3")
 trap 'remove_trial_directory "$programs" "$trial"' EXIT
-nice "$programs/initdb" -D "$trial" -A peer --no-sync --no-instructions > /dev/null
+nice "$programs/initdb" -D "$trial" -A peer --no-sync > /dev/null
 tar --extract --touch --directory="$trial"
 find "$data" -maxdepth 1 -type f '(' -name '*.crt' -o -name '*.key' -o -name '*.pem' -o -name '*.crl' ')' \
     -exec ln -s -t "$trial" {} +
@@ -19,11 +19,13 @@ show() { "$programs/postgres" -D "$trial" $options -C "$1"; }
 # The node's own certificate is a secret that apply gives it before these files, if it lacks it.
 own=/etc/tuchanka/tls.pem
 [ -e "$own" ] || [ "$(show ssl_cert_file)" != "$own" ] || options="$options -c ssl=off"
-show shared_memory_size
+# PostgreSQL 13 and 14 don't tell the size; they only read their settings here.
+if [ "$(cat "$trial/PG_VERSION")" -ge 15 ]; then tells_size=true; else tells_size=false; fi
+if $tells_size; then show shared_memory_size; else show wal_level; fi
 awk '/^(MemTotal|SwapTotal):/ { kib += $2 } END { print int(kib / 1024) }' /proc/meminfo
 
 # The running server holds the huge pages, and returns them when it restarts: what counts is the size of the pool.
-if [ -e "$data/postmaster.pid" ] && [ "$(show huge_pages)" = on ]; then
+if $tells_size && [ -e "$data/postmaster.pid" ] && [ "$(show huge_pages)" = on ]; then
     kib=$(show huge_page_size)
     [ "$kib" != 0 ] || kib=$(awk '/^Hugepagesize:/ { print $2 }' /proc/meminfo)
     pool=/sys/kernel/mm/hugepages/hugepages-${kib}kB

@@ -134,7 +134,7 @@ async def initdb(machine: Runner, paths: InstancePaths, locale: str) -> None:
         ["sh", "-ec", 'for it; do [ ! -d "$it" ] || rmdir "$it"; done', "sh", *paths.storage], user="postgres"
     )
     command = [f"{paths.programs}/initdb", "--pgdata", paths.data, "--data-checksums", "--encoding=UTF8"]
-    command += [f"--locale={locale}", "--auth-local=peer", "--auth-host=scram-sha-256", "--no-instructions"]
+    command += [f"--locale={locale}", "--auth-local=peer", "--auth-host=scram-sha-256"]
     # The end of the setup has the disk write everything.
     command += ["--no-sync"]
     command += [f"--waldir={paths.wal}"] if paths.wal else []

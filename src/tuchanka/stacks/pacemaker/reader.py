@@ -13,7 +13,7 @@ from tuchanka.measure.events.journal import JournalRule
 from tuchanka.sections import limited
 from tuchanka.stacks.common import survey
 from tuchanka.stacks.common.survey import ASK_S, FILES, Account, Host, Table, plain_name
-from tuchanka.stacks.pacemaker.adopt import fencing, simulation
+from tuchanka.stacks.pacemaker.adopt import fencing, installed, simulation
 from tuchanka.stacks.pacemaker.adopt.addresses import address_of, find_addresses
 from tuchanka.stacks.pacemaker.adopt.cib import (
     AGENTS,
@@ -153,7 +153,7 @@ def more_sections(hosts: Sequence[Host]) -> dict[str, str]:
         sections |= survey.postgres_sections(database.name, database.found)
     only_there = "" if host[FILES] else f'[ "$(uname -n)" = {shlex.quote(host["name"])} ] && '
     sections["simulation"] = only_there + simulation.make_command(cib, [*corosync.places])
-    return sections | fencing.make_sections(cib)
+    return sections | fencing.make_sections(cib) | installed.SECTIONS
 
 
 def account_of(hosts: Sequence[Host]) -> Account:
@@ -161,13 +161,14 @@ def account_of(hosts: Sequence[Host]) -> Account:
     host, corosync, cib = _configuration(hosts)
     account = survey.begin_account(corosync.places, hosts)
     taken = [member.name for member in account.members]
-    account.top["helpers"] = {"stock": True}
+    helpers = installed.read_installed(hosts)
+    account.top["helpers"] = installed.describe_helpers(helpers, cib.databases)
     if corosync.witness:
         name = corosync.witness.partition(".")[0]
         taken.append(plain_name("witness" if name.isdecimal() else name, taken))
         address = survey.address_of(corosync.witness, hosts) or "0.0.0.0"  # noqa: S104 - none, which is a risk
         account.top["witness"] = {"name": taken[-1], "address": address}
-    account.unknown += find_unknowns(corosync, cib)
+    account.unknown += find_unknowns(corosync, cib, helpers)
     outcomes = _read_outcomes(account, host, cib)
     instances: Table = {}
     for database in cib.databases:
@@ -286,6 +287,7 @@ def _of_database(account: Account, cib: Cib, database: Database) -> dict[str, fl
     own["monitor_standby_s"] = cib.operation(database.primitive, "monitor")[0]
     for action in ("start", "stop", "promote", "demote", "notify"):
         own[f"{action}_timeout_s"] = cib.operation(database.primitive, action)[1]
+    own = installed.with_first_aid(own, installed.read_installed(account.hosts.values()), database)
     for vip in find_addresses(cib, database).primary[:1]:
         own["vip_monitor_s"], own["vip_timeout_s"] = cib.operation(vip, "monitor")
     values = survey.leading(account, database.name)[1].get("values", {})

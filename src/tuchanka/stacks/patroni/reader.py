@@ -111,9 +111,9 @@ def account_of(hosts: Sequence[Host]) -> Account:
         name = plain_name(re.sub(r"^\d+-", "", scope), instances, "_")
         instances[name] = _instance(account, name, patroni, _view(hosts, scope))
     first, *others = scopes.values()
-    told = _settings(first, _view(hosts, first["scope"]))
+    told = read_settings(first, _view(hosts, first["scope"]))
     for other in others:
-        if (own := _settings(other, _view(hosts, other["scope"]))) != told:
+        if (own := read_settings(other, _view(hosts, other["scope"]))) != told:
             account.notes.append(f"{other['scope']} has settings of its own: {json.dumps(own)}")
     etcd = judging.judge_dcs(account, first, max((host["etcd"] for host in hosts), key=len))
     found = {"dcs": first["dcs"], "etcd": etcd or None}
@@ -122,7 +122,8 @@ def account_of(hosts: Sequence[Host]) -> Account:
     return account
 
 
-def _settings(patroni: Table, view: Table) -> Table:
+def read_settings(patroni: Table, view: Table) -> Table:
+    """Return the keys of a cluster's table ``patroni``, from a node's configuration and the dynamic one."""
     config = {key.replace("master_", "primary_"): value for key, value in view["config"].items()}
     told: Table = {}
     for key in KEYS:
@@ -153,7 +154,7 @@ def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table
     found["api"] = f"{api.scheme}://{{}}:{api.port or 8008}"
     found |= {key: patroni.get(key) for key in ("user", "log")}
     found["never_promoted"] = judging.judge_tags(account, scope, members) or None
-    found["restarts_in_place"] = None if _settings(patroni, view)["primary_start_timeout"] else False
+    found["restarts_in_place"] = None if read_settings(patroni, view)["primary_start_timeout"] else False
     account.unknown += judging.find_unknowns(patroni, view)
     account.notes += _notes(patroni, view)
     for node, member in members.items():

@@ -4,7 +4,7 @@ The lists here name what is understood or has no effect on a failover; everythin
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from tuchanka.stacks.pacemaker.adopt.addresses import (
     PLAIN,
@@ -16,6 +16,7 @@ from tuchanka.stacks.pacemaker.adopt.addresses import (
 from tuchanka.stacks.pacemaker.adopt.cib import Cib, Database, agent_of, is_promotable, pairs, resource_ids, seconds
 from tuchanka.stacks.pacemaker.adopt.corosync import Corosync
 from tuchanka.stacks.pacemaker.adopt.fencing import find_devices
+from tuchanka.stacks.pacemaker.adopt.installed import has_own_agent
 from tuchanka.stacks.pacemaker.adopt.simulation import HOLDS, find_changing_constraints
 
 PROPERTIES = re.compile(
@@ -33,8 +34,8 @@ QUORUM = re.compile(
 """The keys that the topology has, or that don't decide about the loss of one node."""
 
 
-def find_unknowns(corosync: Corosync, cib: Cib) -> Iterator[str]:
-    """Yield a sentence for each."""
+def find_unknowns(corosync: Corosync, cib: Cib, helpers: Mapping[str, str]) -> Iterator[str]:
+    """Yield a sentence for each; ``helpers`` are the settings of those that ``apply`` has installed."""
     yield from _of_quorum(corosync)
     for name, value in sorted(cib.properties.items()):
         if not (PROPERTIES.fullmatch(name) or name in HOLDS or (name in DELAYS and not seconds(value))):
@@ -44,7 +45,7 @@ def find_unknowns(corosync: Corosync, cib: Cib) -> Iterator[str]:
     for group in (group for element in ours for group in element.iterfind(".//*[rule]")):
         yield f"the values in {group.get('id')} depend on a rule"
     for database in cib.databases:
-        yield from _of_agent(cib, database)
+        yield from _of_agent(cib, database, helpers)
         yield from _of_surroundings(cib, database)
 
 
@@ -61,9 +62,9 @@ def _of_quorum(corosync: Corosync) -> Iterator[str]:
             yield f"corosync.conf has {key} = {value}, which changes who has quorum"
 
 
-def _of_agent(cib: Cib, database: Database) -> Iterator[str]:
+def _of_agent(cib: Cib, database: Database, helpers: Mapping[str, str]) -> Iterator[str]:
     name, meta = database.name, cib.meta(database)
-    if database.primitive.get("provider") != "heartbeat":
+    if database.primitive.get("provider") != "heartbeat" and not has_own_agent(helpers, database):
         yield f"{name} has the agent {agent_of(database.primitive)}, which may differ from the stock agent"
     if not database.is_paf and (mode := pairs(database.primitive).get("rep_mode", "none")) not in {"sync", "async"}:
         yield f"{name} has rep_mode={mode}, so its agent doesn't manage replication"

@@ -1,17 +1,19 @@
-"""Patroni as it runs an adopted cluster: with its own units and configuration. Its DCS is never changed."""
+"""Patroni as it runs an adopted cluster: with its own units and configuration."""
 
 import time
+from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 
 from tuchanka.cluster.contract.operate import Operation, Unfinished
-from tuchanka.cluster.contract.restore import Restore
+from tuchanka.cluster.contract.restore import PlannedStep, Restore
 from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.errors import DeploymentError, RestoreRefused, SwitchoverRefused
 from tuchanka.files import File
 from tuchanka.machines.base import make_ready
-from tuchanka.postgres.long_work import wait_for_servers
+from tuchanka.postgres.long_work import run_long, wait_for_servers
 from tuchanka.stacks.common.adopted import begin_empty_audit, complete_state
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.patroni import operate, planned_work
@@ -19,11 +21,12 @@ from tuchanka.stacks.patroni.names import STANDBY_DROP_IN, InstanceNames, instan
 from tuchanka.stacks.patroni.reports import PatroniCopy, PatroniState
 from tuchanka.stacks.patroni.settings import settings_of
 from tuchanka.stacks.patroni.stack import Patroni
-from tuchanka.topology.types import Cluster
-from tuchanka.waiting import wait_until
+from tuchanka.topology.types import Cluster, Instance
+from tuchanka.waiting import together, wait_until
 
 REWIND_LOOPS = 3
 """A Patroni that can rewind a copy has begun within so many of its loops."""
+PUT_ASIDE = Path(__file__).with_name("put_aside.sh").read_text(encoding="utf-8")
 NEVER_STARTS = "# 'tuchanka unstandby' removes this file.\n[Unit]\nConditionPathExists=!/\n"
 """Keeps a unit stopped across a reboot, and leaves it enabled or disabled as its owner has it."""
 
@@ -61,26 +64,78 @@ def find_stuck(state: PatroniState, node: str) -> tuple[str, str] | None:
     return None
 
 
+def refuse_base_backup(state: PatroniState, instance: str, node: str) -> str:
+    """Return why a stuck copy must not be replaced; empty for a standby that has left its primary's history. Pure."""
+    seen = state.instance(instance)
+    copy, primary = seen.copy(node), seen.copy(seen.primary or "")
+    if instance in state.paused:
+        return "Patroni is paused"
+    if primary is None or primary.in_recovery is not False or primary.node == node:
+        return "no other node has a running primary"
+    if copy is None or not copy.diverged.startswith("is ahead"):
+        return "a base backup may not correct that"
+    return ""
+
+
+async def _copy_anew(deployment: Deployment, instance: Instance, node: str, progress: Progress) -> str:
+    """Put a copy aside while its Patroni is stopped; Patroni then takes a base backup. Return why not, if not.
+
+    ``patronictl reinit`` would delete the data, which has commits that the primary lacks.
+    """
+    machine, paths, unit = deployment.machine(node), instance.paths, InstanceNames(instance).patroni
+
+    async def put_aside(verb: str) -> tuple[str, str]:
+        argv = ["sh", "-c", PUT_ASIDE, "aside", verb, paths.programs, paths.data]
+        done = await run_long(machine, argv, what="the renaming of the data", user="postgres", check=False)
+        return done.stdout.strip(), (" ".join(done.stderr.split()) or "the renaming failed") if done.status else ""
+
+    _, why_not = await put_aside("check")
+    if why_not:
+        return why_not
+    with progress.step("base backup", node) as note:
+        await wait_for_servers(machine, ["systemctl", "stop", unit], [paths.data], what="the stop of Patroni")
+        old, why_not = await put_aside("rename")
+        await machine.run(["systemctl", "start", *units(deployment.topology, node)], timeout=operate.START_S)
+        note(old and f"the old data is in {old}; delete it when you no longer need it")
+    return why_not
+
+
 async def _restore(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> None:
-    """Start a node's units, and wait until its copies stream. No data is deleted.
+    """Start a node's units, and wait until its copies stream; a copy that Patroni doesn't rewind is put aside.
 
     Raises:
-        RestoreRefused: Patroni doesn't repair a copy, as when pg_rewind can't log in.
+        RestoreRefused: Patroni doesn't repair a copy, and a base backup is unsafe or would not help.
     """
+    copied: set[str] = set()
+    while stuck := await _wait_for_return(deployment, cluster, node, progress):
+        instance, state = cluster.instance(stuck[0]), await operate.observe(deployment, cluster)
+        why_not = "a base backup has not helped" if instance.name in copied else ""
+        why_not = why_not or refuse_base_backup(state, instance.name, node)
+        if why_not := why_not or await _copy_anew(deployment, instance, node, progress):
+            names, member = InstanceNames(instance), cluster.node(node).known_as or node
+            hint = (
+                f"read Patroni's log; 'patronictl -c {names.config} reinit {names.scope} {member}' deletes the data"
+            )
+            raise RestoreRefused(f"{' '.join(stuck)}, and {why_not}", where=node, hint=hint)
+        copied.add(instance.name)
+
+
+async def _wait_for_return(
+    deployment: Deployment, cluster: Cluster, node: str, progress: Progress
+) -> tuple[str, str] | None:
+    """Start a node's units, and wait until its copies stream; or return a copy that stays stuck, and why."""
+    stuck: tuple[str, str] | None = None
     since: float | None = None
     missing, servers = tuple[str, ...](), ServerProgress(deployment, cluster)
 
     async def is_back() -> bool:
-        nonlocal since, missing
+        nonlocal since, missing, stuck
         state = await operate.observe(deployment, cluster)
         await servers.measure(state)
         if stuck := find_stuck(state, node):
             since = since or time.monotonic()
             if time.monotonic() - since > REWIND_LOOPS * settings_of(cluster).loop_wait:
-                names, member = InstanceNames(cluster.instance(stuck[0])), cluster.node(node).known_as or node
-                reinit = f"patronictl -c {names.config} reinit {names.scope} {member}"
-                hint = f"read Patroni's log; '{reinit}' replaces the data"
-                raise RestoreRefused(f"{' '.join(stuck)}, and Patroni has not repaired it", where=node, hint=hint)
+                return True
         missing = operate.missing(state, node)
         note(", ".join(missing))
         return not missing
@@ -96,6 +151,7 @@ async def _restore(deployment: Deployment, cluster: Cluster, node: str, progress
             remaining=servers.remaining,
             hint="run 'tuchanka status' for details",
         )
+    return stuck
 
 
 class AdoptedPatroni(Patroni):
@@ -155,6 +211,18 @@ class AdoptedPatroni(Patroni):
         """Start the node's units; Patroni rewinds or copies the data as its configuration says."""
         del instance, force
         return Restore((), partial(_restore, deployment, cluster, node))
+
+    async def restore_all(
+        self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
+    ) -> tuple[PlannedStep, ...]:
+        """Start all nodes that are not in standby, and then restore one node after another."""
+        del force
+        state = await operate.observe(deployment, cluster)
+        nodes = [node.name for node in state.nodes if not node.standby and node.name not in away]
+        await together(*(_start(deployment, cluster, node) for node in nodes))
+        for node in nodes:
+            await _restore(deployment, cluster, node, progress)
+        return ()
 
     async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
         """Start the units that don't run, except on nodes in standby, and wait until the cluster is healthy."""

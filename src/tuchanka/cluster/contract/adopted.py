@@ -1,0 +1,61 @@
+"""How ``apply`` brings a managed adopted cluster to the timeouts and helpers of its topology.
+
+Each stack has a function ``compare`` in ``stacks/NAME/adopt/adjust.py``. Nothing is recorded between two runs: each
+comparison reads the servers, so a run that was killed goes on from whatever is in force.
+"""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from importlib import import_module
+from typing import Literal, Protocol
+
+from tuchanka.cluster.contract.configuration import Consequence
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.topology.types import Cluster, Topology
+
+REPLACED = "/var/lib/tuchanka/replaced"
+"""On each node, a directory for each run of ``apply``, with the files that the run has replaced."""
+
+
+@dataclass(frozen=True, slots=True)
+class Adjustment:
+    """One difference on a node or in a cluster, and the step that ends it while the cluster serves.
+
+    ``lines`` say what differs in ``subject``, and ``paths`` are the files that are written. ``run`` takes the
+    directory in which the nodes keep what it replaces.
+    """
+
+    action: Literal["write", "configure", "reload stack", "share"]
+    where: str
+    subject: str
+    consequence: Consequence
+    lines: tuple[str, ...]
+    run: Callable[[str], Awaitable[None]] = field(compare=False)
+    paths: tuple[str, ...] = ()
+    instance: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """The adjustments in a safe order, and each reason to refuse them: what is wrong, and what to do."""
+
+    adjustments: tuple[Adjustment, ...]
+    refusals: tuple[tuple[str, str], ...] = ()
+
+
+class Compare(Protocol):
+    """The function of a stack."""
+
+    async def __call__(self, deployment: Deployment, cluster: Cluster, found: Topology) -> Comparison:
+        """Compare all nodes with the topology, and change nothing; ``found`` is what ``adopt`` would write now."""
+
+
+def find_comparer(cluster: Cluster) -> Compare:
+    """Return that function of the cluster's stack."""
+    compare: Compare = import_module(f"tuchanka.stacks.{cluster.stack}.adopt.adjust").compare
+    return compare
+
+
+def describe_change(name: str, found: object, wanted: object) -> str:
+    """Return a line of an adjustment. Pure."""
+    return f"{name}: is {'absent' if found is None else found}, wanted {wanted}"

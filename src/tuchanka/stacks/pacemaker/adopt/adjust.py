@@ -1,0 +1,288 @@
+"""Brings a managed Pacemaker cluster to the timeouts and helpers of its topology: see ``contract.adopted``.
+
+No server is restarted. The helpers are installed before the CIB names their agent, and removed after it no longer
+does. A longer wait for the watchdog comes before Corosync's timeouts, and a shorter wait after them, so that the
+safety margin in between is never smaller than at both ends.
+"""
+
+import difflib
+import hashlib
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from xml.etree.ElementTree import fromstring, tostring
+
+from tuchanka.cluster.contract.adopted import Adjustment, Comparison, describe_change
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import DeploymentError
+from tuchanka.files import File
+from tuchanka.machines.base import Node
+from tuchanka.machines.unattended import run_to_its_end
+from tuchanka.postgres.psql import psql
+from tuchanka.sections import limited, read_sections, side_by_side
+from tuchanka.stacks.common.replacing import keep_file_of_postgres, keep_output, replace_files
+from tuchanka.stacks.common.survey import ASK_S
+from tuchanka.stacks.pacemaker import cib, configuration
+from tuchanka.stacks.pacemaker.adopt import editing, installed
+from tuchanka.stacks.pacemaker.adopt.cib import read_cib
+from tuchanka.stacks.pacemaker.adopt.corosync import read_corosync
+from tuchanka.stacks.pacemaker.adopt.tools import Tools, clone_of
+from tuchanka.stacks.pacemaker.configuration import BOTH_CIBS, EXCHANGE, PATCH, SETTLE_S, SIMULATE, Patch
+from tuchanka.stacks.pacemaker.helpers import files as helpers
+from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
+from tuchanka.stacks.pacemaker.operate import control
+from tuchanka.stacks.pacemaker.operate.members import RELOAD
+from tuchanka.stacks.pacemaker.reader import WITHOUT_SECRETS
+from tuchanka.stacks.pacemaker.timing.derive import timing_of
+from tuchanka.stacks.pacemaker.timing.timeouts import Timing
+from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.waiting import together, wait_until
+
+OF_POSTGRES = ("wal_receiver_timeout", "wal_retrieve_retry_interval", "wal_sender_timeout")
+NEEDED = ("/usr/sbin/nft", "/usr/lib/pacemaker/pacemaker-controld")
+"""The programs that the helpers expect in these places."""
+OF_DEVICE = {"qdevice_timeout_ms": "HB interval", "qdevice_sync_timeout_ms": "Sync HB interval"}
+
+
+@dataclass(frozen=True, slots=True)
+class NodeView:
+    """A node's corosync.conf, the timeouts with which Corosync and its quorum device run, and its helpers.
+
+    ``digests`` maps each helper's path that exists to its SHA-256, and ``settings`` is the text of helpers.conf.
+    """
+
+    corosync: str
+    running: Mapping[str, int]
+    digests: Mapping[str, str]
+    settings: str
+    lacking: tuple[str, ...]
+
+    @property
+    def has_our_helpers(self) -> bool:
+        """Whether ``apply`` has installed helpers; others were installed by hand, and are never removed."""
+        return installed.MARK in self.settings.splitlines()
+
+
+async def _look(machine: Node, cluster: Cluster, timing: Timing) -> NodeView:
+    sections = installed.SECTIONS | {
+        "cmap": limited(ASK_S, "corosync-cmapctl runtime.config.totem."),
+        "device": limited(ASK_S, "corosync-qdevice-tool -sv"),
+        "digests": shlex.join(["sha256sum", *editing.list_helper_paths(cluster, timing)]),
+        "programs": shlex.join(["ls", *NEEDED]),
+    }
+    shown = read_sections((await machine.run(["sh"], stdin=side_by_side(sections).encode())).stdout)
+    running = dict(read_corosync("", shown["cmap"]).timeouts)
+    for key, label in OF_DEVICE.items():
+        if cluster.witness and (told := re.search(rf"^{label}:\s+(\d+)ms", shown["device"], re.MULTILINE)):
+            running[key] = int(told[1])
+    digests = {path: digest for digest, path in map(str.split, shown["digests"].splitlines())}
+    lacking = tuple(path for path in NEEDED if path not in shown["programs"].split())
+    return NodeView((await machine.get(COROSYNC)).decode(), running, digests, shown["helpers"], lacking)
+
+
+def _diff(old: str, new: str) -> tuple[str, ...]:
+    lines = difflib.unified_diff(old.splitlines(), new.splitlines(), n=0, lineterm="")
+    return tuple(line for line in lines if not line.startswith(("---", "+++", "@@")))
+
+
+def find_helper_changes(view: NodeView, wanted: Mapping[str, File]) -> dict[str, File | None]:
+    """Return path → new file, or ``None`` for a file that goes. Pure."""
+    changes: dict[str, File | None] = {
+        path: file
+        for path, file in wanted.items()
+        if view.digests.get(path) != hashlib.sha256(file.content.encode()).hexdigest()
+    }
+    return changes | dict.fromkeys(sorted(view.digests.keys() - wanted.keys()) if view.has_our_helpers else ())
+
+
+def _adjust_helpers(
+    tools: Tools, view: NodeView, wanted: Mapping[str, File], *, is_in_use: bool
+) -> Iterator[Adjustment]:
+    if not (changes := find_helper_changes(view, wanted)):
+        return
+    lines = [
+        f"{'remove' if file is None else 'replace' if path in view.digests else 'add'} {path}"
+        for path, file in changes.items()
+    ]
+    if view.settings and (settings := changes.get(helpers.SETTINGS)):
+        lines += _diff(view.settings, settings.content)
+    node = tools.machine.name
+    before = f"set -- {shlex.quote(tools.name(node))}\n{configuration.WITHOUT_MONITORS}" if is_in_use else ""
+    run = partial(replace_files, tools.machine, changes, before=before, after=helpers.IN_FORCE)
+    yield Adjustment("write", node, "the helpers", "service", tuple(lines), run, tuple(changes))
+
+
+def _list_stale(view: NodeView, timing: Timing) -> list[str]:
+    return [key for key, value in view.running.items() if value != getattr(timing, key)]
+
+
+def _adjust_corosync(
+    deployment: Deployment, cluster: Cluster, timing: Timing, views: Mapping[str, NodeView]
+) -> Iterator[Adjustment]:
+    texts = {node: editing.edit_corosync(view.corosync, timing) for node, view in views.items()}
+    lines = [
+        describe_change(key, view.running[key], getattr(timing, key))
+        for view in views.values()
+        for key in _list_stale(view, timing)
+    ]
+    lines += (line for node, view in views.items() for line in _diff(view.corosync, texts[node]))
+    restarting = [node for node, view in views.items() if OF_DEVICE.keys() & {*_list_stale(view, timing)}]
+
+    async def run(kept: str) -> None:
+        changed = (node for node, view in views.items() if texts[node] != view.corosync)
+        await together(*(replace_files(deployment.machine(n), {COROSYNC: File(texts[n])}, kept) for n in changed))
+        await deployment.nodes(cluster)[0].run(RELOAD.split())
+        for node in restarting:
+            await control.wait_healthy(deployment, cluster)
+            await deployment.machine(node).run(["systemctl", "restart", "corosync-qdevice"], timeout=control.START_S)
+        await wait_until(is_in_force, deadline_s=SETTLE_S, interval_s=1, what="Corosync's new timeouts on all nodes")
+        await control.wait_healthy(deployment, cluster)
+
+    async def is_in_force() -> bool:
+        now = await together(*(_look(machine, cluster, timing) for machine in deployment.nodes(cluster)))
+        return not any(_list_stale(view, timing) for view in now)
+
+    if lines:
+        shown = tuple(dict.fromkeys(lines))
+        yield Adjustment(
+            "reload stack", cluster.name, COROSYNC, "qdevice" if restarting else "service", shown, run, (COROSYNC,)
+        )
+
+
+async def _adjust_server(machine: Node, instance: Instance, timing: Timing) -> list[Adjustment]:
+    paths = instance.paths
+    ask = partial(psql, machine, instance.port, programs=paths.programs, sockets=paths.sockets)
+    told = await ask(f"select name, reset_val from pg_settings where name in {OF_POSTGRES};")  # noqa: S608 - constants
+    found = dict(line.split("|") for line in told.stdout.split())
+    wanted = {name: value for name in OF_POSTGRES if found[name] != (value := str(getattr(timing, f"{name}_ms")))}
+    system = f"{paths.data}/postgresql.auto.conf"
+
+    async def run(kept: str) -> None:
+        await keep_file_of_postgres(machine, kept, system)
+        statements = "".join(f"alter system set {name} = '{value}ms';\n" for name, value in wanted.items())
+        await ask(f"{statements}select pg_reload_conf();")
+
+    lines = tuple(describe_change(name, f"{found[name]} ms", f"{value} ms") for name, value in wanted.items())
+    subject = "the replication timeouts"
+    adjustment = Adjustment("configure", machine.name, subject, "reload", lines, run, (system,), instance.name)
+    return [adjustment] if wanted else []
+
+
+@dataclass(frozen=True, slots=True)
+class CibChange:
+    """The live CIB, the same with the wanted ``timeouts``, and with the wanted ``agents`` too; all without secrets.
+
+    ``exchanged`` are the clones that get another agent.
+    """
+
+    old: str
+    timeouts: str
+    agents: str
+    exchanged: tuple[str, ...]
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """What changes, for the plan."""
+        old, new = cib.meaning(self.old), cib.meaning(self.agents)
+        return tuple(describe_change(key, old.get(key), value) for key, value in new.items() if old.get(key) != value)
+
+
+def change_cib(live: str, cluster: Cluster, timing: Timing, found_wait_ms: float | None) -> CibChange:
+    """Return what makes a CIB as wanted; ``found_wait_ms`` is its wait for the watchdog, if it has any. Pure."""
+    tree = fromstring(live)  # noqa: S314 - Pacemaker wrote it, on the user's own server
+    own, old = next(tree.iter("configuration")), tostring(tree, encoding="unicode")
+    editing.edit_timeouts(own, cluster, timing)
+    if found_wait_ms is not None:
+        editing.edit_fencing_wait(own, found_wait_ms, timing.stonith_watchdog_timeout_ms)
+    timeouts, changed = tostring(tree, encoding="unicode"), editing.edit_agents(own, cluster, timing)
+    clones = tuple(clone_of(instance) for instance in cluster.instances if instance.resource in changed)
+    return CibChange(old, timeouts, tostring(tree, encoding="unicode"), clones)
+
+
+async def _read_cib(machine: Node) -> str:
+    script = f'cib=$({limited(ASK_S, "cibadmin --query")}); printf "%s\\n" "$cib" | {WITHOUT_SECRETS}'
+    return (await machine.run(["sh", "-ec", script, "cibadmin"])).stdout
+
+
+async def _find_side_effects(machine: Node, change: CibChange) -> list[tuple[str, str]]:
+    """Ask the scheduler. It announces restarts for the missing secrets too, and knows nothing of the refresh."""
+
+    async def simulate(text: str) -> set[tuple[str, str]]:
+        done = await machine.run(["sh", "-ec", SIMULATE, "crm_simulate"], stdin=Patch(change.old, text).archive)
+        return {*cib.actions(done.stdout)}
+
+    return [
+        (f"with the new CIB Pacemaker would {action.lower()} {resource}", "check your own constraints")
+        for action, resource in sorted(await simulate(change.timeouts) - await simulate(change.old))
+    ]
+
+
+async def _write_cib(
+    deployment: Deployment, cluster: Cluster, timing: Timing, found_wait_ms: float | None, kept: str
+) -> None:
+    """Patch the CIB in one step. The node completes an exchange of agents even if the caller is killed.
+
+    Raises:
+        DeploymentError: Pacemaker would start, stop or move a resource.
+    """
+    machine = deployment.nodes(cluster)[0]
+    change = change_cib(await _read_cib(machine), cluster, timing, found_wait_ms)
+    for what, hint in await _find_side_effects(machine, change):
+        raise DeploymentError(what, where=cluster.name, hint=hint)
+    if change.exchanged and helpers.wrapped(timing.helpers):
+        keeping = {node for instance in editing.list_paf_instances(cluster) for node in instance.nodes}
+        await together(*(deployment.machine(node).run([helpers.AGENT, "check"]) for node in sorted(keeping)))
+    await keep_output(machine, kept, "cib.xml", "cibadmin", "--query")
+    archive = Patch(change.old, change.agents).archive
+    if change.exchanged:
+        await machine.run(["sh", "-ec", f"umask 077; cat > {BOTH_CIBS}", "cibadmin"], stdin=archive)
+        await run_to_its_end(machine, "cibadmin", EXCHANGE, [BOTH_CIBS, *change.exchanged], 5 * SETTLE_S)
+    else:
+        await machine.run(["sh", "-ec", PATCH, "cibadmin"], stdin=archive, timeout=2 * SETTLE_S)
+    await control.wait_healthy(deployment, cluster)
+
+
+async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> Comparison:
+    """Compare the helpers, PostgreSQL's timeouts, Corosync and the CIB with the topology."""
+    timing, machines = timing_of(deployment.topology, cluster), deployment.nodes(cluster)
+    looks = await together(*(_look(machine, cluster, timing) for machine in machines))
+    views, live = dict(zip((own.name for own in machines), looks, strict=True)), await _read_cib(machines[0])
+    written = next(fromstring(live).iter("configuration"))  # noqa: S314 - Pacemaker wrote it
+    was, wanted = read_cib(written), editing.render_helpers(cluster, timing)
+    refusals = [
+        *editing.find_refusals(cluster, timing, was, found=found.overrides, asked=deployment.topology.overrides)
+    ]
+    for node, view in views.items():
+        hint = "install Debian's packages nftables and pacemaker, or set helpers.stock = true"
+        refusals += ((f"the helpers need {path} on {node}", hint) for path in view.lacking if wanted)
+
+    wait_ms = found.overrides.get(editing.WAIT) if cluster.fencing.watchdog else None
+    change, of_cib = change_cib(live, cluster, timing, wait_ms), list[Adjustment]()
+    if change.lines:
+        refusals += [*editing.find_shared_definitions(written, cluster)] or await _find_side_effects(
+            machines[0], change
+        )
+        run = partial(_write_cib, deployment, cluster, timing, wait_ms)
+        of_cib.append(Adjustment("share", cluster.name, "CIB", "nothing", change.lines, run))
+        if change.exchanged:
+            of_cib[0] = replace(of_cib[0], consequence="maintenance")
+
+    stays = helpers.wrapped(timing.helpers)
+    is_in_use = any(database.primitive.get("provider") == "tuchanka" for database in was.databases)
+    of_helpers = [
+        adjustment
+        for machine in machines
+        for adjustment in _adjust_helpers(
+            Tools(machine, cluster), views[machine.name], wanted, is_in_use=is_in_use and stays
+        )
+    ]
+    servers = ((deployment.machine(node), instance) for instance in cluster.instances for node in instance.nodes)
+    of_servers = await together(*(_adjust_server(machine, instance, timing) for machine, instance in servers))
+    of_corosync = [*_adjust_corosync(deployment, cluster, timing, views)]
+    waits_longer = wait_ms is not None and timing.stonith_watchdog_timeout_ms > wait_ms
+    steps = [*(own for found in of_servers for own in found)]
+    steps += [*of_cib, *of_corosync] if waits_longer else [*of_corosync, *of_cib]
+    are_last = not stays and (is_in_use or not timing.helpers.pacemaker_watch)
+    return Comparison((*steps, *of_helpers) if are_last else (*of_helpers, *steps), tuple(refusals))

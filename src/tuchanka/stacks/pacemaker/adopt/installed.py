@@ -1,0 +1,58 @@
+"""The helpers that ``apply`` has installed on an adopted cluster, as keys of a topology. Pure."""
+
+import math
+import re
+from collections.abc import Iterable, Mapping
+
+from tuchanka.stacks.common.survey import Host, Table
+from tuchanka.stacks.pacemaker.adopt.cib import Database
+from tuchanka.stacks.pacemaker.helpers.files import SETTINGS
+from tuchanka.stacks.pacemaker.timing.timeouts import MONITOR_BUSY
+
+MARK = "ADOPTED=yes"
+"""The line that tells these settings from those of a deployed cluster, or of helpers that were installed by hand."""
+SECTIONS = {"helpers": f"cat {SETTINGS}"}
+OF_AGENT = ("first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address")
+TIMEOUTS = {
+    "FIRST_AID_HANG_S": "hang_timeout_s",
+    "FIRST_AID_STORAGE_S": "storage_timeout_s",
+    "FIRST_AID_AGAIN_S": "first_aid_again_s",
+    "PROMOTE_STILL_S": "promote_timeout_s",
+    "DEMOTE_STILL_S": "demote_timeout_s",
+}
+
+
+def read_installed(hosts: Iterable[Host]) -> dict[str, str]:
+    """Return the helpers' settings; nothing unless every host has some."""
+    texts = [host["helpers"] for host in hosts]
+    if not texts or not all(MARK in text.splitlines() for text in texts):
+        return {}
+    return dict(re.findall(r"^(\w+)=(.*)$", texts[0], re.MULTILINE))
+
+
+def has_own_agent(settings: Mapping[str, str], database: Database) -> bool:
+    """Say whether an instance has tuchanka's agent, with these settings."""
+    return "FIRST_AID" in settings and database.primitive.get("provider") == "tuchanka"
+
+
+def describe_helpers(settings: Mapping[str, str], databases: Iterable[Database]) -> Table:
+    """Return the table ``[helpers]``."""
+    is_used = any(has_own_agent(settings, database) for database in databases)
+    running = {name: is_used and settings.get(name.upper()) == "yes" for name in OF_AGENT}
+    running |= {
+        "pacemaker_watch": "WATCH_PATIENCE_S" in settings,
+        "refuse_elsewhere": "FLOATING_ADDRESSES" in settings,
+    }
+    if not any(running.values()):
+        return {"stock": True}
+    return {name: False for name, is_on in running.items() if not is_on} | {"fencing_at_once": False}
+
+
+def with_first_aid(timeouts: dict[str, float], settings: Mapping[str, str], database: Database) -> dict[str, float]:
+    """Return an instance's timeouts as a topology has them: with first aid, the CIB has longer timeouts."""
+    if not (has_own_agent(settings, database) and settings["FIRST_AID"] == "yes"):
+        return timeouts
+    own = {key: float(text) for name, key in TIMEOUTS.items() if (text := settings.get(name, "")).isdecimal()}
+    own["monitor_timeout_s"] = math.ceil(timeouts["monitor_timeout_s"] / MONITOR_BUSY)
+    own["busy_timeout_s"] = min(timeouts["promote_timeout_s"], timeouts["demote_timeout_s"])
+    return timeouts | own

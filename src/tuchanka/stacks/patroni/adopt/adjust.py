@@ -1,0 +1,74 @@
+"""Brings the dynamic configuration of a managed Patroni cluster to its topology: see ``contract.adopted``."""
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from functools import partial
+
+from tuchanka.cluster.contract.adopted import Adjustment, Comparison, describe_change
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.errors import DeploymentError
+from tuchanka.stacks.common.replacing import keep_file_of_postgres
+from tuchanka.stacks.patroni.api import ask_api, read_api
+from tuchanka.stacks.patroni.lease import CACHE
+from tuchanka.stacks.patroni.names import InstanceNames
+from tuchanka.stacks.patroni.operate import patronictl
+from tuchanka.stacks.patroni.reader import read_settings
+from tuchanka.stacks.patroni.settings import KEYS, WATCHDOG_S, Settings, settings_of
+from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.waiting import together
+
+HALF_OF_THE_LEASE = -1
+"""With this ``safety_margin`` the watchdog's timeout follows ``ttl``."""
+
+
+def find_changes(found: Mapping[str, object], wanted: Settings) -> dict[str, str]:
+    """Return key → new value, as ``patronictl edit-config`` takes it; the watchdog is in each node's file. Pure."""
+    keys = (key for key in KEYS if key != "watchdog" and found[key] != getattr(wanted, key))
+    return {key: json.dumps(getattr(wanted, key)) for key in keys}
+
+
+def find_short_watchdogs(wanted: Settings, margins: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield a refusal for each node whose own ``safety_margin`` would leave the watchdog too little time. Pure."""
+    for node, text in margins.items():
+        margin = int((WATCHDOG_S, *re.findall(r"^\s*safety_margin:\W*?(-?\d+)", text, re.MULTILINE))[-1])
+        timeout = wanted.ttl // 2 if margin == HALF_OF_THE_LEASE else wanted.ttl - margin
+        if wanted.watchdog != "off" and timeout <= wanted.loop_wait + wanted.retry_timeout:
+            what = f"with the safety_margin on {node}, the watchdog would reset a primary that waits for the DCS"
+            yield what, "set a longer ttl, or a shorter loop_wait and retry_timeout"
+
+
+async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> Comparison:
+    """Compare each instance's dynamic configuration; all of its keys change at once.
+
+    Raises:
+        DeploymentError: Patroni doesn't show the configuration.
+    """
+    del found
+    wanted, adjustments, refusals = settings_of(cluster), list[Adjustment](), list[tuple[str, str]]()
+    for instance in cluster.instances:
+        names, node = InstanceNames(instance), cluster.node(instance.nodes[0])
+        url = ((instance.found and instance.found.api) or "").replace("{}", str(node.address))
+        view = read_api((await deployment.machine(node.name).run(["sh", "-c", ask_api(url)])).stdout.strip())
+        if not view:
+            raise DeploymentError(f"{url} shows no configuration", where=node.name, hint="run 'tuchanka status'")
+        told = read_settings({"watchdog": wanted.watchdog}, view)
+        if changes := find_changes(told, wanted):
+            lines = (
+                describe_change(f"{names.scope} {key}", json.dumps(told[key]), new) for key, new in changes.items()
+            )
+            run = partial(_edit, deployment, instance, changes)
+            adjustments.append(Adjustment("share", cluster.name, names.scope, "nothing", tuple(lines), run))
+        if changes.keys() & {"ttl", "loop_wait", "retry_timeout"}:
+            grep = ["grep", "-rhs", "safety_margin", names.config]
+            shown = await together(*(deployment.machine(name).run(grep, check=False) for name in instance.nodes))
+            margins = {name: done.stdout for name, done in zip(instance.nodes, shown, strict=True)}
+            refusals += find_short_watchdogs(wanted, margins)
+    return Comparison(tuple(adjustments), tuple(refusals))
+
+
+async def _edit(deployment: Deployment, instance: Instance, changes: Mapping[str, str], kept: str) -> None:
+    machine = deployment.machine(instance.nodes[0])
+    await keep_file_of_postgres(machine, kept, f"{instance.paths.data}/{CACHE}")
+    words = [f"--set={key}={value}" for key, value in changes.items()]
+    await patronictl(machine, instance, "edit-config", *words, "--force", "--quiet")
