@@ -53,7 +53,7 @@ def lose_primary(bed: Bed, client: dict[str, str]) -> tuple[float, int]:
     node = primaries(bed)[instance.name]
     others = [other for other in bed.nodes if other != node]
     psql = f"runuser -u postgres -- psql -At -h {instance.paths.sockets} -p {instance.port}"
-    writes = psql + """ -c "select 1 from pg_stat_activity where usename = 'clerk'" | grep -q 1"""
+    writes = psql + """ -c "select 1 from pg_stat_activity where usename = 'clerk'" | grep -q 1"""  # noqa: S608
     with writing(bed, str(instance.primary_vip.address), **client) as written:
         bed.run(*BED, "off", node)
         until(lambda: any(holds(bed, other, writes)() for other in others), "the client on the new primary")
