@@ -86,6 +86,9 @@ def test_drills(managed: Bed, tmp_path: Path) -> None:
                 node, f"echo host heartbeat heartbeat samenet scram-sha-256 >> {instance.paths.config}/pg_hba.conf"
             )
             sql(managed, node, instance, "select pg_reload_conf()")
+        if managed.name == "pat":  # Patroni writes pg_hba.conf anew at each start
+            rule = "/^ *- local  *all /{p;s/- .*/- host heartbeat heartbeat samenet scram-sha-256/}"
+            managed.on(node, f"sed -i '{rule}' /etc/patroni/17-main.yml; systemctl reload patroni@17-main")
     if managed.name == "pair":  # check has an error about its tie breaker
         assert "auto_tie_breaker" in managed.tuchanka("test", "--yes", cluster.name, check=False).stderr
         return

@@ -14,7 +14,9 @@ from tuchanka.machines.base import Node, OwnClock, Pause
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.outage import ServiceWatch, are_stable, are_steady, count_commits, describe_missing
 from tuchanka.manage.operations.up import bring_up
+from tuchanka.measure.analysis.checks import audit as of_audit
 from tuchanka.measure.analysis.checks.audit import unsettled
+from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.application.program import Application
 from tuchanka.measure.events.kinds import (
@@ -58,6 +60,8 @@ from tuchanka.waiting import together, truth, wait_until, within
 ISOLATED = {"transactions": BY_NAME["transactions"]}
 OF_LABS = frozenset({"bystanders", "fencing", "VIPs", "watchdog"})
 """The checks that need a view from outside: of a machine's power, its watchdog, or its network."""
+OF_OWN_FILES = frozenset({"margin", *(one.name for one in EXAMINERS if one.examine.__module__ == of_audit.__name__)})
+"""The checks that need the audit, or PostgreSQL's log in the journal: an adopted cluster has neither."""
 STEADY_S = 30.0
 # The longest faults are operations that go through a cluster node by node.
 APPLY_S = 600.0
@@ -158,9 +162,9 @@ def _promises(deployment: Deployment, trial: Trial) -> dict[str, str]:
         primary=trial.target.primary,
         services=registry.promises(deployment.topology, trial.cluster, trial.instance),
     ) | (ISOLATED if trial.workload else {})
-    return {
-        name: words for name, words in promised.items() if not (deployment.topology.on_servers and name in OF_LABS)
-    }
+    omitted = OF_LABS if deployment.topology.on_servers else frozenset()
+    omitted |= OF_OWN_FILES if deployment.topology.adopted else frozenset()
+    return {name: words for name, words in promised.items() if name not in omitted}
 
 
 async def _keep_journals(
