@@ -54,7 +54,6 @@ async def prepare_heartbeat(deployment: Deployment, cluster: Cluster, instance: 
     )
     if done.status:
         hint = f"add 'host {DATABASE} {USER} samenet scram-sha-256' to pg_hba.conf on all nodes, and reload"
-        if cluster.stack == "patroni":  # it writes that file anew at each start of a server
-            hint = hint.replace("pg_hba.conf", "Patroni's postgresql.pg_hba, or without that list to pg_hba.conf,")
+        hint += "; if Patroni writes that file, add the line to its list pg_hba"
         why = done.stderr.strip().rpartition("failed: ")[2].partition("\n")[0]
         raise DeploymentError(f"the drill's client can't log in: {why}", where=instance.name, hint=hint)
