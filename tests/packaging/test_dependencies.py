@@ -63,9 +63,10 @@ def test_links_lead_into_the_repository_or_are_words(readme: ModuleType):
     text = "![a](docs/a.png) [b](docs/b.md#c) [d](https://d.example) [e](#f)"
     there = "https://h.example/o/r"
     assert readme.for_an_index(text, there, "v1") == (
-        f"![a]({there}/raw/v1/docs/a.png) [b]({there}/blob/v1/docs/b.md#c) [d](https://d.example) [e](#f)"
+        f"![a]({there}/raw/v1/docs/a.png) [b]({there}/blob/v1/docs/b.md#c) [d](https://d.example) "
+        f"[e]({there}/blob/v1/README.md#f)"
     )
-    assert readme.for_an_index(text, "", "v1") == " b [d](https://d.example) [e](#f)"
+    assert readme.for_an_index(text, "", "v1") == " b [d](https://d.example) e"
 
 
 @pytest.mark.parametrize(

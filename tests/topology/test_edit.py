@@ -58,7 +58,7 @@ def test_version_and_vips_change_and_comments_stay(spelling: str):
     edited = parse(text, "t").cluster("prod").instance("shop")
     assert (edited.postgresql, edited.primary_vip, edited.standby_vips) == (18, read, (write,))
     assert (edited.port, edited.home) == (shop.port, shop.home)
-    assert "# Write your own names" in text
+    assert "# Two servers with asynchronous replication" in text
 
 
 def test_an_unknown_vip_is_refused():
@@ -73,4 +73,4 @@ def test_keys_are_added_and_removed(ssh: str):
     text = (HEAD + SPELLINGS["dotted"]).replace("[network]", f"{ssh}\n[network]")
     text = set_key(set_key(text, ("ssh", "config"), None), ("ssh", "hosts", "pg1"), "db1")
     assert (parse(text, "t").ssh.config, parse(text, "t").ssh.hosts) == (None, {"pg1": "db1"})
-    assert "# Write your own names" in text
+    assert "# Two servers with asynchronous replication" in text

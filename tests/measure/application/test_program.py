@@ -18,7 +18,8 @@ from tuchanka.measure.events.drill import Attempt
 from tuchanka.waiting import truth, wait_until
 
 KILLED = """
-import asyncio, os, sys
+import asyncio, os, signal, sys
+signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell ignores it in background jobs
 from tuchanka.measure.application.program import Application, run_application
 async def main():
     async with run_application(Application(*sys.argv[1:]), os.environ, "shop", lambda _: None):
