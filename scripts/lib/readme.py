@@ -8,7 +8,7 @@ from typing import Any
 
 from hatchling.metadata.plugin.interface import MetadataHookInterface
 
-LINK = re.compile(r"(!?)\[([^\]]*)\]\((?!\w+:|#)([^)\s]+)\)")
+LINK = re.compile(r"(!?)\[([^\]]*)\]\((?!\w+:)([^)\s]+)\)")
 
 
 def for_an_index(text: str, repository: str, ref: str) -> str:
@@ -16,6 +16,7 @@ def for_an_index(text: str, repository: str, ref: str) -> str:
 
     def absolute(found: re.Match[str]) -> str:
         picture, words, path = found.groups()
+        path = f"README.md{path}" if path.startswith("#") else path
         if repository:
             return f"{picture}[{words}]({repository}/{'raw' if picture else 'blob'}/{ref}/{path})"
         return "" if picture else words

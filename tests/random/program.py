@@ -59,7 +59,7 @@ def stand_on(first: int, run: Path) -> None:
     """Let this process find the container whose first process is ``first``, and keep its locks in ``run``."""
     place = Place(Container(first))
     patched: Mapping[Any, Mapping[str, Any]] = {
-        stack: {"_stack": lambda _: place},
+        stack: {"_stack": lambda *_: place},
         folder: {"RUN": run},
         registry: {"make": lambda *_, **__: place},
     }

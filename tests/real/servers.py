@@ -20,6 +20,7 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.secrets import authority_files, certificate_files
 from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import ENVIRONMENT, Provider
+from tuchanka.machines.programs import start_with_pipes
 from tuchanka.machines.providers.machine import Executor, not_ended
 from tuchanka.machines.providers.provider import LabProvider
 from tuchanka.machines.providers.registry import make
@@ -86,9 +87,8 @@ class Container(Executor):
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
-        pipe = asyncio.subprocess.PIPE
         whole = await self.command([*(AS_POSTGRES.split() if user else []), *argv])
-        process = await asyncio.create_subprocess_exec(*whole, stdin=pipe, stdout=pipe, stderr=pipe, env=ENVIRONMENT)
+        process = await start_with_pipes(whole, ENVIRONMENT)
         try:
             async with asyncio.timeout(timeout):
                 out, err = await process.communicate(stdin)

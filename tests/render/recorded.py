@@ -5,9 +5,11 @@ from pathlib import Path
 import tuchanka
 from tuchanka.services.accounts.names import ROLES_PROGRAM as ROLES
 from tuchanka.services.archive.paths import KEEPER
+from tuchanka.services.proxy.names import CONTROL
 from tuchanka.services.zabbix.service import COLLECTOR
 from tuchanka.stacks.pacemaker.pair.settings import PROGRAM as PAIR_KEEPER
 from tuchanka.stacks.pacemaker.render.files import PROGRAM as RESTORE
+from tuchanka.stacks.pacemaker.render.role_checks import PROGRAM as ROLE_CHECK
 
 SOURCE = Path(tuchanka.__file__).parent
 AS_THEY_ARE = {
@@ -19,7 +21,15 @@ AS_THEY_ARE = {
 
 def recorded(tree: dict[str, str]) -> dict[str, str]:
     """Return what is made for the machines: of a program that is only copied its name, of those in Python nothing."""
-    programs = (f"{RESTORE}/", f"{KEEPER}/", f"{ROLES}/", f"{COLLECTOR}/", f"{PAIR_KEEPER}/")
+    programs = (
+        f"{RESTORE}/",
+        f"{KEEPER}/",
+        f"{ROLES}/",
+        f"{COLLECTOR}/",
+        f"{PAIR_KEEPER}/",
+        f"{ROLE_CHECK}/",
+        f"{CONTROL}/",
+    )
     return {
         path: AS_THEY_ARE.get(text, text)
         for path, text in tree.items()

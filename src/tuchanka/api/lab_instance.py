@@ -17,6 +17,7 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import DeploymentError, HostError, InputError
 from tuchanka.machines.providers.linux import enter_network_namespace
+from tuchanka.topology.endpoint import find_endpoint
 from tuchanka.topology.types import Topology
 from tuchanka.trials.campaign.application import application_url
 from tuchanka.trials.faults.catalogue import CATALOGUE
@@ -39,7 +40,7 @@ class LabInstance(Failovers):
 
     @property
     def url(self) -> str:
-        """The connection string of the primary's VIP, for a role that can create tables."""
+        """The connection string of the instance's endpoint, for a role that can create tables."""
         return self._url
 
     def _begin(self, fault: str, cues: Cues) -> Future[Outage]:
@@ -112,7 +113,8 @@ def open_lab_instance(
         deployment.up(cluster.name)
         opened = open_lab(call)
         found = cluster.instance(name)
-        url = application_url(opened, str(found.primary_vip.address), found.port)
+        endpoint = find_endpoint(described, found)
+        url = application_url(opened, endpoint.addresses, found.port, endpoint.attributes)
         result = LabInstance(deployment, cluster.name, name, url, outside)
         stack.callback(lambda: outside.submit(result._repair).result())  # noqa: SLF001 - this function is its constructor
         stack.enter_context(_enter_network(opened))

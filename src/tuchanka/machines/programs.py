@@ -143,3 +143,24 @@ def _outcome(
         said = (done.stderr or done.stdout).strip() or f"exit status {status}, no output"
         raise HostError(f"{_name(argv)} failed: {said}", where=where, hint=hint)
     return done
+
+
+async def start_with_pipes(argv: Sequence[str], env: Mapping[str, str]) -> asyncio.subprocess.Process:
+    """Start a program whose input and outputs are pipes.
+
+    If asyncio's own start is cancelled, it kills the program and waits until all pipes are closed. That wait never
+    ends if the program has already started a child that reads the input.
+    """
+    pipe = asyncio.subprocess.PIPE
+    starting = asyncio.create_task(
+        asyncio.create_subprocess_exec(*argv, stdin=pipe, stdout=pipe, stderr=pipe, env=env)
+    )
+    try:
+        return await asyncio.shield(starting)
+    except asyncio.CancelledError:
+        process = await starting
+        if process.returncode is None:
+            process.kill()
+        if process.stdin:
+            process.stdin.close()
+        raise

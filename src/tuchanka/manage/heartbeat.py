@@ -16,9 +16,11 @@ from tuchanka.measure.events.history import from_json
 from tuchanka.measure.events.kinds import Event
 from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, to_json
 from tuchanka.services.heartbeat import DATABASE, PASSWORD, USER
+from tuchanka.topology.endpoint import find_endpoint
 from tuchanka.topology.types import Cluster, Instance
 
-STOP_S = 5.0
+STOP_S = 30.0
+"""A recorder ends within a second, unless the host's disk stalls; its trial must not fail for that."""
 LINE_BYTES = 1 << 20
 
 S = TypeVar("S")
@@ -120,13 +122,16 @@ def configure(
                 database=DATABASE,
                 user=USER,
                 password=password,
-                primary=str(instance.primary_vip.address),
+                primary=",".join(endpoint.addresses),
+                attributes=endpoint.attributes,
+                is_pooled=endpoint.is_pooled,
                 readers=tuple(Reader(vip.name, str(vip.address)) for vip in instance.standby_vips),
                 probes=tuple(Probe(name, str(cluster.node(name).address)) for name in instance.nodes),
-                vip=instance.primary_vip.name,
+                vip=instance.primary_vip.name if endpoint.kind == "vip" else "",
                 sslmode="prefer" if instance.ssl == "required" else "allow",
             )
             for cluster, instance in instances
+            for endpoint in [find_endpoint(deployment.topology, instance)]
         ),
     )
 
@@ -144,14 +149,13 @@ async def recording(
         instances = []
         for instance in config.instances:
             cluster = deployment.topology.cluster_with_instance(instance.name)
-            addresses = (instance.primary, *(reader.address for reader in instance.readers))
+            addresses = (*instance.hosts, *(reader.address for reader in instance.readers))
             addresses += tuple(probe.address for probe in instance.probes)
             near, port = await ways.enter_async_context(deployment.way_to(cluster, addresses, instance.port))
             readers = tuple(replace(reader, address=near[reader.address]) for reader in instance.readers)
             probes = tuple(replace(probe, address=near[probe.address]) for probe in instance.probes)
-            instances += [
-                replace(instance, port=port, primary=near[instance.primary], readers=readers, probes=probes)
-            ]
+            primary = ",".join(near[host] for host in instance.hosts)
+            instances.append(replace(instance, port=port, primary=primary, readers=readers, probes=probes))
         told = to_json(replace(config, instances=tuple(instances)))
         async with running(
             deployment, "tuchanka.measure.heartbeat", told, sink, what="the heartbeat's recorder"

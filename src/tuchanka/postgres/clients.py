@@ -15,44 +15,58 @@ PATIENCE = {
     "tcp_user_timeout": 10_000,
 }
 JDBC_PATIENCE = {"connectTimeout": 3, "socketTimeout": 30, "tcpKeepAlive": "true"}
+JDBC_SERVER_TYPES = {"read-write": "primary", "prefer-standby": "preferSecondary"}
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where clients connect to, and as whom."""
+    """Where clients connect to, and as whom. ``host`` may be a list; ``attributes`` is ``target_session_attrs``."""
 
     host: str
     port: int
     database: str
     role: str
+    attributes: str = "any"
+
+    @property
+    def _servers(self) -> str:
+        return ",".join(f"{host}:{self.port}" for host in self.host.split(","))
+
+    @property
+    def _choice(self) -> dict[str, str]:
+        return {} if self.attributes == "any" else {"target_session_attrs": self.attributes}
 
     @property
     def uri(self) -> str:
         """For any driver: options that one of them doesn't know, it sends to the server, which refuses them."""
         role, database = quote(self.role, safe=""), quote(self.database, safe="")
-        return f"postgresql://{role}@{self.host}:{self.port}/{database}"
+        return f"postgresql://{role}@{self._servers}/{database}{'?' if self._choice else ''}{urlencode(self._choice)}"
 
     @property
     def libpq(self) -> str:
         """For psql and everything else that is made with libpq."""
-        return f"{self.uri}?{urlencode(PATIENCE)}"
+        return f"{self.uri}{'&' if self._choice else '?'}{urlencode(PATIENCE)}"
 
     @property
     def jdbc(self) -> str:
         """For pgjdbc."""
-        options = urlencode({"user": self.role, **JDBC_PATIENCE})
-        return f"jdbc:postgresql://{self.host}:{self.port}/{quote(self.database, safe='')}?{options}"
+        choice = {"targetServerType": JDBC_SERVER_TYPES[self.attributes]} if self._choice else {}
+        options = urlencode({"user": self.role, **choice, **JDBC_PATIENCE})
+        return f"jdbc:postgresql://{self._servers}/{quote(self.database, safe='')}?{options}"
 
     @property
     def pgpass(self) -> str:
-        """The line of ``~/.pgpass``, but for the password."""
+        """A line of ``~/.pgpass`` for each host, but for the password."""
         names = (one.replace("\\", r"\\").replace(":", r"\:") for one in (self.database, self.role))
-        return ":".join((self.host, str(self.port), *names, "PASSWORD"))
+        rest = ":".join((str(self.port), *names, "PASSWORD"))
+        return "\n".join(f"{host}:{rest}" for host in self.host.split(","))
 
     @property
     def environment(self) -> Mapping[str, str]:
         """The variables that libpq reads."""
-        return {"PGHOST": self.host, "PGPORT": str(self.port), "PGDATABASE": self.database, "PGUSER": self.role}
+        found = {"PGHOST": self.host, "PGPORT": str(self.port), "PGDATABASE": self.database, "PGUSER": self.role}
+        found |= {"PGTARGETSESSIONATTRS": self.attributes} if self._choice else {}
+        return found | ({"PGCONNECT_TIMEOUT": str(PATIENCE["connect_timeout"])} if "," in self.host else {})
 
     @property
     def exports(self) -> str:

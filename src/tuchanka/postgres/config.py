@@ -50,11 +50,12 @@ def instance_files(
     *,
     manager: Literal["Pacemaker", "Patroni"] = "Pacemaker",
     overrides: str = "",
+    following: str = "",
 ) -> dict[str, File]:
     """Return path → file of one instance on one of its nodes.
 
     ``manager``: Patroni itself says whom a standby follows, and asks its own server as a standby would.
-    ``overrides`` is a file that postgresql.conf includes last, if the file exists.
+    ``overrides`` and ``following`` are files that postgresql.conf includes last, if they exist.
     """
     paths = instance.paths
     members = [cluster.node(name) for name in instance.nodes]
@@ -74,8 +75,10 @@ def instance_files(
             topology=topology,
             synchronous=synchronous_standby_names(cluster, instance, node),
             timing=timing,
+            primary=locate_primary(cluster, instance, node),
             manager=manager,
             overrides=overrides,
+            following=following,
             # PostgreSQL takes no less than a second, and has a minute as its default.
             authentication_s=max(1, min(timing.stop_timeout_s // 2, 60)),
             services=of_services,
@@ -95,10 +98,11 @@ def instance_files(
             others=[member for member in members if member.name != node],
             services=registry.hba(topology, cluster, instance, node),
             rules=instance.hba,
-            subnet=topology.network.subnet,
+            subnets=topology.subnets,
             networks=networks,
             inherited=hba,
-            restricted=bool(instance.hba or hba) or str(topology.network.subnet) not in networks,
+            restricted=bool(instance.hba or hba) or not {*map(str, topology.subnets)} <= {*networks},
+            proxies=[topology.machine(name) for name in instance.proxy.machines] if instance.proxy else [],
             requires_tls=instance.ssl == "required",
         ),
         "pg_ident.conf": "".join(f"{line}\n" for line in ident) or "# no user name maps\n",
@@ -114,6 +118,20 @@ def instance_files(
     if not tls.listens_everywhere(instance):
         files[NONLOCAL_BIND] = File(BIND_VIPS)
     return files
+
+
+def locate_primary(cluster: Cluster, instance: Instance, node: str) -> str:
+    """Return the words of a connection string by which a standby on ``node`` finds its primary.
+
+    Without a VIP these are the other nodes. If there are several, the resource agent overrides the list with the
+    primary's address, because a WAL receiver waits without end for a host that accepts connections and is silent.
+    """
+    if instance.has_vip:
+        return f"host={instance.primary_vip.address}"
+    others = [str(cluster.node(name).address) for name in instance.nodes if name != node]
+    if len(others) > 1:
+        return f"host={','.join(others)} target_session_attrs=read-write"
+    return f"host={others[0] if others else cluster.node(node).address}"
 
 
 def synchronous_standby_names(cluster: Cluster, instance: Instance, node: str) -> str:

@@ -18,6 +18,8 @@ LAB_CA = "/etc/tuchanka/ca.pem"
 """The certificate of the deployment's own authority."""
 PATRONI_CA, PATRONI_CERTIFICATE = "/etc/tuchanka/patroni-ca.pem", "/etc/tuchanka/patroni.pem"
 """A Patroni cluster has an authority of its own: etcd gives full access to every certificate that it trusts."""
+PATRONI_CA_OF = "/etc/tuchanka/patroni-ca-{}.pem"
+"""That authority on a proxy, by the name of the cluster."""
 PATRONI_KEY, ETCD_KEY = "/etc/tuchanka/patroni.key", "/etc/tuchanka/etcd.key"
 """The key of that certificate, readable by the group postgres and by the group etcd."""
 
@@ -29,8 +31,8 @@ def and_then_primary(*faults: str) -> tuple[str, ...]:
 
 def client_networks(topology: Topology, instance: Instance) -> tuple[str, ...]:
     """Return the networks whose clients may log in, as pg_hba.conf takes them."""
-    subnet = str(topology.network.subnet)
-    return tuple(dict.fromkeys(subnet if network == "subnet" else network for network in instance.client_networks))
+    named = (topology.subnets if network == "subnet" else (network,) for network in instance.client_networks)
+    return tuple(dict.fromkeys(str(network) for networks in named for network in networks))
 
 
 @dataclass(frozen=True, slots=True)

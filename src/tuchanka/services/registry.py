@@ -11,6 +11,7 @@ from tuchanka.services.archive.service import ArchiveService
 from tuchanka.services.base import TLS_CERTIFICATE, Service, Sql
 from tuchanka.services.extensions import Extensions, Jobs
 from tuchanka.services.heartbeat import Heartbeat
+from tuchanka.services.proxy.service import ProxyService
 from tuchanka.services.store.service import StoreService
 from tuchanka.services.tls import TlsService
 from tuchanka.services.zabbix.service import ZabbixAgents, ZabbixService
@@ -21,7 +22,7 @@ SERVICES: tuple[Service, ...] = (
     *(StoreService(), RepositoryService(), ArchiveService()),
     *(KdcService(), DirectoryService(), AccountsService()),
     *(ZabbixService(), ZabbixAgents()),
-    Jobs(),
+    *(ProxyService(), Jobs()),
 )
 
 WEEK_S = 7 * 86400

@@ -8,6 +8,8 @@ ChangeKind: TypeAlias = Literal[
     "in place",  # new files or settings, with at most a restart
     "members",  # a node, an instance, the witness or a fencing device is added or removed
     "services",  # an optional service is added or reconfigured
+    "VIP",  # the primary's is added or removed, under the same conditions as the next kind
+    "proxy",  # added on new machines, removed, or reconfigured
     "standby VIPs",  # added or removed, unless a certificate or a service names the VIPs
     "directory",  # only to another spelling of the same path
     "on servers",  # in place on servers, never in a lab

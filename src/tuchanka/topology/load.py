@@ -20,11 +20,11 @@ from tuchanka.topology.found import SERVERS
 from tuchanka.topology.key import key_of
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.model import Table, TopologyInput
+from tuchanka.topology.network import ANYWHERE, PROXY
 from tuchanka.topology.services import Accounts, Archive, Directory, Realm
 from tuchanka.topology.storage import find_conflicts
 from tuchanka.topology.traits import traits_of
 from tuchanka.topology.types import (
-    ANYWHERE,
     BUCKET,
     DAY_S,
     DIRECTORY,
@@ -63,24 +63,20 @@ NOT_IN_LABS: Words = dict.fromkeys(
 NOT_DEPLOYED: Words = {
     **dict.fromkeys(OF_ADOPTED, ("is valid only for an adopted cluster", "remove this key, or remove [network]")),
     "bmc": ("is valid only in a lab", "configure the server's BMC in a fencing.devices table"),
+    "round_trip_ms": ("is valid only in a lab", "remove the key"),
 }
-DEPLOYED: Words = {
-    "primary_vip": (
-        "this key is missing",
-        "add the key, because standbys and clients connect to this virtual IP address",
-    ),
-    "levels": ("is empty", 'set ["watchdog"]'),
-}
+DEPLOYED: Words = {"levels": ("is empty", 'set ["watchdog"]')}
 IN_EVERY_LAB: Words = {
     **DEPLOYED,
-    **dict.fromkeys(
-        ("network", "network.host", "primary_vip"), ("this key is missing", "add the key, which a lab requires")
-    ),
+    **dict.fromkeys(("network", "network.host"), ("this key is missing", "add the key, which a lab requires")),
 }
 NOT_ADOPTED: Words = dict.fromkeys(
     ("data_directory", "wal_directory"),
     ("is not valid for an adopted cluster", "remove the key, and set the data directory in found.data"),
-) | {"data_from": ("needs the table [network]", "add it, with the subnet of the nodes and the VIP")}
+) | dict.fromkeys(
+    ("data_from", "proxy", "role_check"),
+    ("needs the table [network]", "add it, with the subnet of the nodes and the VIP"),
+)
 LARGEST_LAB_DISK = 2**40
 HTTPS, PGBACKREST_PORT = 443, 8432
 ON_REPOSITORY_HOST = f"{PATHS.home}/archive"
@@ -205,7 +201,20 @@ def _contradictions(model: Table) -> Iterator[Problem]:
                 key = dotted(("clusters", name, "nodes", node, "number"))
                 yield Problem(key, f"{first} also has the number {numbers[node]}", "use an unused number")
         for instance, kept in cluster.instances.items():
-            yield from _instance_contradictions(dotted(("clusters", name, "instances", instance)), cluster, kept)
+            key = dotted(("clusters", name, "instances", instance))
+            yield from _instance_contradictions(key, cluster, kept)
+            yield from _proxy_contradictions(
+                f"{key}.proxy.machines", model, kept.proxy.machines if kept.proxy else []
+            )
+
+
+def _proxy_contradictions(key: str, model: Table, machines: list[str]) -> Iterator[Problem]:
+    for index, name in enumerate(machines):
+        if name not in _running(model, PROXY):
+            hint = f'add [services.{name}] with runs = ["{PROXY}"]'
+            yield Problem(f"{key}[{index}]", f"no machine {shown(name)} runs a proxy", hint)
+        elif name in machines[:index]:
+            yield Problem(f"{key}[{index}]", f"{shown(name)} is listed twice", "remove the duplicate")
 
 
 def _of_lab(model: Table) -> Iterator[Problem]:
@@ -220,9 +229,9 @@ def _of_lab(model: Table) -> Iterator[Problem]:
 
 def _of_servers(model: Table) -> Iterator[Problem]:
     """Yield what only a lab can have, and names of no node."""
-    only_repository = model.network and all(machine.runs == [REPOSITORY] for machine in model.services.values())
-    if "services" in model.model_fields_set and not only_repository:
-        hint = f'configure your own S3 service, LDAP directory or KDC instead; a server can run only "{REPOSITORY}"'
+    are_deployable = model.network and all(own.runs in ([REPOSITORY], [PROXY]) for own in model.services.values())
+    if "services" in model.model_fields_set and not are_deployable:
+        hint = f'configure your own S3 service, LDAP directory or KDC; a server runs "{REPOSITORY}" or "{PROXY}"'
         yield Problem("services", "is valid only in a lab", hint)
     if model.network:
         yield from _of_keys(model, NOT_DEPLOYED, DEPLOYED)

@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Any, ClassVar, get_args, get_origin
 
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
-from tuchanka.topology import failover, found, machines, services, types, values
+from tuchanka.topology import failover, found, machines, network, services, types, values
 from tuchanka.topology.key import Key, default_of, key_of
 
 TABLES: Mapping[type, str] = {
-    types.Site: "``[sites.SITE]``.",
+    network.Site: "``[sites.SITE]``.",
+    network.Proxy: "``proxy``.",
     types.Node: "``[clusters.CLUSTER.nodes.NODE]``.",
     types.Witness: "``[witness]``.",
     types.ServiceMachine: "``[services.NAME]``.",
@@ -26,7 +27,7 @@ TABLES: Mapping[type, str] = {
     types.Cluster: "``[clusters.CLUSTER]``.",
     found.FoundCluster: "``[clusters.CLUSTER.found]``.",
     found.FoundInstance: "``[clusters.CLUSTER.instances.INSTANCE.found]``.",
-    types.Network: "``[network]``.",
+    network.Network: "``[network]``.",
     machines.Limits: "``[machine]``.",
     machines.Ssh: "``[ssh]``.",
     machines.Libvirt: "``[libvirt]``.",

@@ -15,6 +15,7 @@ from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.key import Key
 from tuchanka.topology.machines import Libvirt, Limits, Ssh
+from tuchanka.topology.network import ANYWHERE, Network, Proxy, Site
 from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job
 from tuchanka.topology.traits import DEFAULT, StackName, Traits, traits_of
 
@@ -36,16 +37,6 @@ class _HasName(Protocol):
 
 
 N = TypeVar("N", bound=_HasName)
-
-
-@dataclass(frozen=True, slots=True)
-class Site:
-    """A data centre."""
-
-    name: str
-    description: Annotated[
-        str, Key("a description of the site: letters, digits, spaces and `.,:;()/+-`", "Description", default="")
-    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +102,7 @@ class Vip:
 
 
 NO_VIP = Vip("", IPv4Address(0))
-"""That of a primary on servers which clients find in another way, as through HAProxy."""
+"""That of a primary which clients find in another way: see ``endpoint``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +164,8 @@ class Instance:
         ),
     ]
     primary_vip: Annotated[
-        Vip, Key("the virtual IP address (VIP) of the primary; optional in an adopted cluster", default=None)
+        Vip,
+        Key("the primary's virtual IP address (VIP), if all nodes share a subnet", default=None, all_keys="VIP"),
     ]
     standby_vips: Annotated[
         tuple[Vip, ...],
@@ -262,7 +254,7 @@ class Instance:
     client_networks: Annotated[
         tuple[str, ...],
         Key(
-            "the networks from which clients may log in with a password; `subnet` stands for the nodes' subnet",
+            "the networks from which clients may log in with a password; `subnet` stands for the sites' subnets",
             "ClientNetwork",
             change="in place",
         ),
@@ -301,7 +293,16 @@ class Instance:
         str | None,
         Key("servers only: the node whose single server, on this port, has the data", "HostName", change="in place"),
     ] = None
+    proxy: Annotated[Proxy | None, Key("HAProxy and PgBouncer in front of the instance", all_keys="proxy")] = None
+    role_check: Annotated[
+        bool, Key("answer HTTP role checks under Pacemaker, even with a VIP and no proxy", change="in place")
+    ] = False
     inherited: Inheritance | None = None
+
+    @property
+    def has_vip(self) -> bool:
+        """Whether a VIP follows its primary."""
+        return self.primary_vip != NO_VIP
 
     @property
     def resource(self) -> str:
@@ -316,7 +317,7 @@ class Instance:
     @property
     def vips(self) -> tuple[Vip, ...]:
         """The primary VIP, then the standby VIPs."""
-        return self.standby_vips if self.primary_vip == NO_VIP else (self.primary_vip, *self.standby_vips)
+        return (self.primary_vip, *self.standby_vips) if self.has_vip else self.standby_vips
 
     @property
     def paths(self) -> InstancePaths:
@@ -397,30 +398,6 @@ class Cluster:
     def instance(self, name: str) -> Instance:
         """Return the instance called ``name``."""
         return _named("instance", name, self.instances)
-
-
-@dataclass(frozen=True, slots=True)
-class Network:
-    """The lab's network; ``host`` is the address of the lab's own network namespace."""
-
-    subnet: Annotated[
-        IPv4Network,
-        Key(
-            "the IPv4 subnet of nodes and VIPs, with a prefix length of 8 to 29, such as `192.168.89.0/24`", "Subnet"
-        ),
-    ]
-    host: Annotated[
-        IPv4Address,
-        Key(
-            "labs only: the address from which clients connect, in the lab's network namespace",
-            "Address",
-            default=None,
-        ),
-    ]
-
-
-ANYWHERE = Network(IPv4Network("0.0.0.0/0"), IPv4Address(0))
-"""The network of an adopted cluster, whose topology names none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -542,6 +519,16 @@ class Topology:
     def adopted(self) -> bool:
         """Whether its clusters were created without tuchanka, and have their own names and files."""
         return self.on_servers and self.network == ANYWHERE
+
+    @property
+    def subnets(self) -> tuple[IPv4Network, ...]:
+        """The common subnet, then those of the sites."""
+        return tuple(dict.fromkeys((self.network.subnet, *(site.subnet for site in self.sites if site.subnet))))
+
+    def subnet_of(self, machine: str) -> IPv4Network:
+        """Return the subnet of the machine's site."""
+        subnets = {site.name: site.subnet for site in self.sites}
+        return subnets.get(self.machine(machine).site) or self.network.subnet
 
     def cluster(self, name: str) -> Cluster:
         """Return the cluster called ``name``."""

@@ -44,7 +44,8 @@ def target_of(folder: Path, provider: FakeProvider, fault: Fault, wanted: str = 
 
 @pytest.mark.parametrize("fault", OURS, ids=lambda fault: fault.name)
 def test_they_are_there_where_the_topology_has_what_they_need_and_nowhere_else(fault: Fault):
-    assert unfit(fault, EVERYTHING, EVERYTHING.clusters[0]) == ""
+    having = load(EXAMPLES / "routed.toml") if fault.name.startswith("proxy") else EVERYTHING
+    assert unfit(fault, having, having.clusters[0]) == ""
     assert unfit(fault, WITHOUT, WITHOUT.clusters[1]).startswith("the topology has no ")
 
 

@@ -17,13 +17,16 @@ from tuchanka.services.base import (
     ETCD_KEY,
     LAB_CA,
     PATRONI_CA,
+    PATRONI_CA_OF,
     PATRONI_CERTIFICATE,
     PATRONI_KEY,
     TLS_CERTIFICATE,
     TLS_KEY,
 )
 from tuchanka.services.tls import patroni_cluster_of
-from tuchanka.topology.types import AnyMachine, Topology, Vip
+from tuchanka.topology.endpoint import list_proxied
+from tuchanka.topology.network import PROXY
+from tuchanka.topology.types import AnyMachine, Cluster, Topology, Vip
 
 OF_ALL = ("replication", "corosync_key")
 """The names of the secrets that every lab has."""
@@ -194,14 +197,24 @@ def certificate_files(folder: StateFolder, topology: Topology, machine: AnyMachi
     certificate, key = folder.secrets / f"{machine.name}.pem", folder.secrets / f"{machine.name}.key"
     if not certificate.exists():
         vips = [vip for one in topology.clusters for instance in one.instances for vip in instance.vips]
-        named = (machine, *(vips if topology.is_node(machine.name) else ()))
+        # HAProxy passes TLS on, so its clients verify the proxy's name in the node's certificate.
+        proxies = [own for own in topology.services if PROXY in own.runs]
+        named: list[AnyMachine | Vip] = [machine, *vips, *proxies] if topology.is_node(machine.name) else [machine]
         extensions = (*OF_MACHINE, f"subjectAltName={_alternative_names(topology, named)}")
         _make_certificate(certificate, key, machine.name, extensions, by=ca)
     ours = File(key.read_text(), mode=0o600)
-    if topology.is_node(machine.name) or (topology.archive and topology.archive.host == machine.name):
+    proxied = list_proxied(topology, machine.name)
+    if topology.is_node(machine.name) or proxied or (topology.archive and topology.archive.host == machine.name):
         ours = replace(ours, mode=0o640, group="postgres")
     files = {TLS_CERTIFICATE: File(certificate.read_text() + ca.read_text()), TLS_KEY: ours}
+    for cluster in (topology.cluster_with_instance(instance.name) for instance in proxied):
+        if cluster.traits.has_etcd:
+            files[PATRONI_CA_OF.format(cluster.name)] = File(_ensure_patroni_authority(folder, cluster).read_text())
     return files | _patroni_files(folder, topology, machine)
+
+
+def _ensure_patroni_authority(folder: StateFolder, cluster: Cluster) -> Path:
+    return _ensure_authority(folder.secrets / f"patroni_{cluster.name}.pem", f"Patroni {cluster.name}")
 
 
 def _alternative_names(topology: Topology, named: Sequence[AnyMachine | Vip]) -> str:
@@ -213,7 +226,7 @@ def _patroni_files(folder: StateFolder, topology: Topology, machine: AnyMachine)
     cluster = patroni_cluster_of(topology, machine.name)
     if cluster is None:
         return {}
-    ca = _ensure_authority(folder.secrets / f"patroni_{cluster.name}.pem", f"Patroni {cluster.name}")
+    ca = _ensure_patroni_authority(folder, cluster)
     certificate = folder.secrets / f"patroni_{cluster.name}_for_{machine.name}.pem"
     if not certificate.exists():
         names = f"subjectAltName={_alternative_names(topology, [machine])},DNS:localhost,IP:127.0.0.1"

@@ -25,7 +25,7 @@ def system_files(topology: Topology, machine: AnyMachine) -> dict[str, File]:
     """
     if topology.on_servers:
         return {}
-    kind = registry.kind(topology.provider)
+    kind, subnet = registry.kind(topology.provider), topology.subnet_of(machine.name)
     # Debian's unit wants the right to set the clock. A machine without it only measures (chronyd(8), -x).
     unit = {} if kind.sets_clock else {CHRONY_UNIT: File("[Unit]\nConditionCapability=\n")}
     return unit | {
@@ -36,7 +36,9 @@ def system_files(topology: Topology, machine: AnyMachine) -> dict[str, File]:
                 "tuchanka.cluster.deployment",
                 "network.j2",
                 card=kind.card(machine),
-                address=f"{machine.address}/{topology.network.subnet.prefixlen}",
+                address=f"{machine.address}/{subnet.prefixlen}",
+                gateway=topology.network.find_gateway(subnet),
+                routed=[other for other in topology.subnets if other != subnet],
                 domain=topology.domain,
             )
         ),
@@ -83,5 +85,5 @@ def chrony(topology: Topology, machine: AnyMachine) -> str:
         is_witness=is_witness,
         witness=witness,
         others=others,
-        subnet=topology.network.subnet,
+        subnets=topology.subnets,
     )

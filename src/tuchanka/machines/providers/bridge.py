@@ -4,12 +4,14 @@ import hashlib
 import json
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
+from types import MappingProxyType
 
 from tuchanka.machines import programs
 from tuchanka.machines.base import BMC, CLIENT, Cut
+from tuchanka.topology.types import Topology
 
 BRIDGE = "br0"
 NAMESPACES = Path("/run/netns")
@@ -81,16 +83,27 @@ async def remove_network(name: str) -> None:
 TABLE_PREFIX = "tuchanka."
 TABLE_NAME = re.compile(r"[a-z0-9][a-z0-9.-]*")
 ANSWER_S = 10.0
+Addresses = Mapping[str, str]
+"""Each machine of a routed lab, and ``CLIENT`` → its addresses, as nft takes them."""
+ON_ONE_LINK: Addresses = MappingProxyType({})
 
 
-def render_cuts(name: str, cuts: Sequence[Cut]) -> str:
+def find_routed_addresses(topology: Topology) -> Addresses:
+    """Return the addresses by which packets are recognised that pass the lab's router; none without a router."""
+    if len(topology.subnets) == 1:
+        return ON_ONE_LINK
+    gateways = ", ".join(str(topology.network.find_gateway(subnet)) for subnet in topology.subnets)
+    return {machine.name: str(machine.address) for machine in topology.machines} | {CLIENT: f"{{ {gateways} }}"}
+
+
+def render_cuts(name: str, cuts: Sequence[Cut], routed: Addresses = ON_ONE_LINK) -> str:
     """Return the input for nft that puts the cuts in force under a name, in place of what was there. Pure."""
     chains: dict[str, list[str]] = {"forward": [], "input": [], "output": []}
     for cut in cuts:
-        hook, where = _where(cut)
         share = "" if cut.loss_percent == 100 else f"numgen random mod 100 < {cut.loss_percent} "
         ports = [""] if cut.tcp_port is None else [f"tcp dport {cut.tcp_port} ", f"tcp sport {cut.tcp_port} "]
-        chains[hook] += [f"{where} {port}{share}drop" for port in ports]
+        for hook, where in _match(cut, routed):
+            chains[hook] += [f"{where} {port}{share}drop" for port in ports]
     table = f"table bridge {TABLE_PREFIX}{name}"
     lines = [table, f"delete {table}", f"{table} {{"]
     for hook, rules in chains.items():
@@ -100,27 +113,37 @@ def render_cuts(name: str, cuts: Sequence[Cut]) -> str:
     return "\n".join([*lines, "}", ""])
 
 
-def _where(cut: Cut) -> tuple[str, str]:
-    """Return the bridge's hook that such a frame comes by, and the match: clients are on the bridge itself."""
+def _match(cut: Cut, routed: Addresses) -> Iterator[tuple[str, str]]:
+    """Yield each hook of the bridge that such a frame passes, and the match.
+
+    The clients and the router are on the bridge itself. A routed packet shows only one port at a time, so its other
+    end is known by its address; the second rule is for a packet to a VIP, and must not lose a share once more.
+    """
+    source, destination = f'iifname "{interface(cut.source)}"', f'oifname "{interface(cut.destination)}"'
     if cut.destination == CLIENT:
-        return "input", f'iifname "{interface(cut.source)}"'
-    if cut.source == CLIENT:
-        return "output", f'oifname "{interface(cut.destination)}"'
-    return "forward", f'iifname "{interface(cut.source)}" oifname "{interface(cut.destination)}"'
+        yield "input", source + (f" ip daddr {routed[CLIENT]}" if routed else "")
+    elif cut.source == CLIENT:
+        yield "output", destination + (f" ip saddr {routed[CLIENT]}" if routed else "")
+    else:
+        yield "forward", f"{source} {destination}"
+        if cut.source in routed and cut.destination in routed:
+            yield "input", f"{source} ip daddr {routed[cut.destination]}"
+            if cut.loss_percent == 100:
+                yield "output", f"{destination} ip saddr {routed[cut.source]}"
 
 
 class BridgeTraffic:
     """The capabilities ``Traffic`` and ``Latency`` of a lab."""
 
-    def __init__(self, namespace: Path) -> None:
+    def __init__(self, namespace: Path, routed: Addresses = ON_ONE_LINK) -> None:
         """``namespace`` is the file of the lab's network namespace."""
-        self.namespace = namespace
+        self.namespace, self.routed = namespace, routed
 
     async def block(self, name: str, cuts: Sequence[Cut]) -> float:
         """Put the cuts in force, all at the same moment."""
         if not TABLE_NAME.fullmatch(name):
             raise ValueError(f"{name!r} is not a valid name for an nftables table")
-        await self._do("nft", "--file", "-", stdin=render_cuts(name, cuts))
+        await self._do("nft", "--file", "-", stdin=render_cuts(name, cuts, self.routed))
         return time.monotonic()
 
     async def unblock(self, name: str | None = None) -> None:

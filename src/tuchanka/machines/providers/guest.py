@@ -12,7 +12,7 @@ from typing import ClassVar, Protocol
 from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.files import File
 from tuchanka.machines.base import Power, Ready, Runner, WatchdogState
-from tuchanka.machines.providers.bridge import BridgeTraffic
+from tuchanka.machines.providers.bridge import ON_ONE_LINK, Addresses, BridgeTraffic
 from tuchanka.machines.providers.machine import SHUTDOWN_S, LabMachine
 from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.machines.ssh import Destination, SshNode
@@ -198,9 +198,9 @@ DELAY = Path(__file__).with_name("delay_link.sh").read_text(encoding="utf-8")
 class GuestTraffic(BridgeTraffic):
     """``Traffic`` at the lab's bridge, ``Latency`` in the machines."""
 
-    def __init__(self, namespace: Path, machine: Callable[[str], Guest]) -> None:
+    def __init__(self, namespace: Path, machine: Callable[[str], Guest], routed: Addresses = ON_ONE_LINK) -> None:
         """``machine`` returns the one of a name."""
-        super().__init__(namespace)
+        super().__init__(namespace, routed)
         self.machine = machine
 
     async def delay(self, machine: str, milliseconds: int) -> float:

@@ -11,6 +11,7 @@ from tuchanka.machines.providers.bmc import control as bmcs
 from tuchanka.machines.providers.bmc.control import BmcSpec
 from tuchanka.machines.providers.bridge import BridgeTraffic
 from tuchanka.machines.providers.paths import DATA, LabPaths
+from tuchanka.machines.providers.router import start_router
 from tuchanka.machines.systems.debian_image import Recipe, added_packages, recipe, service_recipe
 from tuchanka.services import registry
 from tuchanka.topology.load import KEPT
@@ -38,7 +39,7 @@ class LabProvider:
         self.missing = missing
         self.recipe = adapt(recipe(self._versions(), added_packages(topology)))
         self.service_recipe = adapt(service_recipe(registry.machine_packages(topology), DATA))
-        self.network: Network = BridgeTraffic(self.paths.namespace_file)
+        self.network: Network = BridgeTraffic(self.paths.namespace_file, bridge.find_routed_addresses(topology))
 
     def _versions(self) -> tuple[int, ...]:
         """Return the versions of PostgreSQL in the image: those that the machines were made with."""
@@ -63,6 +64,8 @@ class LabProvider:
         """Make the lab's network namespace, and what has to run in it."""
         self.paths.run.mkdir(parents=True, exist_ok=True, mode=0o700)
         await bridge.make_network(self.paths.namespace, self.topology.network.subnet, self.topology.network.host)
+        if len(self.topology.subnets) > 1:
+            await start_router(self.topology, self._enter("router"))
         await self.start_hypervisor()
         if addresses := bmcs.addresses(self.topology):
             await self._start_bmcs(addresses)
@@ -75,12 +78,16 @@ class LabProvider:
             raise HostError(
                 f"the machines' BMCs can't be created: {why}", hint="run 'tuchanka doctor' for the remedy"
             )
-        folder, group = self.paths.folder, f"{self.paths.group}/bmcs"
-        cgroups.make(group)
+        folder = self.paths.folder
         topology = str(folder / KEPT)
         spec = BmcSpec(str(folder), topology, self.watchdog_s, str(self.paths.bmcs), addresses)
-        namespace = ["nsenter", f"--net={self.paths.namespace_file}", "--"]
-        await bmcs.start(spec, cgroups.entering(group, namespace), folder / "bmcs.log")
+        await bmcs.start(spec, self._enter("bmcs"), folder / "bmcs.log")
+
+    def _enter(self, purpose: str) -> list[str]:
+        """Return the beginning of a command that runs in the lab's network, and in a control group of the lab."""
+        group = f"{self.paths.group}/{purpose}"
+        cgroups.make(group)
+        return cgroups.entering(group, ["nsenter", f"--net={self.paths.namespace_file}", "--"])
 
     def has_bmc(self, name: str) -> bool:
         """Say whether the machine has one."""

@@ -1,6 +1,7 @@
 """Takes the steps of a plan while the clusters keep serving, and stops at the first failure."""
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 
@@ -13,6 +14,7 @@ from tuchanka.cluster.deployment.recording import record_shared
 from tuchanka.cluster.deployment.revision import stamp_folder
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.health import against
+from tuchanka.cluster.proxies import pause_clients
 from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.manage.apply import changes, machines, pending, reshaping, updating
 from tuchanka.manage.apply.model import Difference, Plan
@@ -35,7 +37,8 @@ from tuchanka.postgres.psql import psql
 from tuchanka.stacks.common.replication_tls import secure_replication
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.differ import differences
-from tuchanka.topology.types import Cluster, Instance, Topology, Vip
+from tuchanka.topology.network import PROXY
+from tuchanka.topology.types import Cluster, Instance, ServiceMachine, Topology, Vip
 from tuchanka.waiting import apart, together, wait_until
 
 READY_S = 60.0
@@ -218,8 +221,10 @@ async def take_steps(
             await renewal.complete(deployment, cluster, progress)
 
 
-def _collect_vips(topology: Topology) -> set[Vip]:
-    return {vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips}
+def _collect_vips(topology: Topology) -> set[Vip | ServiceMachine]:
+    """Return the VIPs and the proxies, whose names are in the nodes' certificates."""
+    vips = {vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips}
+    return {*vips, *(machine for machine in topology.services if PROXY in machine.runs)}
 
 
 async def _take_step_in_place(transition: Transition, step: Step, plan: Plan, work: Work, note: Note) -> None:
@@ -309,7 +314,8 @@ async def _take_server_step(
         if (await switch()).result.done:  # that only ended an earlier one, which was killed
             await switch()
     else:
-        await configuration_of(cluster).restart_in_place(lasting, cluster, instance, step.where)
+        async with pause_clients(lasting, instance, primary) if step.action == "restart primary" else nullcontext():
+            await configuration_of(cluster).restart_in_place(lasting, cluster, instance, step.where)
     await _wait_in_force(deployment, instance, step.where, own, restarted=True)
     await stack.wait_healthy(lasting, cluster, note)
 

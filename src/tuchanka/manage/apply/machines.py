@@ -28,6 +28,7 @@ from tuchanka.services import registry
 from tuchanka.services.archive import repository
 from tuchanka.services.archive.paths import PROBE
 from tuchanka.services.archive.service import SERVER
+from tuchanka.topology.network import PROXY
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together
 
@@ -48,7 +49,8 @@ async def install_machines(deployment: Deployment, names: Sequence[str], progres
     await together(*(_install_in_place(deployment, name, progress) for name in in_place))
     await open_shared_directory(deployment, names)
     if isinstance(deployment, Lab):  # a lab owns its S3 store, KDC and Zabbix server, so it waits for them
-        services = [machine.name for machine in deployment.topology.services if machine.name in names]
+        # A new proxy finds the primary only when the nodes have their role checks.
+        services = [one.name for one in deployment.topology.services if one.name in names and PROXY not in one.runs]
         await together(*(up.start_service_machine(deployment, name, progress) for name in services))
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from tuchanka.cluster.contract.configuration import Part, configuration_of
 from tuchanka.errors import DeploymentError
 from tuchanka.topology.failover import Fencing
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import NO_VIP, Cluster, Instance, Topology
 
 Copy = tuple[Instance, str]
 """An instance, and a node of it."""
@@ -159,6 +159,8 @@ def _narrow_cluster(cluster: Cluster, others: Sequence[Cluster], but: Collection
         return replace(
             instance,
             nodes=tuple(node for node in instance.nodes if node in but or all(node in was.nodes for was in before)),
+            primary_vip=instance.primary_vip if all(was.has_vip for was in before) else NO_VIP,
+            proxy=instance.proxy if all(was.proxy for was in before) else None,
             standby_vips=tuple(
                 vip for vip in instance.standby_vips if all(vip in was.standby_vips for was in before)
             ),

@@ -29,6 +29,10 @@ def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
             alternative = ""
         case "on servers":
             alternative = "" if now.on_servers else ANEW
+        case "VIP":
+            alternative = _judge_primary_vip(change.key.split(".")[3], was, now)
+        case "proxy":
+            alternative = _judge_proxy(change.key.split(".")[3], was, now)
         case "standby VIPs":
             alternative = _judge_vips(was, now)
         case "fence agent":
@@ -60,6 +64,29 @@ def _judge_vips(was: Topology, now: Topology) -> str:
     )
     if any(old.name == vip.name or old.address == vip.address for _, old in gone for _, vip in new):
         return "remove the VIP with one apply, then add it with a second"
+    return ""
+
+
+def _judge_primary_vip(name: str, was: Topology, now: Topology) -> str:
+    old, new = _instances(was)[name], _instances(now)[name]
+    if _used(now) & {*KNOW_THE_NODES, "accounts"}:
+        return f"certificates and services refer to the VIPs, so {ANEW}"
+    if old.has_vip and new.has_vip:
+        return "remove the VIP with one apply, then add it with a second"
+    if not now.cluster_with_instance(name).traits.standbys_follow_vip:
+        return f"apply can't start or stop vip-manager, so {ANEW}"
+    if (was.profile, was.overrides, was.helpers, old.nodes) != (now.profile, now.overrides, now.helpers, new.nodes):
+        return "change the VIP with a separate apply"
+    return ""
+
+
+def _judge_proxy(name: str, was: Topology, now: Topology) -> str:
+    """Proxies come with their machines; one that serves keeps its programs, which share a port."""
+    old, new = _instances(was)[name].proxy, _instances(now)[name].proxy
+    if any(map(was.has_machine, {*(new.machines if new else ())} - {*(old.machines if old else ())})):
+        return "add a new machine to [services] for this proxy"
+    if old and new and old.pooling != new.pooling:
+        return "add proxies on new machines, since HAProxy and PgBouncer would need the same port"
     return ""
 
 

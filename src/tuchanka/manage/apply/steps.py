@@ -165,11 +165,21 @@ def decide_steps(
             order = (
                 configuration_of(cluster).order_parts(cluster.name, was, begun, now) if cluster in running else PARTS
             )
+            if moved := _list_vip_changes(cluster, earlier):  # the standbys follow a VIP only while it exists
+                order = ("shared", "nodes", "quorum") if moved[0].has_vip else PARTS
             steps += (step for part in order for step in parts[part])
     steps += (Step("found", name) for name in plan.new)
     witnesses = {other.witness.name for other in earlier if other.witness and not now.witness}
     steps += (Step("retire", name) for name in sorted(witnesses))
     return _assemble_work(plan, now, steps, taken, left)
+
+
+def _list_vip_changes(cluster: Cluster, earlier: Sequence[Topology]) -> list[Instance]:
+    """Return the instances whose primary gains or loses its VIP."""
+    before = {
+        (one.name, one.has_vip) for was in list_cluster_versions(cluster.name, earlier) for one in was.instances
+    }
+    return [instance for instance in cluster.instances if (instance.name, not instance.has_vip) in before]
 
 
 def _gets_slower_watchdogs(cluster: Cluster, earlier: Sequence[Topology]) -> bool:
@@ -312,6 +322,10 @@ def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> No
             what = f"without data_from, {instance.name} loses the settings and rules of its single server"
             raise DeploymentError(what, where=now.source, hint="review the plan, and pass --prune to confirm that")
     gone = sorted(vip.name for _, vip in collect_standby_vips(was) - collect_standby_vips(now))
+    kept = {one.name: one for cluster in now.clusters if cluster.name not in plan.new for one in cluster.instances}
+    for old in (one for cluster in was.clusters for one in cluster.instances if one.name in kept):
+        gone += [old.primary_vip.name] if old.has_vip and not kept[old.name].has_vip else []
+        gone += [f"the proxies of {old.name}"] if old.proxy and not kept[old.name].proxy else []
     if gone and not prune:
         hint = "pass --prune to confirm the removal"
         raise DeploymentError(f"clients may still use {' and '.join(gone)}", where=now.source, hint=hint)

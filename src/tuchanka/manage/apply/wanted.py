@@ -10,6 +10,7 @@ from tuchanka.cluster.deployment.system import CHRONY
 from tuchanka.files import File
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.services.archive.paths import SETTINGS as ARCHIVE_SETTINGS
+from tuchanka.services.proxy import service as proxy
 from tuchanka.services.zabbix.monitored import MONITORED
 from tuchanka.stacks.common import slot_guard
 from tuchanka.stacks.common.storage import is_storage_file
@@ -73,8 +74,8 @@ def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
     for instance in instances_on(topology, machine):
         if folder == instance.paths.config:
             return ChangeImpact("reload" if name in SERVER_FILES else "nothing", instance.name)
-    if path == CHRONY:
-        return ChangeImpact("service", activation="systemctl try-restart chrony")
+    if path == CHRONY or path.startswith(proxy.PROXY_PATHS):
+        return ChangeImpact("service", activation="systemctl try-restart chrony" if path == CHRONY else proxy.RELOAD)
     if path == MONITORED:  # it has whole instances, and the collector reads none of the keys that apply changes
         return ChangeImpact("service", activation="")
     is_read_by_each_run = path.startswith(NODE_COMMANDS) or path in {HOSTS, ARCHIVE_SETTINGS}

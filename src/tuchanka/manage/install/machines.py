@@ -20,7 +20,6 @@ from tuchanka.services import registry, store
 from tuchanka.services.accounts.names import DIRECTORY_PASSWORD
 from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
 from tuchanka.services.archive.paths import STORE_CA
-from tuchanka.services.archive.repository import is_repository_host
 from tuchanka.services.archive.service import PASSPHRASE, archived_here, secrets_conf
 from tuchanka.stacks.common.instance import replicator_files
 from tuchanka.stacks.common.replication_tls import prepare_node
@@ -172,7 +171,8 @@ def service_files(deployment: Deployment, name: str) -> dict[str, File]:
     topology = deployment.topology
     files = registry.secret_files(topology, name, deployment.secrets().services)
     certified = registry.certified(topology)
-    if certified and (topology.is_node(name) or is_repository_host(topology, name) or not topology.on_servers):
+    is_service = any(machine.name == name for machine in topology.services)
+    if certified and (topology.is_node(name) or is_service or not topology.on_servers):
         files |= authority_files(deployment.folder, topology)
     if name in certified:
         files |= certificate_files(deployment.folder, topology, topology.machine(name))

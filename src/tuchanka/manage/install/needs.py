@@ -4,8 +4,10 @@ from tuchanka.cluster.contract.configuration import Needs, Port, configuration_o
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.services import registry
-from tuchanka.services.archive.repository import is_repository_host
+from tuchanka.services.archive.repository import RepositoryService, is_repository_host
 from tuchanka.services.archive.service import SERVER, SERVER_PORT, with_version
+from tuchanka.services.proxy.service import ProxyService, is_pooled
+from tuchanka.topology.endpoint import list_callers, list_proxied
 from tuchanka.topology.types import Instance, Topology
 
 
@@ -19,8 +21,13 @@ def needs_of(topology: Topology, machine: str) -> Needs:
     """Return what the stacks, the instances and the services need on a machine."""
     if topology.on_servers and topology.archive and is_repository_host(topology, machine):
         nodes = tuple(node.name for cluster in topology.clusters for node in cluster.nodes)
-        needed = tuple(with_version(topology, name) for name in registry.machine_packages(topology))
+        needed = tuple(with_version(topology, name) for name in RepositoryService().machine_packages())
         return Needs(needed, (Port("tcp", topology.archive.port, nodes),), "", watchdog=False)
+    if topology.on_servers and ProxyService().certified(topology, machine):
+        proxied = list_proxied(topology, machine)
+        least = ("pgbouncer>=1.21",) if any(map(is_pooled, proxied)) else ()
+        listening = tuple(Port("tcp", instance.port, ()) for instance in proxied)
+        return Needs((*ProxyService().machine_packages(), *least), listening, "", watchdog=False)
     if any(server.name == machine for server in topology.services):  # their image has all that they need
         return Needs((), (), "", watchdog=False)
     clusters = [cluster for cluster in topology.clusters if machine in needed_by(topology, [cluster])]
@@ -30,7 +37,7 @@ def needs_of(topology: Topology, machine: str) -> Needs:
         names = (SYSTEM.packages.server, *filter(None, map(SYSTEM.packages.extensions.get, instance.extensions)))
         names += instance.inherited.packages if instance.inherited else ()
         packages += (*SYSTEM.packages.node_tools, *(name.format(instance.postgresql) for name in names))
-        ports.append(Port("tcp", instance.port, instance.nodes))
+        ports.append(Port("tcp", instance.port, list_callers(instance)))
     if topology.is_node(machine):
         of_services = [name for service in registry.used(topology) for name in service.packages()]
         if of_services:

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator
 from difflib import get_close_matches
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv4Network
 
 from tuchanka.postgres.known import locales, old_time_zones, time_zones
 from tuchanka.topology.remarks import Remark, instance_key
@@ -58,53 +58,59 @@ def names_are_unique(topology: Topology) -> Iterator[Remark]:
             first.setdefault(name, key)
 
 
-def _addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4Address]]:
-    """Yield the key, the owner's name and the address of everything that has one."""
-    yield "network.host", "the host's side of the network", topology.network.host
-    if topology.witness:
-        yield "witness.address", topology.witness.name, topology.witness.address
+def _addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4Address, IPv4Network]]:
+    """Yield the key, the owner's name, the address and the subnet of everything that has an address."""
+    network = topology.network
+    yield "network.host", "the host's side of the network", network.host, network.subnet
+    for subnet in () if topology.on_servers else topology.subnets[1:]:
+        yield "the lab's router", "the lab's router", network.find_gateway(subnet), subnet
+    if witness := topology.witness:
+        yield "witness.address", witness.name, witness.address, topology.subnet_of(witness.name)
     for machine in topology.services:
-        yield f"services.{machine.name}.address", machine.name, machine.address
+        yield f"services.{machine.name}.address", machine.name, machine.address, topology.subnet_of(machine.name)
     for cluster in topology.clusters:
         for node in cluster.nodes:
-            yield f"clusters.{cluster.name}.nodes.{node.name}.address", node.name, node.address
+            key, subnet = f"clusters.{cluster.name}.nodes.{node.name}", topology.subnet_of(node.name)
+            yield f"{key}.address", node.name, node.address, subnet
             if node.bmc:
-                yield f"clusters.{cluster.name}.nodes.{node.name}.bmc", f"the BMC of {node.name}", node.bmc
+                yield f"{key}.bmc", f"the BMC of {node.name}", node.bmc, subnet
         for instance in cluster.instances:
-            key = instance_key(cluster, instance)
-            yield f"{key}.primary_vip.address", instance.primary_vip.name, instance.primary_vip.address
+            key, subnet = instance_key(cluster, instance), topology.subnet_of(instance.home)
+            if instance.has_vip:
+                yield f"{key}.primary_vip.address", instance.primary_vip.name, instance.primary_vip.address, subnet
             for index, vip in enumerate(instance.standby_vips):
-                yield f"{key}.standby_vips[{index}].address", vip.name, vip.address
+                yield f"{key}.standby_vips[{index}].address", vip.name, vip.address, subnet
 
 
 def addresses_are_unique(topology: Topology) -> Iterator[Remark]:
     """No two machines, VIPs or the host have one address, over all clusters."""
     first: dict[IPv4Address, str] = {}
-    for key, _name, address in _addresses(topology):
+    for key, _name, address, subnet in _addresses(topology):
         if address in first and not address.is_unspecified:
-            yield Remark("error", key, f"{address} is already the address of {first[address]}", _free(topology))
+            what = f"{address} is already the address of {first[address]}"
+            yield Remark("error", key, what, _free(topology, subnet))
         first.setdefault(address, key)
 
 
 def addresses_are_inside(topology: Topology) -> Iterator[Remark]:
-    """Every address is one of the network's hosts: otherwise no node could hold it."""
-    subnet = topology.network.subnet
-    for key, name, address in _addresses(topology):
+    """Every address is one of the hosts of its site's subnet: otherwise no node could hold it."""
+    for key, name, address, subnet in _addresses(topology):
         if topology.on_servers and key in {"network.host", "witness.address"}:  # a third site is often routed
             continue
         if address not in subnet:
             what = f"the address {address} of {name} is outside the network {subnet}"
-            yield Remark("error", key, what, _free(topology))
+            routed = ", or set the subnet of its site" if topology.has_machine(name) else ""
+            yield Remark("error", key, what, _free(topology, subnet) + routed)
         elif address == subnet.network_address:
-            yield Remark("error", key, f"{address} is the address of the network itself", _free(topology))
+            yield Remark("error", key, f"{address} is the address of the network itself", _free(topology, subnet))
         elif address == subnet.broadcast_address:
-            yield Remark("error", key, f"{address} is the broadcast address", _free(topology))
+            yield Remark("error", key, f"{address} is the broadcast address", _free(topology, subnet))
 
 
-def _free(topology: Topology) -> str:
-    taken = {address for _key, _name, address in _addresses(topology)}
-    free = next((one for one in topology.network.subnet.hosts() if one not in taken), None)
-    return f"use a free address in {topology.network.subnet}, such as {free}" if free else "enlarge network.subnet"
+def _free(topology: Topology, subnet: IPv4Network) -> str:
+    taken = {address for _key, _name, address, _subnet in _addresses(topology)}
+    free = next((one for one in subnet.hosts() if one not in taken), None)
+    return f"use a free address in {subnet}, such as {free}" if free else "enlarge network.subnet"
 
 
 BUILT_IN = ("C", "POSIX", "C.UTF-8")

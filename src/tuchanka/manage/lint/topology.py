@@ -12,6 +12,7 @@ from tuchanka.manage.lint.clusters import (
     witness_stands_apart,
     zabbix_can_read_clusters,
 )
+from tuchanka.manage.lint.endpoints import proxies_fit, subnets_fit
 from tuchanka.manage.lint.instances import (
     archive_is_of_use,
     instances_have_room,
@@ -37,6 +38,8 @@ CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
     names_are_unique,
     addresses_are_unique,
     addresses_are_inside,
+    subnets_fit,
+    proxies_fit,
     stacks_have_votes,
     witness_stands_apart,
     fencing_holds,
@@ -51,7 +54,7 @@ CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
     zabbix_can_read_clusters,
     timing_rules_hold,
 )
-OF_LABS = (time_zone_is_there, locale_is_there, addresses_are_inside, settings_of_services_are_theirs)
+OF_LABS = (time_zone_is_there, locale_is_there, addresses_are_inside, subnets_fit, settings_of_services_are_theirs)
 """About what is to be made; an adopted cluster is there."""
 
 

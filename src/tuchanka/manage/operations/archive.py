@@ -102,7 +102,7 @@ async def restore_aside(
     with progress.step("push", instance.name):
         await _push_wal(deployment, deployment.topology.cluster_with_instance(instance.name), instance)
     with progress.step("aside", aside.node) as note:
-        subnet = str(deployment.topology.network.subnet)
+        subnet = str(deployment.topology.subnet_of(aside.node))
         return await restore.make_aside(deployment.machine(aside.node), aside, target, subnet, note)
 
 

@@ -180,4 +180,4 @@ class VipExchange:
 
 async def _set_vip(deployment: Deployment, node: Node, action: Literal["start", "stop"], address: str) -> None:
     stack = reconfigurer_of(deployment, deployment.topology.cluster_of(node.name))
-    await stack.set_vip(node, action, address, deployment.topology.network.subnet.prefixlen)
+    await stack.set_vip(node, action, address, deployment.topology.subnet_of(node.name).prefixlen)

@@ -24,6 +24,7 @@ SHOWN = (
     "sslmode",
     "connect_timeout",
 )
+NEXT_HOST_S = 0.1
 HINT = 'use a connection string as for psql: "host=pg1,pg2 dbname=postgres user=app target_session_attrs=read-write"'
 
 
@@ -87,11 +88,12 @@ class Target:
 
     @classmethod
     def plain(cls, address: str, port: int, **account: str) -> "Target":
-        """Return the way to an IP address, in the fewest round trips; ``account`` is in libpq's words.
+        """Return the way to IP addresses, in the fewest round trips; ``account`` is in libpq's words.
 
-        TLS is used only where the server refuses a connection without it.
+        TLS is used only where the server refuses a connection without it. A silent host delays the next for a beat.
         """
-        return cls.of(make_conninfo("sslmode=allow gssencmode=disable", host=address, port=port, **account))
+        target = cls.of(make_conninfo("sslmode=allow gssencmode=disable", host=address, port=port, **account))
+        return target.patient(NEXT_HOST_S) if "," in address else target
 
     @property
     def hosts(self) -> tuple[str, ...]:

@@ -35,7 +35,9 @@ class Probe:
 class InstanceConfig:
     """One instance to write to, read from and probe. Addresses are IP addresses: a name would need a resolver.
 
-    ``primary`` is the address of the primary VIP, ``vip`` its name.
+    ``primary`` has the addresses of the endpoint, separated by commas, and ``attributes`` is libpq's
+    ``target_session_attrs`` for them. ``vip`` is the name of the primary's VIP, if that is the endpoint. Behind a
+    pooler (``is_pooled``), a session can't prepare statements.
     """
 
     name: str
@@ -48,6 +50,13 @@ class InstanceConfig:
     probes: tuple[Probe, ...] = ()
     vip: str = ""
     sslmode: str = "allow"
+    attributes: str = "any"
+    is_pooled: bool = False
+
+    @property
+    def hosts(self) -> list[str]:
+        """The addresses of the endpoint."""
+        return self.primary.split(",")
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +111,7 @@ def _instance(values: dict[str, Any]) -> InstanceConfig:
     readers = tuple(Reader(**one) for one in values.pop("readers", ()))
     probes = tuple(Probe(**one) for one in values.pop("probes", ()))
     instance = InstanceConfig(readers=readers, probes=probes, **values)
-    for address in (instance.primary, *(one.address for one in readers), *(one.address for one in probes)):
+    for address in (*instance.hosts, *(one.address for one in readers), *(one.address for one in probes)):
         ipaddress.ip_address(address)
     return instance
 

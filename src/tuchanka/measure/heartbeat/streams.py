@@ -1,9 +1,10 @@
-"""What beats in a lab: a writer through the primary's VIP, a reader through each other one, a probe of each node."""
+"""What beats in a lab: a writer through the endpoint, a reader through each standby VIP, a probe of each node."""
 
 from collections.abc import Iterator
 
 from tuchanka.measure.client.identity import SERVER
 from tuchanka.measure.client.pool import Pool
+from tuchanka.measure.client.statement import Statement
 from tuchanka.measure.client.streams import STANDBYS, Node, Reader, Stream, Writer, role_query
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.heartbeat.config import InstanceConfig
@@ -17,15 +18,17 @@ READ_NEWEST = "SELECT seq, written_mono FROM beat WHERE run = $1 ORDER BY seq DE
 def streams(run: str, instance: InstanceConfig) -> Iterator[Stream]:
     """Yield the streams of an instance. Statements are prepared: the servers share their processors with us."""
 
-    def pool(address: str, statement: str) -> Pool:
+    def find_target(address: str, attributes: str = "any") -> Target:
         account = {"dbname": instance.database, "user": instance.user, "password": instance.password}
-        target = Target.plain(
-            address, instance.port, application_name=APPLICATION_NAME, sslmode=instance.sslmode, **account
-        )
-        return Pool(target, prepare=f"PREPARE beat AS {statement}")
+        options = {"application_name": APPLICATION_NAME, "sslmode": instance.sslmode}
+        return Target.plain(address, instance.port, target_session_attrs=attributes, **options, **account)
 
-    name = instance.name
-    yield Writer(name, lambda seq, t: f"EXECUTE beat({literal(run)}, {seq}, {t!r})", pool(instance.primary, WRITE))
+    def pool(address: str, statement: str) -> Pool:
+        return Pool(find_target(address), prepare=f"PREPARE beat AS {statement}")
+
+    name, write = instance.name, Statement("beat", WRITE, is_prepared=not instance.is_pooled)
+    writers = Pool(find_target(instance.primary, instance.attributes), prepare=write.preparation)
+    yield Writer(name, lambda seq, t: write.call(literal(run), seq, repr(t)), writers)
     for reader in instance.readers:
         yield Reader(name, reader.vip, f"EXECUTE beat({literal(run)})", pool(reader.address, READ_NEWEST))
     for probe in instance.probes:

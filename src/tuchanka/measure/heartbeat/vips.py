@@ -67,7 +67,7 @@ ETHERNET = 1  # ARPHRD_ETHER of linux/if_arp.h
 
 async def watch_vips(instances: Sequence[InstanceConfig], emit: Callable[[Event], None]) -> None:
     """Ask until cancelled, and emit who answered; ends at once where it can't be asked."""
-    with _packets(instances[0].primary if instances else "") as packets:
+    with _packets(instances[0].hosts[0] if instances else "") as packets:
         if packets is None:
             return
         loop = asyncio.get_running_loop()
@@ -91,6 +91,10 @@ async def watch_vips(instances: Sequence[InstanceConfig], emit: Callable[[Event]
             loop.remove_reader(packets)
 
 
+def _is_vip(instance: InstanceConfig) -> bool:
+    return len(instance.hosts) == 1 and instance.attributes == "any" and not instance.is_pooled
+
+
 class _Round:
     """One request for every address, and what was heard since. No I/O."""
 
@@ -101,7 +105,7 @@ class _Round:
             address: (one.name, name)
             for one in instances
             for name, address in (
-                (one.vip or one.name, one.primary),
+                *([(one.vip or one.name, one.primary)] if one.vip or _is_vip(one) else []),
                 *((each.vip, each.address) for each in one.readers),
             )
         }

@@ -9,6 +9,7 @@ from random import Random
 from tuchanka.measure.client.beat import stopped_before
 from tuchanka.measure.client.connection import Deadline
 from tuchanka.measure.client.pool import Pool, asked
+from tuchanka.measure.client.statement import Statement
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.events.kinds import Event, LoadServed, Outcome
 from tuchanka.measure.load.config import Config
@@ -84,14 +85,15 @@ async def apply(config: Config, emit: Callable[[Event], None], stop: asyncio.Eve
 async def _client(config: Config, place: int, numbers: Iterator[int], tally: Tally, stop: asyncio.Event) -> None:
     loop = asyncio.get_running_loop()
     account = {"dbname": DATABASE, "user": config.user, "password": config.password}
-    target = Target.plain(config.address, config.port, application_name="tuchanka-load", **account)
-    pool = Pool(target, prepare=f"PREPARE transfer AS {TRANSACTION}")
+    options = {"application_name": "tuchanka-load", "target_session_attrs": config.attributes}
+    transfer = Statement("transfer", TRANSACTION, is_prepared=not config.is_pooled)
+    pool = Pool(Target.plain(config.address, config.port, **options, **account), prepare=transfer.preparation)
     draw = Random(place)  # noqa: S311 - which rows are written is no secret
 
     def transaction(number: int) -> str:
         rows = draw.randint(1, ACCOUNTS), draw.randint(1, TELLERS), draw.randint(1, BRANCHES)
         delta = draw.randint(-DELTA, DELTA)
-        return f"EXECUTE transfer{(number, *rows, delta)}"
+        return transfer.call(number, *rows, delta)
 
     async def served() -> bool:
         """Try until a transaction is answered; return whether one was before the end."""

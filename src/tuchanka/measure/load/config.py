@@ -57,6 +57,8 @@ class Config:
     user: str
     password: str = field(repr=False)
     deadline_s: float = 1.0
+    attributes: str = "any"
+    is_pooled: bool = False
 
 
 def to_json(config: Config) -> str:

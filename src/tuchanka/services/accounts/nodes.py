@@ -77,9 +77,11 @@ class AccountsService(Service):
 
     def _tickets(self, topology: Topology, node: str) -> dict[str, File]:
         cluster, here = topology.cluster_of(node), _here(topology, node)
-        if not cluster.traits.standbys_follow_vip:
+        if not (cluster.traits.standbys_follow_vip and all(instance.has_vip for instance in here)):
             names = dict.fromkeys(name for one in here for name in one.nodes if name != node)
             primaries = [cluster.node(name).address for name in names]
+            if cluster.traits.standbys_follow_vip:
+                primaries += (instance.primary_vip.address for instance in here if instance.has_vip)
         else:
             primaries = [one.primary_vip.address for one in here]
         values = {"principal": REPLICATOR, "keytab": STANDBY_KEYTAB, "primaries": primaries}
@@ -137,7 +139,7 @@ class AccountsService(Service):
         """Return how standbys and people log in. Source: PostgreSQL, "The pg_hba.conf File"."""
         networks, people, certified = client_networks(topology, instance), f"+{PEOPLE}", f"+{CERTIFIED}"
         # The other nodes are let in by password even where they are in none of the networks.
-        refused = dict.fromkeys((*networks, str(topology.network.subnet)))
+        refused = dict.fromkeys((*networks, *map(str, topology.subnets)))
         lines = [f"hostssl all {certified} {network} cert" for network in networks]
         lines += [f"host all {certified} {network} reject" for network in refused]
         if realm := topology.accounts.realm:

@@ -42,6 +42,7 @@ from tuchanka.stacks.pacemaker.render.files import (
 )
 from tuchanka.stacks.pacemaker.render.pairs import PAIR_PATHS, RESTART_KEEPERS
 from tuchanka.stacks.pacemaker.render.pcs import scripts
+from tuchanka.stacks.pacemaker.render.role_checks import RESTART_ROLE_CHECKS, ROLE_CHECK_PATHS
 from tuchanka.stacks.pacemaker.restore import node_command
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
@@ -77,6 +78,7 @@ USAGES = {
         "nothing", activation="systemctl daemon-reload"
     ),
     f"{helpers.UNITS}/corosync.service.d/": ChangeImpact("stack"),
+    **dict.fromkeys(ROLE_CHECK_PATHS, ChangeImpact("service", activation=RESTART_ROLE_CHECKS)),
     **dict.fromkeys(PAIR_PATHS, ChangeImpact("service", activation=RESTART_KEEPERS)),
     **dict.fromkeys(OF_HELPERS, ChangeImpact("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)),
     NONLOCAL_BIND: ChangeImpact("nothing", activation=APPLY_NONLOCAL_BIND),
@@ -154,7 +156,9 @@ class PacemakerConfiguration:
         return ChangeImpact("vip" if is_vip else "nothing", fences=key == "property stonith-watchdog-timeout")
 
     def server_settings(self, instance: Instance) -> Mapping[str, str | None]:
-        """Return what a pair's keeper varies; otherwise PAF starts a server with its files."""
+        """Return what a pair's keeper or the agent varies; otherwise PAF starts a server with its files."""
+        if helpers.is_told_primary(instance):
+            return {"primary_conninfo": None}
         return {"synchronous_standby_names": None} if instance.is_pair else {}
 
     def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:

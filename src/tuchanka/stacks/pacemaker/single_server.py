@@ -36,7 +36,7 @@ async def take_over(deployment: Deployment, cluster: Cluster, note: Note) -> Non
 
     def has_addresses(state: PacemakerState) -> bool:
         placed = {vip.name for vip in state.vips if vip.nodes}
-        return all(instance.primary_vip.name in placed for instance in cluster.instances)
+        return all(instance.primary_vip.name in placed for instance in cluster.instances if instance.has_vip)
 
     await control.start(deployment, cluster)
     await control.wait_healthy(deployment, cluster, note=note, unless=has_addresses)

@@ -33,6 +33,7 @@ from tuchanka.stacks.patroni.names import (
 )
 from tuchanka.stacks.patroni.operate import observe, patronictl
 from tuchanka.stacks.patroni.reports import ETCD_S, read_keys
+from tuchanka.topology.endpoint import list_callers
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 PARAMETER = "postgresql.parameters."
@@ -110,7 +111,9 @@ class PatroniConfiguration:
             tuple(one.name for one in cluster.nodes),
         )
         ports = [Port("tcp", CLIENT_PORT, nodes), Port("tcp", PEER_PORT, voters)] if machine in voters else []
-        ports += (Port("tcp", InstanceNames(one).api_port, one.nodes) for one in instances_on(cluster, machine))
+        ports += (
+            Port("tcp", InstanceNames(one).api_port, list_callers(one)) for one in instances_on(cluster, machine)
+        )
         packages = SYSTEM.packages.stacks["patroni"]
         if machine not in nodes:
             return Needs(packages.witness, tuple(ports), TAKEN)

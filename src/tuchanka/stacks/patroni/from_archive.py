@@ -56,7 +56,7 @@ async def _promote(deployment: Deployment, cluster: Cluster, instance: Instance,
     names = InstanceNames(instance)
     told = [endpoints(deployment.topology, cluster), f"{NAMESPACE}{names.scope}", node.name]
     await node.run(["sh", "-ec", AS_ETCD_CLIENT + FORGET, "forget", *told])
-    await enable(node, [names.patroni, names.vip_manager])
+    await enable(node, [names.patroni, *names.vip_units])
     note("waiting for the primary")
 
     async def promoted() -> bool:

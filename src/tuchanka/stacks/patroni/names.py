@@ -12,12 +12,11 @@ from urllib.parse import urlsplit
 
 from tuchanka.system_paths import PATHS
 from tuchanka.topology.found import FoundInstance
+from tuchanka.topology.network import ROLE_CHECK_OFFSET
 from tuchanka.topology.types import Cluster, Instance, Node, Topology, Witness
 
 CLIENT_PORT, PEER_PORT = 2379, 2380
 MOST_MEMBERS = 7
-API_OFFSET = 2576
-"""Patroni's REST API has the port of the instance and so much more: 8008 for 5432."""
 NAMESPACE = "/postgresql-common/"
 ETCD = "etcd.service"
 ETCD_CONFIG = f"{PATHS.environments}/etcd"
@@ -71,6 +70,11 @@ class InstanceNames:
         return f"vip-manager@{self.scope}.service"
 
     @property
+    def vip_units(self) -> tuple[str, ...]:
+        """That unit, if the instance has a VIP."""
+        return (self.vip_manager,) if self.instance.has_vip else ()
+
+    @property
     def http_config(self) -> str:
         """The configuration of the relay that accepts plain HTTP for the REST API."""
         return f"/etc/patroni/{self.scope}.http"
@@ -93,7 +97,7 @@ class InstanceNames:
     @property
     def api_port(self) -> int:
         """The port of Patroni's REST API."""
-        return self.instance.port + API_OFFSET
+        return self.instance.port + ROLE_CHECK_OFFSET
 
 
 def members(topology: Topology, cluster: Cluster) -> tuple[Member, ...]:
@@ -152,7 +156,7 @@ def units(topology: Topology, machine: str) -> tuple[str, ...]:
             return tuple(unit for instance in own for unit in instance.units)
         etcd = (ETCD,) if any(one.name == machine for one in members(topology, cluster)) else ()
         names = [InstanceNames(instance) for instance in instances_on(cluster, machine)]
-        found = (*etcd, *(one.patroni for one in names), *(one.vip_manager for one in names))
+        found = (*etcd, *(one.patroni for one in names), *(unit for one in names for unit in one.vip_units))
         if found:
             return found
     return ()

@@ -106,7 +106,7 @@ MAY_REWIND = "".join(
 async def name_card(deployment: Deployment, node: Node) -> None:
     """Tell vip-manager on a node which network card has the node's address."""
     cluster = deployment.topology.cluster_of(node.name)
-    files = [InstanceNames(instance).vip_config for instance in instances_on(cluster, node.name)]
+    files = [InstanceNames(instance).vip_config for instance in instances_on(cluster, node.name) if instance.has_vip]
     await node.run(["sh", "-ec", CARD, "card", str(cluster.node(node.name).address), *files])
 
 
@@ -306,11 +306,11 @@ async def stop_copies(node: Node, chosen: Sequence[Instance]) -> None:
     """Stop these instances on one node, and have that stay so over a boot."""
     if not chosen:
         return
-    await _disable(node, [unit for name in map(InstanceNames, chosen) for unit in (name.patroni, name.vip_manager)])
+    await _disable(node, [unit for name in map(InstanceNames, chosen) for unit in (name.patroni, *name.vip_units)])
     for instance in chosen:
         await _end_server(node, instance)
     # vip-manager leaves it where it is.
-    await node.run(["sh", "-ec", RELEASE, "release", *(str(instance.primary_vip.address) for instance in chosen)])
+    await node.run(["sh", "-ec", RELEASE, "release", *(str(vip.address) for one in chosen for vip in one.vips)])
 
 
 async def _end_server(node: Node, instance: Instance) -> None:

@@ -7,6 +7,7 @@ from tuchanka.cluster.contract.operate import Switch, Unfinished, make_switchove
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
+from tuchanka.cluster.proxies import pause_clients
 from tuchanka.errors import DeploymentError, SwitchoverRefused, UnknownName
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.controldata import lsn
@@ -105,6 +106,11 @@ async def switch_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
         DeploymentError: Patroni refused, with its words.
         DeadlineExceeded: the new primary didn't come.
     """
+    async with pause_clients(deployment, cluster.instance(switch.instance), switch.source):
+        await _move_primary(deployment, cluster, switch, note)
+
+
+async def _move_primary(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
     instance = cluster.instance(switch.instance)
     leader, candidate = (cluster.node(name).known_as or name for name in (switch.source, switch.target))
     words = ("--leader", leader, "--candidate", candidate, "--force")

@@ -159,7 +159,7 @@ def vip_config(topology: Topology, cluster: Cluster, instance: Instance, here: N
         PACKAGE,
         "vip.j2",
         **_facts(topology, cluster, instance, here),
-        prefix=topology.network.subnet.prefixlen,
+        prefix=topology.subnet_of(here.name).prefixlen,
         watched=settings_of(cluster).watchdog == "required",
         tls=tls,
         plain_api=cluster.patroni.plain_api or not tls,
@@ -170,7 +170,7 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
     names = InstanceNames(instance)
     files = {
         names.config: File(patroni_config(topology, cluster, instance, here)),
-        names.vip_config: File(vip_config(topology, cluster, instance, here)),
+        **({names.vip_config: File(vip_config(topology, cluster, instance, here))} if instance.has_vip else {}),
         names.pg_isready: File(fill(PACKAGE, "pg_isready.j2", instance=instance), mode=0o755),
         HTTP_RELAY: File(resources.files(PACKAGE).joinpath("http_relay.py").read_text(encoding="utf-8")),
         HTTP_UNIT: File(fill(PACKAGE, "http_service.j2", program=HTTP_RELAY, ca=PATRONI_CA)),

@@ -1,7 +1,7 @@
 """Runs the user's application beside the heartbeat of a trial: in the lab's network, as the calling user."""
 
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
@@ -14,15 +14,20 @@ from tuchanka.measure.application.environment import environment_for, format_url
 from tuchanka.measure.application.program import Application, find_calling_user, run_application
 from tuchanka.measure.application.waiting import RECOVERY_S, wait_for_recovery, wait_for_start
 from tuchanka.measure.events.drill import ApplicationTimedOut, Attempt
+from tuchanka.postgres.clients import PATIENCE
 from tuchanka.services.heartbeat import DATABASE, PASSWORD, USER
+from tuchanka.topology.endpoint import find_endpoint
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.history import History
 
 
-def application_url(deployment: Deployment, address: str, port: int) -> str:
+def application_url(deployment: Deployment, addresses: Sequence[str], port: int, attributes: str) -> str:
     """Return a URL, with its password, for the heartbeat's database, in which an application may create tables."""
     password = deployment.secrets().services[PASSWORD]
-    return format_url({"host": address, "port": str(port), "dbname": DATABASE, "user": USER, "password": password})
+    hosts = {"host": ",".join(addresses), "port": ",".join(str(port) for _ in addresses)}
+    if len(addresses) > 1:
+        hosts |= {"target_session_attrs": attributes, "connect_timeout": str(PATIENCE["connect_timeout"])}
+    return format_url({**hosts, "dbname": DATABASE, "user": USER, "password": password})
 
 
 @dataclass
@@ -47,9 +52,10 @@ class TrialApplication:
         if self.application is None:
             yield
             return
-        vip = str(instance.primary_vip.address)
-        async with deployment.way_to(cluster, [vip], instance.port) as (near, port):
-            environment = environment_for(application_url(deployment, near[vip], port), own_server=True)
+        endpoint = find_endpoint(deployment.topology, instance)
+        async with deployment.way_to(cluster, endpoint.addresses, instance.port) as (near, port):
+            url = application_url(deployment, [near[host] for host in endpoint.addresses], port, endpoint.attributes)
+            environment = environment_for(url, own_server=True)
             async with run_application(
                 self.application,
                 environment,

@@ -14,6 +14,7 @@ from tuchanka.measure.load import schema
 from tuchanka.measure.load.config import Config, Load, to_json
 from tuchanka.postgres.psql import psql
 from tuchanka.services.heartbeat import PASSWORD, USER
+from tuchanka.topology.endpoint import find_endpoint
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.evidence import ask_primary
 
@@ -38,13 +39,16 @@ async def loaded(
     if load is None:
         yield
         return
+    endpoint = find_endpoint(deployment.topology, instance)
     config = Config(
         load,
         instance.name,
-        str(instance.primary_vip.address),
+        ",".join(endpoint.addresses),
         instance.port,
         USER,
         deployment.secrets().services[PASSWORD],
+        attributes=endpoint.attributes,
+        is_pooled=endpoint.is_pooled,
     )
 
     async def make(primary: str) -> None:

@@ -54,6 +54,8 @@ def promises(
             found["one history"] = BY_NAME["one history"]
     if cluster.fencing.commit_fence:
         found = {name: promise for name, promise in found.items() if name not in OF_STOPPED_PRIMARY}
+    if not all(own.has_vip and not own.proxy for own in cluster.instances):
+        found.pop("VIPs", None)  # the heartbeat watches only the VIPs that it uses
     if instance.standby_vips:
         found["reads in order"] = BY_NAME["reads in order"]
         if why := keeps_reads(instance, fault, broken=broken, primary=primary):

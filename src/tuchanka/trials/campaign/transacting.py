@@ -11,6 +11,7 @@ from tuchanka.measure.transactions.beside import files
 from tuchanka.measure.transactions.config import Config, to_json
 from tuchanka.measure.transactions.work import Wanted
 from tuchanka.services.heartbeat import DATABASE, PASSWORD, USER
+from tuchanka.topology.endpoint import find_endpoint, list_nodes
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.history import History
 from tuchanka.waiting import truth, wait_until
@@ -55,7 +56,10 @@ async def transacting(
     path = history.folder / f"transactions-{trial}.jsonl"
     last = files(wanted, path)[-1]
     last.unlink(missing_ok=True)  # of this trial, when it was interrupted
-    primary = conninfo(instance.primary_vip.address)
+    endpoint = find_endpoint(deployment.topology, instance)
+    if endpoint.is_pooled:  # the workload's sessions keep their isolation level
+        endpoint = list_nodes(deployment.topology, instance)
+    primary = conninfo(",".join(endpoint.addresses), target_session_attrs=endpoint.attributes)
     config = to_json(Config(primary, reads, str(wanted), str(path), trial, instance.name, keeps_all))
     async with running(
         deployment, "tuchanka.measure.transactions", config, history.add, what="the workload", end_s=JUDGE_S

@@ -272,13 +272,21 @@ def addresses(target: Target) -> list[str]:
     instances = (
         [target.instance] if target.instance else [instance for cluster in clusters for instance in cluster.instances]
     )
-    return [str(instance.primary_vip.address) for instance in instances]
+    return [str(instance.primary_vip.address) for instance in instances if instance.has_vip]
+
+
+def needs_vips(cluster: Cluster) -> str:
+    """Say why the witness can't take the cluster's VIPs; empty if it can."""
+    has_vips = all(instance.has_vip for instance in cluster.instances)
+    return conditions.needs_witness(cluster) or ("" if has_vips else "an instance has no VIP")
 
 
 async def take_addresses(target: Target) -> float:
     """Give the witness the addresses, and have it announce them; returns when it has them."""
     (witness,) = target.machines
-    await witness.run(["sh", "-ec", TAKE, "take", str(target.deployment.topology.network.subnet), *addresses(target)])
+    await witness.run(
+        ["sh", "-ec", TAKE, "take", str(target.deployment.topology.subnet_of(witness.name)), *addresses(target)]
+    )
     took = time.monotonic()
     await run_inside(witness, "announce", *addresses(target))
     return took
@@ -429,7 +437,7 @@ FAULTS = (
         heal=give_addresses_back,
         heal_rank=HealRank.NETWORK,
         returns=waits_for_healing,
-        unfit=conditions.needs_witness,
+        unfit=needs_vips,
         exempt=("VIPs",),
     ),
     cut_fault(

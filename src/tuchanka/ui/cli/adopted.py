@@ -9,6 +9,7 @@ from tuchanka.errors import InputError
 from tuchanka.measure.client.target import Target
 from tuchanka.postgres.identity import STOP_IT, describe_other_server
 from tuchanka.postgres.readiness import Reason
+from tuchanka.topology.endpoint import find_endpoint
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 
@@ -42,9 +43,10 @@ def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None
     instance = instances[name or first]
     addresses = {node: str(topology.machine(node).address) for node in instance.nodes}
     each = [f"{node}={make_conninfo(rest, host=address, port=instance.port)}" for node, address in addresses.items()]
-    way = {"host": ",".join(addresses.values()), "target_session_attrs": "read-write"}
-    if instance.primary_vip in instance.vips:
-        way = {"host": str(instance.primary_vip.address)}
+    endpoint = find_endpoint(topology, instance)
+    way = {"host": ",".join(endpoint.addresses)}
+    if endpoint.kind == "hosts":
+        way = {"host": ",".join(addresses.values()), "target_session_attrs": endpoint.attributes}
     return make_conninfo(rest, port=instance.port, **way), nodes or each
 
 

@@ -14,6 +14,7 @@ from tuchanka.machines.base import ENVIRONMENT
 from tuchanka.postgres.clients import Place
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.system_paths import PATHS
+from tuchanka.topology.endpoint import find_endpoint, list_nodes
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
@@ -32,18 +33,23 @@ def uri(
     instance: Instance,
     user: Annotated[str, typer.Option(help="The role to connect as.")] = "postgres",
     database: Annotated[str, typer.Option(help="The database to connect to.")] = "postgres",
-    read: Annotated[bool, typer.Option("--read", help="Use the read-only VIP of the standbys.")] = False,
+    read: Annotated[bool, typer.Option("--read", help="Connect to a standby.")] = False,
 ) -> None:
     """Show an instance's connection settings as a URI, and for JDBC, [bold]~/.pgpass[/] and the environment.
 
-    Passwords aren't included. The address is a VIP in the deployment's network.
+    Passwords aren't included. The hosts are the instance's proxies, its VIP, or its nodes.
     """
     topology, _ = load_topology(call_of(context))
     found = topology.cluster_with_instance(instance).instance(instance)
-    if read and not found.standby_vips:
+    if read and found.has_vip and not found.standby_vips:
         raise InputError("has no standby VIP", where=instance, hint="omit --read, or add standby_vips")
-    vip = found.standby_vips[0] if read else found.primary_vip
-    place = Place(str(vip.address), found.port, database, user)
+    endpoint = find_endpoint(topology, found)
+    hosts, attributes = endpoint.addresses, endpoint.attributes
+    if read and found.standby_vips:
+        hosts, attributes = (str(found.standby_vips[0].address),), "any"
+    elif read:
+        hosts, attributes = list_nodes(topology, found).addresses[::-1], "prefer-standby"
+    place = Place(",".join(hosts), found.port, database, user, attributes)
     if settings(context).json:
         show_json(
             {
@@ -56,7 +62,8 @@ def uri(
         )
     else:
         typer.echo(f"any driver   {place.uri}\nlibpq        {place.libpq}\nJDBC         {place.jdbc}")
-        typer.echo(f"~/.pgpass    {place.pgpass}\nenvironment  {place.exports}")
+        typer.echo("".join(f"~/.pgpass    {line}\n" for line in place.pgpass.splitlines()), nl=False)
+        typer.echo(f"environment  {place.exports}")
 
 
 def psql(

@@ -39,6 +39,7 @@ from tuchanka.ui.cli.output import show, show_json, write_files
 
 def timing(context: typer.Context) -> None:
     """Show the timeouts, the rules that they must satisfy, and the predicted outage for each fault."""
+    from tuchanka.services.proxy.timing import count_endpoints  # noqa: PLC0415 - check starts sooner without
     from tuchanka.trials.faults.catalogue import reactions  # noqa: PLC0415 - check starts sooner without the faults
 
     read = with_recorded_factors(load_topology(call_of(context))[0])
@@ -49,7 +50,7 @@ def timing(context: typer.Context) -> None:
             "run 'tuchanka up' to read the timeouts from the nodes\n"
         )
     sheets = [
-        restrict_sheet(sheet, read)
+        count_endpoints(restrict_sheet(sheet, read), read)
         for name, clusters in group_clusters_by_stack(read).items()
         for sheet in blueprint_of(name).make_timing_sheets(read, clusters, reactions(name))
     ]

@@ -18,6 +18,7 @@ from tuchanka.stacks.pacemaker.helpers.files import (
     AGENT,
     CAUGHT_UP,
     FIRST_AID,
+    FOLLOW_PRIMARY,
     IDENTITY,
     INSTANCE_UNIT,
     LAST_RECORD,
@@ -42,7 +43,7 @@ NAMES = [field.name for field in fields(Helpers)]
 PARTS = {"first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address"}
 WRAPPED = {"first_aid", "paf_order", "paf_shortcuts", "forget_address"}
 OWN = {
-    "first_aid": {AGENT, SERVER, FIRST_AID, STORAGE_PROGRESS, LAST_RECORD, WAL_SLOTS},
+    "first_aid": {AGENT, SERVER, FIRST_AID, STORAGE_PROGRESS, LAST_RECORD, WAL_SLOTS, FOLLOW_PRIMARY},
     "postgres_watch": {
         POSTGRES_WATCH,
         "/etc/systemd/system/postgres-watch.service",
@@ -74,6 +75,7 @@ TOLD = Settings(
     patience_s=0.5,
     primary_addresses={"orders": "192.0.2.1"},
     copies={"orders": {1: "east", 3: "west"}},
+    without_vip=["routed"],
     floating_addresses=["192.0.2.1", "192.0.2.2"],
     failback=True,
     fence_agents=["fence_ipmilan"],

@@ -109,7 +109,7 @@ class LibvirtProvider(LabProvider):
     def __init__(self, folder: Path, topology: Topology, watchdog_s: float) -> None:
         super().__init__(folder, topology, watchdog_s, missing, with_kernel)
         self.kvm = uses_kvm(topology.libvirt.accelerator)
-        self.network = GuestTraffic(self.paths.namespace_file, self.machine)
+        self.network = GuestTraffic(self.paths.namespace_file, self.machine, bridge.find_routed_addresses(topology))
 
     async def make_image(self, note: Callable[[str], None]) -> None:
         """Build the base images that the lab needs, and the disks and kernels that are made of them."""

@@ -15,6 +15,7 @@ from tuchanka import logbook
 from tuchanka.errors import DeadlineExceeded, ImageError, MachineError
 from tuchanka.files import File
 from tuchanka.machines.base import ENVIRONMENT, PowerState, WatchdogState
+from tuchanka.machines.programs import start_with_pipes
 from tuchanka.machines.providers import cgroups, layers
 from tuchanka.machines.providers.bridge import BRIDGE
 from tuchanka.machines.providers.machine import SHUTDOWN_S, Executor, LabMachine, not_ended, plain
@@ -195,13 +196,7 @@ class NspawnMachine(LabMachine, Executor):
         """Run a command to its end; see ``Executor``."""
         await self._find()
         group = self.exec_group(f"{os.getpid()}.{next(NUMBERS)}")
-        process = await asyncio.create_subprocess_exec(
-            *self._command(argv, user, group),
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-            env=ENVIRONMENT,
-        )
+        process = await start_with_pipes(self._command(argv, user, group), ENVIRONMENT)
         began, ended, talk = time.monotonic(), False, asyncio.create_task(process.communicate(stdin))
         try:
             async with asyncio.timeout(timeout):

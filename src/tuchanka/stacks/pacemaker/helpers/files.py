@@ -10,6 +10,7 @@ from importlib import resources
 
 from tuchanka.files import File
 from tuchanka.topology.failover import Helpers
+from tuchanka.topology.types import Instance
 
 FOLDER = "/usr/lib/ocf/resource.d/tuchanka"
 AGENT = f"{FOLDER}/pgsqlms"
@@ -22,6 +23,9 @@ SWITCHOVER = f"{FOLDER}/switchover.pl"
 FIRST_AID = f"{FOLDER}/first_aid.pl"
 LAST_RECORD = f"{FOLDER}/last_record.pl"
 WAL_SLOTS = f"{FOLDER}/wal_slots.pl"
+FOLLOW_PRIMARY = f"{FOLDER}/follow_primary.pl"
+FOLLOWING = "/run/tuchanka-{}.primary.conf"
+"""The file in which follow_primary.pl names an instance's primary."""
 CAUGHT_UP = f"{FOLDER}/caught-up"
 SETTINGS = "/etc/tuchanka/helpers.conf"
 WATCH = "/usr/local/sbin/pacemaker-watch"
@@ -56,7 +60,7 @@ class Settings:
     ``copies`` to its nodes by their numbers in corosync; ``floating_addresses`` are all of the cluster's.
     ``failback`` says whether an instance moves its primary back by itself; ``fence_agents`` are those that have a
     watchdog behind them. ``slots`` maps each instance to the addresses of its nodes, by their names; ``max_lag`` to
-    the bytes that a standby may lack and still be promoted.
+    the bytes that a standby may lack and still be promoted. No VIP follows the primaries of those ``without_vip``.
     """
 
     hang_s: int
@@ -73,6 +77,7 @@ class Settings:
     fence_agents: Sequence[str] = ()
     slots: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     max_lag: Mapping[str, int] = field(default_factory=dict)
+    without_vip: Sequence[str] = ()
 
 
 def agent(helpers: Helpers) -> str:
@@ -88,6 +93,11 @@ def at_once(fence_agent: str) -> str:
 def slot_name(node: str) -> str:
     """Return the name that wal_slots.pl gives the replication slot for a node."""
     return f"copy_on_{node.replace('-', '_')}"[:63]
+
+
+def is_told_primary(instance: Instance) -> bool:
+    """Say whether follow_primary.pl tells the instance's standbys where the primary is."""
+    return not instance.has_vip and len(instance.nodes) > 2
 
 
 def wrapped(helpers: Helpers) -> bool:
@@ -111,7 +121,7 @@ def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
     if helpers.paf_shortcuts:
         files |= {SHORTCUTS: File(text("paf_shortcuts.pl")), SWITCHOVER: File(text("switchover.pl"))}
     if helpers.first_aid:
-        files |= _as_they_are(FIRST_AID, STORAGE_PROGRESS, LAST_RECORD, WAL_SLOTS)
+        files |= _as_they_are(FIRST_AID, STORAGE_PROGRESS, LAST_RECORD, WAL_SLOTS, FOLLOW_PRIMARY)
     if watched(helpers):
         files[POSTGRES_WATCH] = _program("postgres_watch.pl")
         files |= _unit("postgres-watch.service", drop_in="postgres-watch.conf")
@@ -120,7 +130,7 @@ def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
     if helpers.pacemaker_watch:
         files[WATCH] = _program("pacemaker_watch.pl")
         files |= _unit("pacemaker-watch.service", drop_in="tuchanka.conf", service="RestartSec=10ms\n")
-    if helpers.refuse_elsewhere:
+    if helpers.refuse_elsewhere and settings.floating_addresses:
         files[RULES] = File(text("vips.nft"))
         files |= _unit("vips-elsewhere.service", drop_in="vips.conf")
     if helpers.fencing_at_once:
@@ -142,6 +152,7 @@ def settings_lines(helpers: Helpers, settings: Settings) -> list[str]:
             f"FIRST_AID_STORAGE_S={settings.storage_s}",
             f"FIRST_AID_SILENT_S={settings.silent_s}",
             f"FIRST_AID_AGAIN_S={settings.again_s}",
+            *(f"NO_VIP_{name}=yes" for name in sorted(settings.without_vip)),
             *(f"{action.upper()}_STILL_S={seconds}" for action, seconds in settings.still_s.items()),
             *(
                 f"COPIES_{name}={','.join(f'{number}:{node}' for number, node in nodes.items())}"
@@ -158,7 +169,7 @@ def settings_lines(helpers: Helpers, settings: Settings) -> list[str]:
         lines += [f"PRIMARY_ADDRESS_{name}={address}" for name, address in sorted(settings.primary_addresses.items())]
     if helpers.pacemaker_watch:
         lines.append(f"WATCH_PATIENCE_S={settings.patience_s:.2f}")
-    if helpers.refuse_elsewhere:
+    if helpers.refuse_elsewhere and settings.floating_addresses:
         lines.append(f"FLOATING_ADDRESSES={','.join(settings.floating_addresses)}")
     if not lines:
         return []

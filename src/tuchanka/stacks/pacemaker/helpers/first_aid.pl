@@ -265,7 +265,7 @@ sub heir {
     chomp( my $login = qx{"$programs/postgres" -C primary_conninfo -D "$config" 2>/dev/null} );
     for my $standby ( grep { $_ ne '-' } @standbys ) {
         last if $limit_s - passed() < 5;    # the two questions; the next monitor asks again
-        my $to = "$login host=$standby dbname=replication replication=true connect_timeout=2";    # as a walreceiver: for .pgpass
+        my $to = "$login host=$standby target_session_attrs=any dbname=replication replication=true connect_timeout=2";    # as a walreceiver: for .pgpass
         my ( undef, $timeline, $position ) = split /\|/, answer( "$programs/psql", '-XAtw', '-d', $to, '-c', 'IDENTIFY_SYSTEM' );
         next if !$position;
         my @log = ( '--path', "$data/pg_wal", '--timeline', $timeline, '--start', $position, '--rmgr', 'Transaction' );

@@ -300,6 +300,14 @@ my $switches = $tells && $tuchanka_spares && $acts && $action ne 'monitor' && -e
 require "$tuchanka_folder/switchover.pl" if $switches;
 my $has_all_wal = $switches && $action ne 'notify' && Switchover::begin_action( "$place.switchover", $action );
 my ( $path, $text ) = tuchanka_paf();
+
+# The addresses of the nodes with a copy; without the setting there are no slots.
+my @slots   = split /,/, $tuchanka_settings{"SLOTS_$name"} // '';
+my $follows = $tuchanka_aids && $acts && $tuchanka_settings{"NO_VIP_$name"} && -e "$tuchanka_folder/follow_primary.pl";
+if ( $follows && @slots > 2 ) {
+    require "$tuchanka_folder/$_.pl" for qw(server follow_primary);
+    FollowPrimary::follow( $name, $recurs ? 'recurring monitor' : $action, map { split /:/ } @slots );
+}
 if ( $action eq 'notify' ) {
     my $promotes = ( $ENV{OCF_RESKEY_CRM_meta_notify_operation} // '' ) eq 'promote';
     tuchanka_forget_address() if $promotes && tuchanka_does('FORGET_ADDRESS');
@@ -334,8 +342,6 @@ if ( $tuchanka_aids && ( $recurs || $action =~ /^(?:demote|stop)$/ ) ) {
     $asked = $recurs && !$left;
 }
 
-# The addresses of the nodes with a copy; without the setting there are no slots.
-my @slots  = split /,/, $tuchanka_settings{"SLOTS_$name"} // '';
 my $guards = $tells && $action =~ /^(?:promote|demote)$/;
 $ENV{OCF_RESKEY_maxlag} = $tuchanka_settings{"MAX_LAG_$name"} if $tuchanka_settings{"MAX_LAG_$name"};
 require "$tuchanka_folder/last_record.pl" if $guards;
@@ -409,6 +415,7 @@ if ( $tuchanka_aids && $action eq 'start' ) {
     my ($instance) = ( $ENV{OCF_RESOURCE_INSTANCE} // '' ) =~ /^([^:]+)/;
     my $address = $tuchanka_settings{ 'PRIMARY_ADDRESS_' . ( $instance // '' ) };
     my $node    = $ENV{OCF_RESKEY_CRM_meta_on_node};
+    $address = 'no VIP' if $follows;    # no address in postgresql.auto.conf is right then
     tuchanka_follow_address( $node, $address ) if defined $address && defined $node;
 }
 my %still_s = map { $_ => 30 } qw(start stop promote demote);    # the first two have Pacemaker's timeout

@@ -17,7 +17,10 @@ from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC, COROSYNC_PORT
 from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node
 from tuchanka.stacks.pacemaker.operate.setup import CLIENT, enroll_strangers
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
+from tuchanka.stacks.pacemaker.render.role_checks import list_checked
 from tuchanka.system_paths import PATHS
+from tuchanka.topology.endpoint import list_callers
+from tuchanka.topology.network import ROLE_CHECK_OFFSET
 from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import together, wait_until
 
@@ -44,7 +47,10 @@ def needs(topology: Topology, cluster: Cluster, machine: str) -> Needs:
     if machine not in nodes:
         return Needs(PACKAGES.witness, (Port("tcp", QNETD_PORT, nodes),), WITNESS_TAKEN)
     packages = (*PACKAGES.node, *(SYSTEM.packages.for_fencing(topology) if cluster.fencing.devices else ()))
-    return Needs(packages, (Port("udp", COROSYNC_PORT, nodes),), NODE_TAKEN, watchdog=cluster.fencing.watchdog)
+    checks = (Port("tcp", one.port + ROLE_CHECK_OFFSET, list_callers(one)) for one in list_checked(cluster, machine))
+    return Needs(
+        packages, (Port("udp", COROSYNC_PORT, nodes), *checks), NODE_TAKEN, watchdog=cluster.fencing.watchdog
+    )
 
 
 def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:

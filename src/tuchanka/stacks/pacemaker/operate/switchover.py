@@ -17,6 +17,7 @@ from tuchanka.cluster.contract.operate import Switch, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
+from tuchanka.cluster.proxies import pause_clients
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
 from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, UnknownName
 from tuchanka.files import write_atomically
@@ -309,10 +310,11 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
     memory = _memory(deployment, switch.instance)
     write_atomically(memory, json.dumps({"to": switch.target}))
     try:
-        for _ in range(TRIES):
-            await _set_score(deployment, switch, SCORE)
-            if await _taken_over(deployment, cluster, switch, note):
-                return
+        async with pause_clients(deployment, cluster.instance(switch.instance), switch.source):
+            for _ in range(TRIES):
+                await _set_score(deployment, switch, SCORE)
+                if await _taken_over(deployment, cluster, switch, note):
+                    return
         raise SwitchoverRefused(
             f"{switch.target} was not promoted in {TRIES} attempts, and {switch.source} is the primary again",
             where=switch.instance,
@@ -376,7 +378,9 @@ async def _accepts_writes(deployment: Deployment, cluster: Cluster, switch: Swit
 
 
 async def _has_address(deployment: Deployment, cluster: Cluster, switch: Switch) -> bool:
-    """Ask the target whether it has the primary's VIP."""
+    """Ask the target whether it has the primary's VIP, or without a VIP whether it accepts writes."""
+    if not cluster.instance(switch.instance).has_vip:
+        return await _accepts_writes(deployment, cluster, switch)
     vip = cluster.instance(switch.instance).primary_vip.address
     try:
         answer = await deployment.machine(switch.target).run(["ip", "-oneline", "address", "show", "to", str(vip)])

@@ -31,9 +31,9 @@ def _load_libpq() -> ctypes.CDLL:
 class Session:
     """Connects as the superuser when it is first used, and again after a failure."""
 
-    def __init__(self, sockets: str, port: int) -> None:
+    def __init__(self, sockets: str, port: int, name: str = "pair-keeper") -> None:
         self._libpq = _load_libpq()
-        login = "user=postgres dbname=postgres application_name=pair-keeper"
+        login = f"user=postgres dbname=postgres application_name={name}"
         self._target = f"host={sockets} port={port} {login} options='{OPTIONS}'"
         self._connection: ctypes.c_void_p | None = None
         self._state, self._began = FAILED, 0.0

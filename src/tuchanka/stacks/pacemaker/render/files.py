@@ -19,13 +19,14 @@ from tuchanka.services.zabbix.names import SERVICES, jobs_section
 from tuchanka.services.zabbix.service import LOOK_PROGRAM, ZabbixAgents
 from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
-from tuchanka.stacks.pacemaker.helpers.files import UNITS, slot_name, wrapped
+from tuchanka.stacks.pacemaker.helpers.files import FOLLOWING, UNITS, is_told_primary, slot_name, wrapped
 from tuchanka.stacks.pacemaker.observe import readiness
 from tuchanka.stacks.pacemaker.observe.nodes import report_sections
 from tuchanka.stacks.pacemaker.pair.settings import PairFiles
 from tuchanka.stacks.pacemaker.render import pcs
 from tuchanka.stacks.pacemaker.render.fencing import fencing_files
 from tuchanka.stacks.pacemaker.render.pairs import render_pair_files
+from tuchanka.stacks.pacemaker.render.role_checks import render_role_check_files
 from tuchanka.stacks.pacemaker.restore import node_command, on_boot
 from tuchanka.stacks.pacemaker.restore.node_state import KeptInstance, NodeSettings, write_settings
 from tuchanka.stacks.pacemaker.timing import qdevice
@@ -114,6 +115,7 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     witness = topology.witness if cluster.witness else None
     connect_ms = qdevice.connect_timeout_ms(timing)
     facts = {"cluster": cluster, "witness": witness, "timing": timing, "connect_ms": connect_ms}
+    facts["is_delayed"] = bool(topology.network.round_trip_ms)
     preferred = PairFiles("*").preferred if any(instance.is_pair for instance in cluster.instances) else ""
     corosync = fill(
         "tuchanka.stacks.pacemaker.render", "corosync.j2", state=COROSYNC_STATE, preferred=preferred, **facts
@@ -194,12 +196,16 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     files |= quorum_files(topology, cluster, timing, machine) | pcs.helpers_files(cluster, timing)
     files |= command_files(cluster, machine) | fencing_files(cluster, machine)
     files |= archive_files(topology, cluster, machine, timing) | render_pair_files(cluster, machine, timing)
+    files |= render_role_check_files(cluster, machine)
     if topology.helpers.first_aid:
         files |= guard_files(cluster, machine, "pacemaker.service", slot_name)
     for instance in cluster.instances:
         if machine in instance.nodes:
             overrides = PairFiles(instance.name).names if instance.is_pair else ""
-            files |= instance_files(topology, cluster, instance, machine, timing, overrides=overrides)
+            following = FOLLOWING.format(instance.name) if is_told_primary(instance) else ""
+            files |= instance_files(
+                topology, cluster, instance, machine, timing, overrides=overrides, following=following
+            )
             units = ["pacemaker.service", *([on_boot.ON_BOOT] if cluster.start_on_boot else [])]
             files |= storage_files(topology, instance, units)
     return files

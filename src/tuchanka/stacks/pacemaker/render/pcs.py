@@ -36,7 +36,8 @@ def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
         still_s={"promote": timing.promote_timeout_s, "demote": timing.demote_timeout_s},
         stopped_s=timing.stopped_patience_s,
         patience_s=timing.watch_patience_s,
-        primary_addresses={instance.name: str(instance.primary_vip.address) for instance in cluster.instances},
+        primary_addresses={one.name: str(one.primary_vip.address) for one in cluster.instances if one.has_vip},
+        without_vip=[instance.name for instance in cluster.instances if not instance.has_vip],
         copies={
             instance.name: {node.number: node.name for node in cluster.nodes if node.name in instance.nodes}
             for instance in cluster.instances
@@ -84,7 +85,7 @@ def instance_scripts(topology: Topology, cluster: Cluster, timing: Timing) -> di
             absent=[node.name for node in cluster.nodes if node.name not in instance.nodes],
             paths=instance.paths,
             sockets=PG_SOCKETS,
-            prefix=topology.network.subnet.prefixlen,
+            prefix=topology.subnet_of(instance.home).prefixlen,
             agent=agent(timing.helpers),
             timing=timing,
         )

@@ -1,5 +1,5 @@
 """Faults of the services around the clusters, and those that only an archive repairs."""
 
-from tuchanka.trials.faults.services import accident, archive, servers
+from tuchanka.trials.faults.services import accident, archive, proxies, servers
 
-FAULTS = (*accident.FAULTS, *servers.FAULTS, *archive.FAULTS)
+FAULTS = (*accident.FAULTS, *servers.FAULTS, *proxies.FAULTS, *archive.FAULTS)

@@ -1,0 +1,53 @@
+"""The files and units of one instance's proxy on a machine."""
+
+from dataclasses import dataclass
+
+CONTROL = "/usr/lib/tuchanka/proxy"
+"""The program ``control.py``."""
+CHECK_EVERY_S, CHECK_S, FAILED_CHECKS = 0.1, 1.0, 3
+"""HAProxy's interval between role checks, the time for an answer, and the failures after which it drops a node."""
+PRIMARY_CHECK_EVERY_S = 0.3
+"""The interval for a node that passes the check; HAProxy also allows each check this long to connect."""
+LEASE_S = 3.0
+"""A pause ends if its lease is not renewed for so long."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProxyNames:
+    """Each instance has its own HAProxy and PgBouncer; the distribution's units stay free for other uses."""
+
+    instance: str
+
+    def find_config(self, name: str) -> str:
+        """Return the path of a configuration file."""
+        return f"/etc/tuchanka/proxy/{self.instance}/{name}"
+
+    @property
+    def haproxy(self) -> str:
+        """HAProxy's unit."""
+        return f"proxy-haproxy@{self.instance}.service"
+
+    @property
+    def pgbouncer(self) -> str:
+        """PgBouncer's unit."""
+        return f"proxy-pgbouncer@{self.instance}.service"
+
+    @property
+    def pause(self) -> str:
+        """The unit that is active while the clients are paused."""
+        return f"proxy-pause@{self.instance}.service"
+
+    @property
+    def status_socket(self) -> str:
+        """HAProxy's read-only socket."""
+        return f"/run/proxy-haproxy-{self.instance}/status"
+
+    @property
+    def console(self) -> str:
+        """The directory of PgBouncer's socket."""
+        return f"/run/proxy-pgbouncer-{self.instance}"
+
+    @property
+    def lease(self) -> str:
+        """The file that names the primary before a pause; the pausing command touches it for as long as it lives."""
+        return f"/run/proxy-lease-{self.instance}"

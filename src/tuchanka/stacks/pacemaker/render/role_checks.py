@@ -1,0 +1,65 @@
+"""The files of the HTTP role checks on a node: the program, its settings and its unit. Pure."""
+
+import json
+from importlib import resources
+
+from tuchanka.files import File
+from tuchanka.node_program import program
+from tuchanka.quoting import with_variables
+from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
+from tuchanka.stacks.pacemaker.helpers.files import UNITS
+from tuchanka.topology.network import ROLE_CHECK_OFFSET
+from tuchanka.topology.types import Cluster, Instance
+
+PACKAGE = "tuchanka.stacks.pacemaker.role_check"
+PROGRAM, SETTINGS = "/usr/lib/tuchanka/role-check", "/etc/tuchanka/role-check"
+UNIT = "role-check@.service"
+DROP_IN = f"{UNITS}/pacemaker.service.d/role-checks.conf"
+ROLE_CHECK_PATHS = (f"{PROGRAM}/", f"{SETTINGS}/", f"{UNITS}/{UNIT}", DROP_IN)
+"""How the paths of all these files begin."""
+
+
+def _read(name: str) -> str:
+    return resources.files(PACKAGE).joinpath(name).read_text(encoding="utf-8")
+
+
+RESTART_ROLE_CHECKS = with_variables(_read("restart.sh"), settings=SETTINGS)
+
+
+def list_checked(cluster: Cluster, node: str) -> list[Instance]:
+    """Return the instances for which a node answers role checks."""
+    here = (instance for instance in cluster.instances if node in instance.nodes and not instance.found)
+    return [instance for instance in here if instance.role_check or instance.proxy or not instance.has_vip]
+
+
+def render_role_check_files(cluster: Cluster, node: str) -> dict[str, File]:
+    """Return path → file of a node's role checks."""
+    checked = list_checked(cluster, node)
+    if not checked:
+        return {}
+    wants = "".join(f"Wants={UNIT.replace('@', f'@{instance.name}')}\n" for instance in checked)
+    return {
+        **{f"{PROGRAM}/{path}": File(text) for path, text in program(f"{PACKAGE}.server").items()},
+        **{
+            f"{SETTINGS}/{instance.name}.json": File(_render_settings(cluster, instance, node))
+            for instance in checked
+        },
+        f"{UNITS}/{UNIT}": File(_read(UNIT)),
+        DROP_IN: File(f"[Unit]\n{wants}"),
+    }
+
+
+def _render_settings(cluster: Cluster, instance: Instance, node: str) -> str:
+    settings = {
+        "instance": instance.name,
+        "node": node,
+        "address": str(cluster.node(node).address),
+        "port": instance.port + ROLE_CHECK_OFFSET,
+        "peers": [str(cluster.node(name).address) for name in instance.nodes if name != node],
+        "sockets": instance.paths.sockets,
+        "server_port": instance.port,
+        "certificate": TLS_CERTIFICATE,
+        "key": TLS_KEY,
+        "authority": LAB_CA,
+    }
+    return json.dumps(settings, indent=2) + "\n"

@@ -1,0 +1,93 @@
+"""The tables of the topology for the network, and for the ways in which clients reach an instance."""
+
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv4Network
+from typing import Annotated, Literal
+
+from tuchanka.topology.key import Key
+
+PROXY = "proxy"
+"""The service of a machine of ``[services]`` that runs HAProxy and PgBouncer."""
+ROLE_CHECK_OFFSET = 2576
+"""Role checks, and Patroni's REST API, have the port of the instance and so much more: 8008 for 5432."""
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """A data centre."""
+
+    name: str
+    description: Annotated[
+        str, Key("a description of the site: letters, digits, spaces and `.,:;()/+-`", "Description", default="")
+    ]
+    subnet: Annotated[
+        IPv4Network | None,
+        Key(
+            "the site's own IPv4 subnet, behind a router; by default `network.subnet`", "Subnet", change="on servers"
+        ),
+    ] = None
+
+
+@dataclass(frozen=True, slots=True)
+class Network:
+    """The network of the sites that have no subnet of their own; ``host`` is a lab's own address in it."""
+
+    subnet: Annotated[
+        IPv4Network,
+        Key(
+            "the IPv4 subnet of the sites without their own, with a prefix length of 8 to 29, such as "
+            "`192.168.89.0/24`",
+            "Subnet",
+        ),
+    ]
+    host: Annotated[
+        IPv4Address,
+        Key(
+            "labs only: the address from which clients connect, in the lab's network namespace",
+            "Address",
+            default=None,
+        ),
+    ]
+    round_trip_ms: Annotated[
+        int, Key("labs only: the round-trip time between two subnets, in milliseconds", least=0, most=1000)
+    ] = 0
+
+    def find_gateway(self, subnet: IPv4Network) -> IPv4Address:
+        """Return the address of a lab's router in a subnet."""
+        return self.host if subnet == self.subnet else subnet[1]
+
+
+ANYWHERE = Network(IPv4Network("0.0.0.0/0"), IPv4Address(0))
+"""The network of an adopted cluster, whose topology names none."""
+
+
+@dataclass(frozen=True, slots=True)
+class Proxy:
+    """HAProxy on each of the ``machines``, on the instance's port; with ``pooling``, PgBouncer is in front of it."""
+
+    machines: Annotated[
+        tuple[str, ...],
+        Key(
+            'the machines of `[services]` that run `"proxy"` for the instance, one in each site', "HostName", least=1
+        ),
+    ]
+    pooling: Annotated[
+        Literal["none", "transaction"],
+        Key("`none`: HAProxy alone; `transaction`: PgBouncer as well, which pauses clients during a switchover"),
+    ] = "none"
+    pool_size: Annotated[
+        int, Key("PgBouncer's server connections for each database and user, on each machine", least=1, most=10000)
+    ] = 20
+    pause_s: Annotated[
+        int,
+        Key(
+            "how long a switchover waits for running transactions, before it resumes the clients and is refused",
+            "Duration",
+            called="pause_timeout",
+        ),
+    ] = 5
+
+    @property
+    def is_pooled(self) -> bool:
+        """Whether clients connect to PgBouncer."""
+        return self.pooling != "none"

@@ -1,0 +1,1 @@
+stacks/pacemaker/helpers/follow_primary.pl, as it is

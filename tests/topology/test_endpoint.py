@@ -1,0 +1,84 @@
+"""Routed sites, and the three ways to a primary: what is rendered, refused and predicted for each."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.machines.base import CLIENT, Cut
+from tuchanka.machines.providers.bridge import find_routed_addresses, render_cuts
+from tuchanka.manage.apply.scope import find_refused_keys
+from tuchanka.manage.lint.topology import lint
+from tuchanka.postgres.clients import Place
+from tuchanka.topology.endpoint import find_endpoint
+from tuchanka.topology.load import parse
+
+ROUTED = (Path(__file__).parents[2] / "examples/routed.toml").read_text()
+HOST_LIST = re.sub(r"(?m)^proxy = .*", "", ROUTED)
+VIP = 'primary_vip = { name = "shop", address = "192.168.71.101" }\n'
+ONE_SUBNET = re.sub(r"192\.168\.7[23]\.", "192.168.71.", HOST_LIST)
+THIRD_NODE = 'nodes.pg3 = { address = "192.168.73.14", site = "dc3" }\nnodes.pg1 ='
+
+
+@pytest.mark.parametrize(
+    ("text", "kind", "addresses", "attributes"),
+    [
+        (ROUTED, "proxy", ("192.168.71.21", "192.168.72.22"), "any"),
+        (HOST_LIST, "hosts", ("192.168.71.11", "192.168.72.12"), "read-write"),
+        (ONE_SUBNET + VIP, "vip", ("192.168.71.101",), "any"),
+    ],
+)
+def test_the_endpoint_follows_from_the_keys(text: str, kind: str, addresses: tuple[str, ...], attributes: str):
+    topology = parse(text, "t")
+    endpoint = find_endpoint(topology, topology.clusters[0].instances[0])
+    assert (endpoint.kind, endpoint.addresses, endpoint.attributes) == (kind, addresses, attributes)
+    assert [finding for finding in lint(topology) if finding.severity == "error"] == []
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        (ROUTED + VIP, "a VIP can't move between the subnets 192.168.71.0/24 and 192.168.72.0/24"),
+        (ROUTED.replace("192.168.72.12", "192.168.71.12"), "is outside the network 192.168.72.0/24"),
+        (ROUTED.replace("192.168.72.12", "192.168.72.1"), "is already the address of the lab's router"),
+        (ROUTED.replace("192.168.73.0/24", "192.168.72.0/23"), "192.168.72.0/23 overlaps 192.168.72.0/24"),
+        (ROUTED.replace('"proxy1", "proxy2"', '"proxy1"'), "the loss of proxy1 cuts off all clients"),
+    ],
+)
+def test_check_names_what_would_keep_clients_from_the_primary(text: str, says: str):
+    assert [finding for finding in lint(parse(text, "t")) if says in finding.what]
+
+
+def test_without_a_vip_each_standby_names_the_other_nodes():
+    def find_hosts(text: str, node: str) -> list[str]:
+        config = machine_files(parse(text, "t"), node)["/etc/postgresql/17/shop/postgresql.conf"].content
+        return re.findall(r"primary_conninfo = 'host=(\S+)|include_if_exists '(\S+primary.conf)'", config)
+
+    assert find_hosts(ROUTED, "pg1") == [("192.168.72.12", "")]
+    assert find_hosts(ROUTED, "pg2") == [("192.168.71.11", "")]
+    three = re.sub(r"(?m)^(synchronous|fencing) = .*", "", ROUTED).replace("nodes.pg1 =", THIRD_NODE)
+    assert find_hosts(three, "pg2") == [("192.168.73.14,192.168.71.11", ""), ("", "/run/tuchanka-shop.primary.conf")]
+
+
+def test_a_cut_from_the_clients_leaves_the_routed_packets_alone():
+    routed = find_routed_addresses(parse(ROUTED, "t"))
+    rules = render_cuts("x", [Cut("pg1", CLIENT), Cut("pg1", "pg2")], routed)
+    assert 'iifname "vb-pg1" ip daddr { 192.168.71.254, 192.168.72.1, 192.168.73.1 } drop' in rules
+    assert 'iifname "vb-pg1" ip daddr 192.168.72.12 drop' in rules
+
+
+def test_apply_adds_and_removes_a_vip_but_does_not_change_its_address():
+    without, with_vip = parse(ONE_SUBNET, "t"), parse(ONE_SUBNET + VIP, "t")
+    assert find_refused_keys(without, with_vip) == find_refused_keys(with_vip, without) == []
+    (refusal,) = find_refused_keys(with_vip, parse(ONE_SUBNET + VIP.replace("101", "102"), "t"))
+    assert "remove the VIP with one apply" in refusal[1]
+
+
+def test_a_list_of_hosts_has_the_timeouts_that_it_needs():
+    place = Place("10.0.0.1,10.0.1.1", 5432, "shop", "app", "read-write")
+    assert place.uri == "postgresql://app@10.0.0.1:5432,10.0.1.1:5432/shop?target_session_attrs=read-write"
+    assert "&connect_timeout=3&" in place.libpq
+    assert "targetServerType=primary" in place.jdbc
+    assert len(place.pgpass.splitlines()) == 2
+    assert place.environment["PGCONNECT_TIMEOUT"] == "3"
