@@ -82,3 +82,9 @@ def test_a_list_of_hosts_has_the_timeouts_that_it_needs():
     assert "targetServerType=primary" in place.jdbc
     assert len(place.pgpass.splitlines()) == 2
     assert place.environment["PGCONNECT_TIMEOUT"] == "3"
+
+
+def test_a_proxy_admits_only_the_client_networks_and_the_heartbeat():
+    text = ROUTED.replace(', pooling = "transaction"', "") + 'client_networks = ["10.1.0.0/16"]\n'
+    config = machine_files(parse(text, "t"), "proxy2")["/etc/tuchanka/proxy/shop/haproxy.cfg"].content
+    assert "reject unless { src 10.1.0.0/16 192.168.72.1 }" in config

@@ -121,7 +121,11 @@ def _render_instance(topology: Topology, machine: str, instance: Instance) -> di
         "address": topology.machine(machine).address,
         "nodes": [cluster.node(name) for name in instance.nodes],
         "networks": client_networks(topology, instance),
-        "subnets": topology.subnets,
+        "heartbeat_sources": (
+            [cluster.nodes[-1].address]  # SSH forwards its connections from there
+            if topology.on_servers
+            else [topology.network.find_gateway(topology.subnet_of(machine))]
+        ),
         "check_port": instance.port + ROLE_CHECK_OFFSET,
         "check_authority": PATRONI_CA_OF.format(cluster.name) if cluster.traits.has_etcd else LAB_CA,
         "every_ms": round(1000 * CHECK_EVERY_S),

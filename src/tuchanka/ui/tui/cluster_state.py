@@ -43,7 +43,7 @@ def state_view(state: ClusterState, problems: Sequence[str]) -> RenderableType:
         Text(f"  {votes}; {state.COORDINATOR} {state.coordinator or 'none'}", "dim"),
         _nodes(state),
         _instances(state),
-        _vips(state),
+        *([_vips(state)] if state.vips else []),
         *_fencing(state),
         Text(),
     )
