@@ -9,6 +9,7 @@ import ssl
 import subprocess
 import sys
 import threading
+import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -165,8 +166,9 @@ class Etcd:
     def serves_both(self, member: Member, context: ssl.SSLContext) -> bool:
         """Restart a member, and say whether it has escaped the race that ``SERVES_PLAIN`` describes."""
         self.start(member, "both")
-        self.write(member, context)
-        return bool(self.call(member, "kv/put", KEY, None))
+        give_up = time.monotonic() + 30  # a start that serves no TLS is repeated like one that serves nothing else
+        until(lambda: self.call(member, "kv/put", KEY, context) or time.monotonic() > give_up)
+        return all(self.call(member, "kv/put", KEY, way) for way in (context, None))
 
     def write(self, member: Member, context: ssl.SSLContext | None) -> None:
         until(lambda: self.call(member, "kv/put", KEY, context), f"a write on {member.name}")
