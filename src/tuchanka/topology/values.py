@@ -112,7 +112,7 @@ _JOINERS = re.compile("[\u200c\u200d]")
 """What makes one sign of several: in Persian, in families of emoji."""
 _NAME_BYTES = 63  # NAMEDATALEN less the closing NUL
 _AGENT = re.compile(r"fence_[a-z0-9_]{1,40}")
-_AGENT_PARAMETER = re.compile(r"[a-z][A-Za-z0-9_]{0,40}")
+_AGENT_PARAMETER = re.compile(r"[a-z][a-z0-9_]{0,40}")
 _SECRET = ("passw", "passphrase", "secret", "token", "apikey")
 # ``parameters`` of the renderer, and what would change which node a device switches.
 _SET_BY_TUCHANKA = frozenset(

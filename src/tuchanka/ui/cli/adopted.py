@@ -9,7 +9,6 @@ from tuchanka.errors import InputError
 from tuchanka.measure.client.target import Target
 from tuchanka.postgres.identity import STOP_IT, describe_other_server
 from tuchanka.postgres.readiness import Reason
-from tuchanka.topology.endpoint import find_endpoint
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 
@@ -23,6 +22,7 @@ def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None
     if settings(context).topology is None:
         return conninfo, nodes
     from tuchanka.api.opening import load_topology  # noqa: PLC0415 - without a topology the first figure comes sooner
+    from tuchanka.topology.endpoint import find_endpoint  # noqa: PLC0415 - as above
 
     topology, _ = load_topology(call_of(context))
     if not topology.on_servers:
