@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Protocol
 
 from tuchanka.api.call import Call
-from tuchanka.api.opening import load_topology, lock_lab, lock_servers
+from tuchanka.api.opening import lock_lab, lock_servers
 from tuchanka.api.planning import Proposal, prepare_change
 from tuchanka.api.running import run
 from tuchanka.cluster.contract.blueprint import profile_timeouts
@@ -66,16 +66,15 @@ class ApplyResult:
         return self.outcome.gaps if self.outcome else {}
 
 
-def apply_changes(call: Call, options: ApplyOptions, reviewer: Reviewer) -> ApplyResult:
+def apply_changes(
+    call: Call, topology: Topology, text: str, options: ApplyOptions, reviewer: Reviewer
+) -> ApplyResult:
     """Change the call's deployment to match its topology, under the lock and with the reviewer's consent.
 
     Raises:
         DeploymentError: the change is unsafe or unsupported, or a step has failed.
         NotConfirmed: the reviewer has not confirmed the plan.
     """
-    topology, text = load_topology(call)
-    for name in options.confirmed:
-        topology.cluster(name)  # refuses an unknown name
     prepare_change(call, topology)
     with lock_servers(call) if topology.on_servers else lock_lab(call) as deployment:
         change = _Change(call, reviewer, deployment, inherit_timing(deployment, topology), text)

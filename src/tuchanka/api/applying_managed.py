@@ -2,7 +2,7 @@
 
 from tuchanka.api.applying import ApplyOptions, ApplyResult, Reviewer
 from tuchanka.api.call import Call
-from tuchanka.api.opening import load_topology, lock_servers
+from tuchanka.api.opening import lock_servers
 from tuchanka.api.planning import Proposal
 from tuchanka.api.running import run
 from tuchanka.cluster.deployment.servers import Servers
@@ -15,18 +15,16 @@ from tuchanka.manage.apply.managed import (
     plan_managed,
     wait_for_earlier_run,
 )
+from tuchanka.topology.types import Topology
 
 
-def apply_to_managed(call: Call, options: ApplyOptions, reviewer: Reviewer) -> ApplyResult:
+def apply_to_managed(call: Call, topology: Topology, options: ApplyOptions, reviewer: Reviewer) -> ApplyResult:
     """Bring the cluster to the timeouts and helpers of its topology, under the lock and with the reviewer's consent.
 
     Raises:
         DeploymentError: the change is unsafe or unsupported, or a step has failed.
         InputError: an option is only for deployed clusters.
     """
-    topology, _ = load_topology(call)
-    for name in options.confirmed:
-        topology.cluster(name)  # refuses an unknown name
     if options.renew or options.measure_watchdogs or options.prune or options.take_over:
         what = "--renew, --prune, --take-over and --measure-watchdogs are not supported on an adopted cluster"
         raise InputError(what, where=topology.source, hint="omit these options")

@@ -187,7 +187,12 @@ class Deployment:
         from tuchanka.manage.install.renewal import Renewable
 
         def work(call: Call) -> ApplyResult:
-            return (apply_to_managed if load_topology(call)[0].adopted else apply_changes)(call, options, reviewer)
+            topology, text = load_topology(call)
+            for name in options.confirmed:
+                topology.cluster(name)  # refuses an unknown name
+            if topology.adopted:
+                return apply_to_managed(call, topology, options, reviewer)
+            return apply_changes(call, topology, text, options, reviewer)
 
         renewable = [str(kind.value) for kind in Renewable]
         for unknown in sorted({*_as_tuple(renew)} - {*renewable}):
