@@ -77,7 +77,7 @@ def test_a_standby_that_is_ahead_is_an_alarm_and_its_wal_is_saved(disturbed: Rea
     lab.execute(node, *pg_ctl, "stop")
     lab.execute(node, *AS_POSTGRES, "touch", f"/{DATA}/standby.signal")
     lab.execute(node, *pg_ctl, "start", "-l", "/dev/null")
-    assert "StandbyAhead" in alarms(lab)
+    wait_for(lambda: "StandbyAhead" in alarms(lab), "the alarm", every=0.5)
     lab.execute(node, *pg_ctl, "stop")
 
     assert "save its data directory first" in lab.run("unstandby", node, status=3).stderr

@@ -19,7 +19,8 @@ from tuchanka.sizes import size
 from tuchanka.topology.types import Cluster, Instance
 
 # pg_current_wal_lsn() is an error on a standby, so each use of it stands behind pg_is_in_recovery(). The control file
-# learns of a promotion's timeline only with a checkpoint, the names of the log's files at once.
+# learns of a promotion's timeline only with a checkpoint, the names of the log's files at once. A WAL receiver is
+# "streaming" before the primary has accepted its position; until the first message, both of its times are equal.
 SQL = """
 select json_build_object(
  'in_recovery', pg_is_in_recovery(),
@@ -29,7 +30,8 @@ select json_build_object(
  'system', (select system_identifier::text from pg_control_system()),
  'history', case when not pg_is_in_recovery() then HISTORY end,
  'wal_timeline', case when pg_is_in_recovery()
-      and not exists (select from pg_stat_wal_receiver where status = 'streaming')
+      and not exists (select from pg_stat_wal_receiver
+        where status = 'streaming' and last_msg_send_time <> last_msg_receipt_time)
     then (select ('x' || max(left(name, 8)))::bit(32)::int from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$') end,
  'receives', (select status from pg_stat_wal_receiver),
  'received', case when pg_is_in_recovery() then greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) end,
