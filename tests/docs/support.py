@@ -9,12 +9,8 @@ from tuchanka.topology.traits import NAMES
 
 WITHOUT_TOPOLOGY = frozenset({"adopt", "anomalies", "completion", "report", "try"})
 ONLY_SERVERS = frozenset({"hand-back", "watchdog"})
-REQUIRED_PARTS = {
-    "fence": ("stack", "fencer"),
-    "upgrade": ("stack", "reconfigurer"),
-    "hand-back": ("single_server", "let_go"),
-}
-"""Command → the module and the optional part of a stack that the command requires."""
+REQUIRED_PARTS = {"fence": "fencer", "upgrade": "reconfigurer"}
+"""Command → the optional part of a stack that the command requires."""
 COLUMNS = (
     "commands",
     "lab",
@@ -31,10 +27,9 @@ def check_support(command: str) -> Iterator[bool]:
     yield command in DEPLOYED | WITHOUT_TOPOLOGY
     yield command in ADOPTED | WITHOUT_TOPOLOGY
     yield command in MANAGED | WITHOUT_TOPOLOGY
-    module, part = REQUIRED_PARTS.get(command, ("stack", ""))
+    part = REQUIRED_PARTS.get(command)
     for name in NAMES:
-        loaded = import_module(f"tuchanka.stacks.{name}.{module}")
-        yield not part or getattr(getattr(loaded, "STACK", loaded), part) is not None
+        yield part is None or getattr(import_module(f"tuchanka.stacks.{name}.stack").STACK, part) is not None
 
 
 def list_support() -> list[list[str]]:

@@ -183,9 +183,6 @@ def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
     until(lambda: not bed.tuchanka("exec", "pg1", "--", "true", check=False).returncode, "the boot")
     assert bed.on("pg1", f"systemctl is-active {unit_of(bed)}; true") == "inactive\n"
     bed.tuchanka("restore", "pg1")
-    if "patroni" in bed.name:
-        assert "does not support patroni" in bed.tuchanka("hand-back", "--yes", "prod", check=False).stderr
-        return
     assert "is not the only primary" in bed.tuchanka("hand-back", "--yes", "prod", check=False).stderr
     bed.tuchanka("switchover", "shop", "--to", "pg1")
 

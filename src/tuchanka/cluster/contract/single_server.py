@@ -3,7 +3,6 @@
 A stack that supports ``data_from`` has a module ``stacks/NAME/single_server.py`` with these functions.
 """
 
-from collections.abc import Awaitable, Callable
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Any, Protocol
@@ -29,12 +28,8 @@ class Handover(Protocol):
     async def take_over(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
         """Start the stack for the first time, and wait until the standbys can find the primaries by its means."""
 
-    @property
-    def let_go(self) -> Callable[[Deployment, Cluster], Awaitable[None]] | None:
-        """Stops the stack, which is in maintenance mode, for good; the servers keep running.
-
-        It is ``None`` if the stack does not support ``hand-back``.
-        """
+    async def let_go(self, deployment: Deployment, cluster: Cluster) -> None:
+        """Stop the stack, which is in maintenance mode, on all machines and for good; the servers keep running."""
 
 
 def handover_of(cluster: Cluster) -> Handover:

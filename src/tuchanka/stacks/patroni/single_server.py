@@ -1,4 +1,4 @@
-"""Patroni's part in ``data_from``: see ``contract.single_server``.
+"""Patroni's part in ``data_from`` and ``hand-back``: see ``contract.single_server``.
 
 Source: Patroni, "Convert a Standalone to a Patroni Cluster". Patroni must start on the primary first: beside a
 running standby it exits while the DCS has no cluster.
@@ -6,13 +6,18 @@ running standby it exits while the DCS has no cluster.
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
+from tuchanka.machines.base import Node
 from tuchanka.stacks.patroni import operate
-from tuchanka.stacks.patroni.names import InstanceNames
+from tuchanka.stacks.patroni.names import ETCD, ETCD_DATA, InstanceNames, instances_on, members
 from tuchanka.stacks.patroni.render import REWIND, REWINDER
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import wait_until
+from tuchanka.waiting import together, wait_until
 
-let_go = None
+# Arguments: units, of which some may be missing.
+DISABLE = """\
+export SYSTEMCTL_SKIP_SYSV=1
+for unit; do ! systemctl cat "$unit" > /dev/null 2>&1 || systemctl disable --quiet --now "$unit"; done
+"""
 
 
 def render_roles(deployment: Deployment) -> str:
@@ -49,3 +54,18 @@ async def take_over(deployment: Deployment, cluster: Cluster, note: Note) -> Non
     for instance in instances:
         for node in instance.nodes:
             await deployment.machine(node).run(["systemctl", "reload", InstanceNames(instance).patroni])
+
+
+async def let_go(deployment: Deployment, cluster: Cluster) -> None:
+    """Stop vip-manager and Patroni, which leaves its server running in a pause; then remove etcd's cluster."""
+
+    async def stop_patroni(node: Node) -> None:
+        names = [InstanceNames(instance) for instance in instances_on(cluster, node.name)]
+        checks = [f"vip-check@{name.scope}.timer" for name in names]
+        units = (unit for name in names for unit in (name.vip_manager, name.patroni, name.http_relay))
+        await node.run(["sh", "-ec", DISABLE, "systemctl", *checks, *units], timeout=operate.START_S)
+
+    await together(*map(stop_patroni, deployment.nodes(cluster)))
+    voters = [deployment.machine(member.name) for member in members(deployment.topology, cluster)]
+    script = f"{DISABLE}rm -rf {ETCD_DATA}/member"
+    await together(*(voter.run(["sh", "-ec", script, "etcd", ETCD], timeout=operate.START_S) for voter in voters))

@@ -5,7 +5,6 @@ import shlex
 from collections.abc import Iterator, Mapping
 
 from tuchanka.cluster.contract.configuration import configuration_of
-from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply.model import Obstacle
 from tuchanka.manage.apply.steps import AT_LEAST
@@ -150,8 +149,6 @@ def list_warnings(topology: Topology, instance: Instance, server: SingleServer) 
     if instance.client_networks:
         what = f"every role with a password will be able to log in from {', '.join(instance.client_networks)}"
         findings.append((what, "set client_networks = [] to allow only what pg_hba.conf allows now"))
-    if handover_of(cluster).let_go is None:
-        findings.append((f"hand-back does not support {cluster.stack}", "choose pacemaker if you need that command"))
     if not (cluster.start_on_boot or cluster.traits.always_starts_on_boot):
         findings.append(("PostgreSQL will no longer start at boot", "set start_on_boot = true for the cluster"))
     yield from (Obstacle(node, *finding) for finding in findings)

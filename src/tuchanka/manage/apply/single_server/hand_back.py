@@ -4,13 +4,12 @@ The stack is stopped in maintenance mode, which leaves the servers running. From
 deployed, so no other command touches the server. One restart follows. Each step is safe to repeat.
 """
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.deployment.inherited import read_inheritance, record_inheritance
-from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.errors import DeploymentError
@@ -78,7 +77,6 @@ async def plan_hand_back(servers: Servers) -> HandBack:
         hint = "remove the other instances first, with 'tuchanka apply --prune'"
         raise DeploymentError(f"{instance.name} is not the only instance", where=topology.source, hint=hint)
     (cluster,), record, machine = topology.clusters, records[instance.name], servers.machine(str(instance.data_from))
-    _find_let_go(cluster)
     if instance.postgresql != record.version:
         what = f"was upgraded, and the single server's files are those of PostgreSQL {record.version}"
         raise DeploymentError(what, where=instance.name, hint="keep the cluster, or move the data with pg_dump")
@@ -91,14 +89,6 @@ async def plan_hand_back(servers: Servers) -> HandBack:
         await _require_primary(servers, instance)
         await _refuse_logical_slots(servers, planned)
     return planned
-
-
-def _find_let_go(cluster: Cluster) -> Callable[[Deployment, Cluster], Awaitable[None]]:
-    let_go = handover_of(cluster).let_go
-    if let_go is None:
-        hint = "docs/how-to/single-server.md has the manual steps"
-        raise DeploymentError(f"hand-back does not support {cluster.stack}", where=cluster.name, hint=hint)
-    return let_go
 
 
 async def _require_primary(servers: Servers, instance: Instance) -> None:
@@ -161,7 +151,7 @@ async def _stop_stack(servers: Servers, planned: HandBack, progress: Progress) -
             if not state.maintenance or all(node.online for node in state.nodes):
                 await (await stack.set_maintenance(servers, cluster, "on"))(note)
             await _require_primary(servers, instance)
-        await _find_let_go(cluster)(servers, cluster)
+        await handover_of(cluster).let_go(servers, cluster)
         await together(*(node.run(["sh", "-c", slot_guard.STOP]) for node in servers.nodes(cluster)))
         await _require_primary(servers, instance)
     for node in access.list_standbys(instance):
