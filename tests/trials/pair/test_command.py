@@ -1,5 +1,6 @@
 """``tuchanka try`` as users run it, with real servers and real clients."""
 
+import asyncio
 import json
 import os
 import shlex
@@ -8,15 +9,19 @@ import subprocess
 import sys
 from pathlib import Path
 
+import psycopg
 import pytest
 
 from tests.patience import HANGS_S, state_of, until
 from tuchanka.trials.pair.faults import FAULTS
+from tuchanka.trials.pair.programs import find_programs
+from tuchanka.trials.pair.servers import Servers, run_servers
 
 TRY = [str(Path(sys.executable).with_name("tuchanka")), "try"]
 CLIENT = shlex.join([sys.executable, str(Path(__file__).with_name("client.py"))])
 WITH_KEEPALIVES = 'psql "keepalives_idle=1 keepalives_interval=1 keepalives_count=1" -c "SELECT pg_sleep(600)"'
 READ_WRITE = "BEGIN READ WRITE; SELECT txid_current(); COMMIT; SELECT pg_sleep(0.5);"
+APPLICATION_SESSIONS = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'app'"
 # Writes down the primary's data directory, its own PID and those of both servers, and then waits.
 REPORTER = """
 import os, pathlib, psycopg, time
@@ -137,3 +142,22 @@ def test_nothing_is_left_after_a_signal(number: int):
 def test_bad_input_is_refused_before_anything_starts(arguments: str, text: str):
     assert text in run(*arguments.split(), status=2)
     assert list(Path().iterdir()) == []
+
+
+@pytest.mark.slow
+def test_a_statement_that_executes_is_progress_and_one_that_waits_is_not():
+    async def measure(servers: Servers, statement: str, state: str) -> int:
+        async with await psycopg.AsyncConnection.connect(servers.url, sslmode="disable") as connection:
+            running = asyncio.create_task(connection.execute(statement.encode()))
+            await servers.primary.wait_for(f"{APPLICATION_SESSIONS} AND {state}", "the statement")
+            first, second = await servers.measure_work(), await servers.measure_work()
+            running.cancel()
+            await asyncio.gather(running, return_exceptions=True)
+            return second - first
+
+    async def measure_both() -> list[int]:
+        async with run_servers(find_programs()) as servers:
+            waits = await measure(servers, "SELECT pg_sleep(600)", "wait_event = 'PgSleep'")
+            return [waits, await measure(servers, "DO 'BEGIN LOOP END LOOP; END'", "query LIKE 'DO%'")]
+
+    assert asyncio.run(measure_both()) == [0, 1]

@@ -11,11 +11,11 @@ from tuchanka.errors import DeadlineExceeded, InputError, NotHeld
 from tuchanka.trials.pair.keeper import END_S, signal_group
 from tuchanka.trials.pair.servers import Servers
 from tuchanka.trials.pair.workspace import Process
-from tuchanka.waiting import truth, wait_until
+from tuchanka.waiting import UNLIMITED_S, truth, wait_until, while_progressing
 
 POLL_S = 0.02
-# A build or the collection of tests may precede the first connection, and migrations may take long.
-START_S = 600.0
+# A build or the collection of tests may precede the first connection.
+SILENT_S = 600.0
 STDERR = 2
 
 
@@ -43,10 +43,11 @@ class Limits:
 
 
 async def run_to_end(servers: Servers, command: Command) -> None:
-    """Run a command; raise ``NotHeld`` if it fails."""
+    """Run a command for as long as the primary works for it; raise ``NotHeld`` if it fails."""
     async with _run(servers, command) as process:
-        progress = servers.application.replied.total
-        _require_success(command, await servers.workspace.wait_for(process, command.name, START_S, progress))
+        ending = servers.workspace.wait_for(process, command.name, UNLIMITED_S)
+        status = await while_progressing(ending, servers.measure_work, still_s=SILENT_S, what=command.name)
+        _require_success(command, status)
 
 
 async def run_through_fault(
@@ -65,7 +66,7 @@ async def run_through_fault(
 
         await wait_until(
             truth(lambda: has_ended() or servers.application.accepted > connections),
-            deadline_s=START_S,
+            deadline_s=SILENT_S,
             interval_s=POLL_S,
             what=f"the first connection of {command.name}",
             hint="make it connect to $DATABASE_URL",

@@ -29,6 +29,8 @@ SETTINGS = {
     "wal_keep_size": "1GB",
     "wal_retrieve_retry_interval": "50ms",
 }
+EXECUTES = """SELECT count(*) FROM pg_stat_activity
+ WHERE datname <> current_database() AND state = 'active' AND coalesce(wait_event_type, 'IO') = 'IO'"""
 # The caller's environment may have libpq's variables for another server.
 NOT_INHERITED = {
     "sslmode": "disable",
@@ -92,7 +94,7 @@ class Servers:
         self.standby: Server | None = None
         self.demoted: dict[Server, int] = {}
         self._password = secrets.token_hex(16)
-        self._created = 0
+        self._created = self._seen_executing = 0
         self._stopped: list[Path] = []
 
     @property
@@ -151,6 +153,11 @@ class Servers:
     async def count_stray_writes(self) -> int:
         """Return how many transactions have written to a demoted primary, in spite of its read-only default."""
         return sum([await read_next_xid(server) - xid for server, xid in self.demoted.items()])
+
+    async def measure_work(self) -> int:
+        """Return a number that grows while the primary answers the application, or executes one of its statements."""
+        self._seen_executing += await self.primary.ask(EXECUTES)
+        return self._seen_executing + self.application.replied.total()
 
     def lead_to_primary(self) -> None:
         """Lead all new connections to the primary."""
