@@ -112,7 +112,7 @@ _JOINERS = re.compile("[\u200c\u200d]")
 """What makes one sign of several: in Persian, in families of emoji."""
 _NAME_BYTES = 63  # NAMEDATALEN less the closing NUL
 _AGENT = re.compile(r"fence_[a-z0-9_]{1,40}")
-_AGENT_PARAMETER = re.compile(r"[a-z][a-z0-9_]{0,40}")
+_AGENT_PARAMETER = re.compile(r"[a-z][a-zA-Z0-9_]{0,40}")  # fence_azure_arm has resourceGroup
 _SECRET = ("passw", "passphrase", "secret", "token", "apikey")
 # ``parameters`` of the renderer, and what would change which node a device switches.
 _SET_BY_TUCHANKA = frozenset(
@@ -285,7 +285,9 @@ def _limit(value: object) -> str:
 def _agent_parameter(value: object) -> str:
     text = _text(value)
     if not _AGENT_PARAMETER.fullmatch(text):
-        raise ValueError("isn't a parameter of a fence agent", 'use lower-case letters, such as "ip" or "power_wait"')
+        raise ValueError(
+            "isn't a parameter of a fence agent", 'use a name from its manual page, such as "power_wait"'
+        )
     if text.lower() in _SET_BY_TUCHANKA or any(word in text.lower() for word in _SECRET):
         raise ValueError(
             "is a secret, or a parameter that tuchanka sets itself",
