@@ -73,8 +73,6 @@ def _judge_primary_vip(name: str, was: Topology, now: Topology) -> str:
         return f"certificates and services refer to the VIPs, so {ANEW}"
     if old.has_vip and new.has_vip:
         return "remove the VIP with one apply, then add it with a second"
-    if not now.cluster_with_instance(name).traits.standbys_follow_vip:
-        return f"apply can't start or stop vip-manager, so {ANEW}"
     if (was.profile, was.overrides, was.helpers, old.nodes) != (now.profile, now.overrides, now.helpers, new.nodes):
         return "change the VIP with a separate apply"
     return ""

@@ -4,13 +4,16 @@ A key of the shared configuration is the instance, a space, and the path that ``
 """
 
 import json
+import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
 from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Needs, Part, Port
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.record import REPLACED
 from tuchanka.files import File
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
@@ -54,19 +57,7 @@ ls {ETCD_DATA}/member/wal/*.wal > /dev/null 2>&1 && echo "it has the data of an 
 pgrep -x patroni > /dev/null && echo "a Patroni runs there"
 """
 OF_VIP = ChangeImpact("service", own_lines=("VIP_INTERFACE=",))
-NEW_VIP_CONFIG = """\
-[ -e {file} ] || exit 0
-. {file}
-[ -n "${{VIP_INTERFACE-}}" ] || (set -- "$VIP_IP/$VIP_NETMASK" {file}{card})
-systemctl is-active --quiet {unit} || exit 0
-# vip-manager gives up the address at its start, until its endpoint answers.
-[ "$VIP_DCS_TYPE" != patroni ] || SSL_CERT_FILE=${{SSL_CERT_FILE-}} timeout 60 sh -c '{answers}' "$VIP_DCS_ENDPOINTS"
-systemctl restart {unit}
-"""
-API_ANSWERS = (
-    'until python3 -ISBc "import sys, urllib.request as web; web.urlopen(sys.argv[1])" "$0/liveness" 2> /dev/null; '
-    "do sleep 0.3; done"
-)
+ACTIVATE_VIP = Path(__file__).with_name("activate_vip.sh").read_text(encoding="utf-8")
 # The relay takes the port when Patroni has left it, and has to leave it before Patroni takes it.
 RELOAD_PATRONI = """\
 systemctl daemon-reload
@@ -148,12 +139,7 @@ class PatroniConfiguration:
                 ),
                 names.config: ChangeImpact("service", activation=reload),
                 names.http_config: ChangeImpact("service", activation=reload),
-                names.vip_config: replace(
-                    OF_VIP,
-                    activation=NEW_VIP_CONFIG.format(
-                        file=path, card=operate.CARD, unit=names.vip_manager, answers=API_ANSWERS
-                    ),
-                ),
+                names.vip_config: replace(OF_VIP, activation=_activate_vip(names)),
             }
             if path in usages:
                 return usages[path]
@@ -232,6 +218,11 @@ class PatroniConfiguration:
     async def restart_in_place(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
         """Use ``patronictl restart``: a primary keeps its lease meanwhile."""
         await planned_work.restart(deployment, cluster, instance, node)
+
+
+def _activate_vip(names: InstanceNames) -> str:
+    arguments = shlex.join([names.vip_config, REPLACED + names.vip_config, names.vip_manager, names.patroni])
+    return f"set -- {arguments}\nname_card() {{{operate.CARD}}}\nrelease() {{{operate.RELEASE}}}\n{ACTIVATE_VIP}"
 
 
 def _base(path: str) -> str:
