@@ -13,6 +13,7 @@ from tuchanka.manage.lint.topology import lint
 from tuchanka.postgres.clients import Place
 from tuchanka.topology.endpoint import find_endpoint
 from tuchanka.topology.load import parse
+from tuchanka.trials.faults.network import between_sites
 
 ROUTED = (Path(__file__).parents[2] / "examples/routed.toml").read_text()
 HOST_LIST = re.sub(r"(?m)^proxy = .*", "", ROUTED)
@@ -88,3 +89,10 @@ def test_a_proxy_admits_only_the_client_networks_and_the_heartbeat():
     text = ROUTED.replace(', pooling = "transaction"', "") + 'client_networks = ["10.1.0.0/16"]\n'
     config = machine_files(parse(text, "t"), "proxy2")["/etc/tuchanka/proxy/shop/haproxy.cfg"].content
     assert "reject unless { src 10.1.0.0/16 192.168.72.1 }" in config
+
+
+def test_a_split_cuts_each_node_from_the_proxy_of_the_other_site():
+    topology = parse(ROUTED, "t")
+    cuts = {(cut.source, cut.destination) for cut in between_sites(topology, topology.clusters[0])}
+    links = {("pg1", "pg2"), ("pg1", "proxy2"), ("pg2", "proxy1")}
+    assert cuts == links | {(b, a) for a, b in links}

@@ -138,10 +138,14 @@ def between_nodes(cluster: Cluster) -> tuple[Cut, ...]:
     return tuple(Cut(a.name, b.name) for a in cluster.nodes for b in cluster.nodes if a.site != b.site)
 
 
-def between_sites(cluster: Cluster) -> tuple[Cut, ...]:
-    """Return the same, and the cuts between a node and the BMCs of other sites."""
-    far = [(a.name, bmc_of(b.name)) for a in cluster.nodes for b in cluster.nodes if b.bmc and a.site != b.site]
-    return (*between_nodes(cluster), *(cut for node, bmc in far for cut in (Cut(node, bmc), Cut(bmc, node))))
+def between_sites(topology: Topology, cluster: Cluster) -> tuple[Cut, ...]:
+    """Return the same, and the cuts between a node and the BMCs and proxies in the sites of the other nodes."""
+    proxies = {name for instance in cluster.instances if instance.proxy for name in instance.proxy.machines}
+    sites = {bmc_of(node.name): node.site for node in cluster.nodes if node.bmc}
+    sites |= {name: topology.machine(name).site for name in sorted(proxies)}
+    pairs = ((a.name, b.site) for a in cluster.nodes for b in cluster.nodes if a.site != b.site)
+    far = dict.fromkeys((node, name) for node, site in pairs for name in sites if sites[name] == site)
+    return (*between_nodes(cluster), *(cut for node, name in far for cut in (Cut(node, name), Cut(name, node))))
 
 
 def from_one_other(cluster: Cluster, name: str) -> tuple[Cut, ...]:
@@ -443,8 +447,10 @@ FAULTS = (
     cut_fault(
         "split-sites",
         "cluster",
-        lambda target: (cut for cluster in target.clusters for cut in between_sites(cluster)),
-        does="cuts the links between the sites and their BMCs; the witness and the clients still reach both sites",
+        lambda target: (
+            cut for cluster in target.clusters for cut in between_sites(target.deployment.topology, cluster)
+        ),
+        does="cuts the links between the sites, BMCs and proxies too; the witness and the clients reach both sites",
         expect="the site that gets the witness's vote provides the service; the other site's nodes reset themselves",
         proves="The tie-breaking vote selects one site, and clients that reach both sites never find two primaries.",
         returns=one_side_is_sure,
