@@ -187,13 +187,13 @@ def test_it_is_waited_for_until_it_serves_and_not_without_end(tmp_path: Path, mo
     answers = iter(["the store: it doesn't answer: refused\n", ""])
     said: list[str] = []
     provider.script = lambda step: Completed(0, next(answers) if step.verb == "run" else "", "")
-    clock.run(service_health.serve(lab, "depot", said.append))
+    clock.run(service_health.serve(lab, "depot", (), said.append))
     assert (provider.machines["depot"].on, said) == (True, ["depot: the store: it doesn't answer: refused"])
 
     monkeypatch.setattr(service_health, "SERVING_S", 0.1)
     provider.script = lambda step: Completed(0, "the store: the disk is full\n", "")
     with pytest.raises(DeadlineExceeded) as caught:
-        clock.run(service_health.serve(lab, "depot", said.append))
+        clock.run(service_health.serve(lab, "depot", (), said.append))
     assert str(caught.value) == (
         "a healthy depot did not happen within 0.1 s: depot: the store: the disk is full; see 'tuchanka logs depot'"
     )

@@ -1,7 +1,7 @@
 """How the services around the clusters are, as the machines say themselves."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment, Lab
@@ -9,7 +9,7 @@ from tuchanka.cluster.deployment.progress import Note
 from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.machines.base import Node, Power, PowerState, make_ready
 from tuchanka.services import registry
-from tuchanka.topology.types import Cluster, ServiceMachine
+from tuchanka.topology.types import Cluster, ServiceMachine, Topology
 from tuchanka.waiting import together, wait_until
 
 CHECK_S = 10.0
@@ -31,7 +31,8 @@ class MachineHealth:
 async def problems(deployment: Deployment, names: Iterable[str]) -> dict[str, tuple[str, ...]]:
     """Return machine → a line for each problem of a service there."""
     asked = tuple(dict.fromkeys(names))
-    return dict(zip(asked, await together(*(_of(deployment, name) for name in asked)), strict=True))
+    found = await together(*(_of(deployment, name, registry.checks(deployment.topology, name)) for name in asked))
+    return dict(zip(asked, found, strict=True))
 
 
 def around(deployment: Deployment, cluster: Cluster) -> tuple[str, ...]:
@@ -54,8 +55,10 @@ async def _power(machine: Node) -> PowerState:
     return await machine.power_state() if isinstance(machine, Power) else "on"
 
 
-async def serve(lab: Lab, name: str, note: Note) -> None:
+async def serve(lab: Lab, name: str, clusters: tuple[Cluster, ...], note: Note) -> None:
     """Switch a machine for services on, start what was stopped, and wait until none of its services has a problem.
+
+    A proxy is checked only for the instances of ``clusters``: other clusters may be down.
 
     Raises:
         DeadlineExceeded: one still had; the message has the first.
@@ -65,10 +68,11 @@ async def serve(lab: Lab, name: str, note: Note) -> None:
     if units := registry.units(lab.topology, name):
         await machine.run(["systemctl", "start", "--no-block", *units])
     last: tuple[str, ...] = ()
+    scripts = registry.checks(_narrow_proxies(lab.topology, clusters), name)
 
     async def without_problems() -> bool:
         nonlocal last
-        last = await _of(lab, name)
+        last = await _of(lab, name, scripts)
         if last:
             note(last[0])
         return not last
@@ -82,7 +86,16 @@ async def serve(lab: Lab, name: str, note: Note) -> None:
     )
 
 
-async def _of(deployment: Deployment, name: str) -> tuple[str, ...]:
+def _narrow_proxies(topology: Topology, clusters: tuple[Cluster, ...]) -> Topology:
+    def drop_proxies(cluster: Cluster) -> Cluster:
+        return replace(cluster, instances=tuple(replace(instance, proxy=None) for instance in cluster.instances))
+
+    return replace(
+        topology, clusters=tuple(own if own in clusters else drop_proxies(own) for own in topology.clusters)
+    )
+
+
+async def _of(deployment: Deployment, name: str, scripts: Iterable[str]) -> tuple[str, ...]:
     async def one(script: str) -> list[str]:
         try:
             done = await ask(deployment.machine(name), script, timeout=CHECK_S, check=True)
@@ -90,5 +103,5 @@ async def _of(deployment: Deployment, name: str) -> tuple[str, ...]:
             return [f"the services of {name} can't be checked: {error.what}"]
         return [f"{name}: {line}" for line in done.stdout.splitlines() if line.strip()]
 
-    found = await together(*map(one, registry.checks(deployment.topology, name)))
+    found = await together(*map(one, scripts))
     return tuple(dict.fromkeys(line for lines in found for line in lines))

@@ -51,7 +51,7 @@ async def install_machines(deployment: Deployment, names: Sequence[str], progres
     if isinstance(deployment, Lab):  # a lab owns its S3 store, KDC and Zabbix server, so it waits for them
         # A new proxy finds the primary only when the nodes have their role checks.
         services = [one.name for one in deployment.topology.services if one.name in names and PROXY not in one.runs]
-        await together(*(up.start_service_machine(deployment, name, progress) for name in services))
+        await together(*(up.start_service_machine(deployment, name, (), progress) for name in services))
 
 
 async def _install_in_place(deployment: Deployment, name: str, progress: Progress) -> None:

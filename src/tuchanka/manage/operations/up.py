@@ -32,13 +32,13 @@ async def create_and_start(
         await heal(lab, clusters)
     await together(*(bring_up(lab, cluster, progress) for cluster in clusters))
     await together(*(record_shared(lab, cluster) for cluster in new))
-    await together(*(start_service_machine(lab, machine.name, progress) for machine in lab.topology.services))
+    await together(*(start_service_machine(lab, own.name, clusters, progress) for own in lab.topology.services))
 
 
-async def start_service_machine(lab: Lab, machine: str, progress: Progress) -> None:
-    """Start a service machine, and wait until its services are healthy."""
+async def start_service_machine(lab: Lab, machine: str, clusters: tuple[Cluster, ...], progress: Progress) -> None:
+    """Start a service machine, and wait until its services for the clusters are healthy."""
     with progress.step("healthy", machine) as note:
-        await service_health.serve(lab, machine, note)
+        await service_health.serve(lab, machine, clusters, note)
 
 
 async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
