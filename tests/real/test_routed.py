@@ -1,37 +1,39 @@
-"""Sites in different subnets, with a proxy in each. The tests share a lab; ``SWITCHOVERS=50`` makes one longer."""
+"""Sites in different subnets, with a proxy in each. The tests of each stack share a lab."""
 
 import json
-import os
 import re
+import signal
 import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from itertools import compress
 from pathlib import Path
 
 import pytest
 
+from tests.patience import HANGS_S
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, new_lab, wait_for
+from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.services.proxy.names import ProxyNames
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-EXAMPLE = Path(__file__).parents[2] / "examples/routed.toml"
+EXAMPLE = (Path(__file__).parents[2] / "examples/routed.toml").read_text()
+PATRONI = 'stack = "patroni"\npatroni = { profile = "tight", watchdog = "required" }'
+TOPOLOGIES = {"pacemaker": EXAMPLE, "patroni": EXAMPLE.replace("fencing = { commit_fence = true }", PATRONI)}
+LOGIN = ("PGUSER=app", "PGPASSWORD=app", "PGDATABASE=app")
+HAS_NEW_ROWS = "select exists (select from pgbench_history where mtime > now() - interval '1 s')"
 NODES = {"pg1": "192.168.71.11", "pg2": "192.168.72.12"}
 PROXIES = {"proxy1": "192.168.71.21", "proxy2": "192.168.72.22"}
 PAUSE = "proxy-pause@shop.service"
 
 
 def as_client(lab: RealLab, *argv: str) -> list[str]:
-    return [
-        "nsenter",
-        f"--net={lab.paths.namespace_file}",
-        "env",
-        "PGUSER=app",
-        "PGPASSWORD=app",
-        "PGDATABASE=app",
-        *argv,
-    ]
+    return lab.argv_inside("env", *LOGIN, *argv)
 
 
 def ask(lab: RealLab, host: str, query: str) -> str:
@@ -48,11 +50,13 @@ def is_paused(lab: RealLab, proxy: str) -> bool:
     return not lab.run("exec", proxy, "--", "systemctl", "is-active", "-q", PAUSE, status=None).returncode
 
 
-@pytest.fixture(scope="module")
-def routed(watched: Watched) -> Iterator[RealLab]:
-    assert watched
-    with new_lab() as lab:
-        lab.run("--topology", str(EXAMPLE), "up", seconds=UP_S)
+@contextmanager
+def new_routed_lab(stack: str) -> Iterator[RealLab]:
+    """Give a lab of the example, with pgbench's tables."""
+    with new_lab() as lab, tempfile.NamedTemporaryFile("w", suffix=".toml") as file:
+        file.write(TOPOLOGIES[stack])
+        file.flush()
+        lab.run("--topology", file.name, "up", seconds=UP_S)
         lab.run(
             "psql", "shop", "--", "-c", "create role app login password 'app'", "-c", "create database app owner app"
         )
@@ -60,10 +64,44 @@ def routed(watched: Watched) -> Iterator[RealLab]:
         yield lab
 
 
+@contextmanager
+def run_clients(lab: RealLab, folder: Path) -> Iterator[list[tuple[float, float]]]:
+    """Run 50 clients, none of which may get an error; then the list has each transaction's end and duration."""
+    latencies: list[tuple[float, float]] = []
+    bench = ("pgbench", "-nN", "-c", "25", "-R", "25", "-T", "36000", "-M", "extended", "--log")
+    with tempfile.TemporaryFile("w+") as output:
+        clients = [
+            subprocess.Popen(as_client(lab, *bench, "-h", host), stdout=output, stderr=output, cwd=folder)
+            for host in PROXIES.values()
+        ]
+        try:
+            wait_for(lambda: ask(lab, PROXIES["proxy1"], HAS_NEW_ROWS) == "t", "the clients")
+            yield latencies
+            for client in clients:
+                client.send_signal(signal.SIGALRM)  # as at the end of -T
+            statuses = [client.wait(HANGS_S) for client in clients]
+        finally:
+            for client in clients:
+                client.kill()
+                client.wait()
+        output.seek(0)
+        assert (re.findall(r".*(?:error|abort).*", output.read()), statuses) == ([], [0, 0])
+    for line in (line for log in folder.glob("pgbench_log.*") for line in log.read_text().splitlines()):
+        _, _, since_due, _, seconds, fraction, late = map(int, line.split())
+        latencies.append((seconds + fraction / 1e6, (since_due - late) / 1e6))
+
+
+@pytest.fixture(scope="module", params=TOPOLOGIES)
+def routed(request: pytest.FixtureRequest, watched: Watched) -> Iterator[RealLab]:
+    assert watched
+    with new_routed_lab(request.param) as lab:
+        yield lab
+
+
 def test_the_nodes_answer_role_checks_across_the_router(routed: RealLab) -> None:
     def find_passing(path: str) -> list[str]:
-        curl = ("curl", "--fail", "--silent", "--noproxy", "*", "--output", "/dev/null")
-        asked = {node: as_client(routed, *curl, f"http://{address}:8008{path}") for node, address in NODES.items()}
+        curl = ("curl", "--fail", "--silent", "--insecure", "--noproxy", "*", "--output", "/dev/null")
+        asked = {node: as_client(routed, *curl, f"https://{address}:8008{path}") for node, address in NODES.items()}
         return [node for node, argv in asked.items() if not subprocess.run(argv, check=False).returncode]
 
     assert find_passing("/primary") == ["pg1"]
@@ -73,23 +111,20 @@ def test_the_nodes_answer_role_checks_across_the_router(routed: RealLab) -> None
     assert float(re.findall(r"= ([\d.]+)/", pinged)[0]) >= 20
 
 
-def test_no_client_gets_an_error_in_a_switchover(routed: RealLab, tmp_path: Path) -> None:
-    with tempfile.TemporaryFile("w+") as output:
-        bench = ("pgbench", "-nN", "-c", "25", "-R", "25", "-T", "3600", "-M", "extended")
-        clients = [
-            subprocess.Popen(as_client(routed, *bench, "-h", host), stdout=output, stderr=output, cwd=tmp_path)
-            for host in PROXIES.values()
-        ]
-        try:
-            for _ in range(int(os.environ.get("SWITCHOVERS", "2"))):
-                routed.run("switchover", "shop", "--prewarm", "0")
-            assert [client.poll() for client in clients] == [None, None]
-        finally:
-            for client in clients:
-                client.kill()
-                client.wait()
-        output.seek(0)
-        assert not re.findall(r".*(?:error|abort).*", output.read())
+@pytest.mark.parametrize("command", ["switchover", "reboot", "update", "apply"])
+def test_no_client_gets_an_error_in_planned_work(routed: RealLab, command: str, tmp_path: Path) -> None:
+    before, wanted = find_primary(routed), tmp_path / "wanted.toml"
+    wanted.write_text(f"{StateFolder(routed.folder).topology_file.read_text()}settings.max_connections = 120\n")
+    words = {
+        "switchover": ("switchover", "shop", "--prewarm", "0"),
+        "reboot": ("reboot", before),
+        "update": ("update", "main", "--reboot"),
+        "apply": ("--topology", str(wanted), "apply", "--yes", "main"),
+    }
+    with run_clients(routed, tmp_path) as latencies:
+        routed.run(*words[command], seconds=UP_S)
+    assert latencies
+    assert command == "update" or find_primary(routed) != before
 
 
 def test_a_long_transaction_makes_the_switchover_refuse(routed: RealLab) -> None:
@@ -106,15 +141,39 @@ def test_a_long_transaction_makes_the_switchover_refuse(routed: RealLab) -> None
     assert find_primary(routed) == before
 
 
-@pytest.mark.parametrize("after_s", [0, 0.6])
+@pytest.mark.parametrize("after_s", [0, 0.05, 0.1, 0.2, 0.3, 0.5, 0.7, 1, 1.3, 1.6])
 def test_the_proxies_resume_if_the_command_is_killed(routed: RealLab, after_s: float) -> None:
+    lease = routed.on_disk("proxy1", ProxyNames("shop").lease[1:])
     running = routed.start("switchover", "shop", "--prewarm", "0")
-    running.wait_for(lambda: is_paused(routed, "proxy1"), "the pause")
+    running.wait_for(lambda: running.wrote(lease), "the pause")
     time.sleep(after_s)
     running.kill()
     for proxy, host in PROXIES.items():
         wait_for(lambda: ask(routed, host, "select 1") == "1", f"an answer through {proxy}")  # noqa: B023
     routed.run("up", seconds=UP_S)
+    wait_for(lambda: not any(is_paused(routed, proxy) for proxy in PROXIES), "the end of both pauses")
+
+
+def test_clients_in_both_halves_of_a_split_reach_one_primary_or_none(routed: RealLab) -> None:
+    ask(routed, PROXIES["proxy1"], "create table split (id serial, node inet default inet_server_addr())")
+    commits: dict[str, list[str]] = {proxy: [] for proxy in PROXIES}
+
+    def write(proxy: str) -> bool:
+        insert = "insert into split default values returning id || ' ' || host(node)"
+        psql = ("env", *LOGIN, "timeout", "3", "psql", "-XAtq", "-h", PROXIES[proxy], "-c", insert)
+        acknowledged = re.findall(r"(?m)^\d+ [\d.]+$", routed.execute(proxy, *psql, status=None))
+        commits[proxy] += acknowledged
+        return bool(acknowledged)
+
+    assert all(map(write, PROXIES))
+    routed.run("fault", "inject", "split-sites", "main")
+    with ThreadPoolExecutor() as pool:
+        (serving,) = wait_for(lambda: [*compress(PROXIES, pool.map(write, PROXIES))], "a commit after the split")
+        assert [[*compress(PROXIES, pool.map(write, PROXIES))] for _ in range(3)] == [[serving]] * 3
+    routed.run("up", seconds=UP_S)
+    kept = ask(routed, PROXIES["proxy1"], "select id || ' ' || host(node) from split").splitlines()
+    assert {*commits["proxy1"], *commits["proxy2"]} <= {*kept}
+    assert commits[serving][-1].endswith(NODES[serving.replace("proxy", "pg")])
 
 
 @pytest.mark.parametrize("fault", ["split-sites", "power-off"])
@@ -123,3 +182,21 @@ def test_a_failover_through_the_proxies_loses_nothing(routed: RealLab, fault: st
     (trial,) = json.loads((tmp_path / "summary.json").read_text())["trials"]
     checks = {check["name"]: check["outcome"] for check in trial["checks"]}
     assert checks["commits"] == checks["one history"] == "kept"
+
+
+@pytest.mark.parametrize("stack", TOPOLOGIES)
+def test_apply_moves_the_clients_from_a_vip_to_proxies_and_back(watched: Watched, stack: str, tmp_path: Path) -> None:
+    assert watched
+    proxied, file = re.sub(r"192\.168\.7[23]\.", "192.168.71.", TOPOLOGIES[stack]), tmp_path / "wanted.toml"
+    vip, key = "192.168.71.101", 'primary_vip = {{ name = "shop", address = "{}" }}\n'.format
+    file.write_text(re.sub(r"(?m)^proxy = .*\n|^\[services\..*\n(?:.+\n)+", "", proxied) + key(vip))
+    with new_lab() as lab:
+        lab.run("--topology", str(file), "up", seconds=UP_S)
+        for text in (proxied + key(vip), proxied, proxied + key(vip)):
+            file.write_text(text)
+            lab.run("--topology", str(file), "apply", "--prune", "--yes", "main", seconds=UP_S)
+            holders = [node for node in NODES if lab.execute(node, "ip", "address", "show", "to", vip)]
+            assert holders == ["pg1"] * (vip in text)
+        lab.run("plan")
+        lab.run("test", "--fault", "power-off", "--out", str(tmp_path / "run"), seconds=UP_S)
+        assert lab.execute("pg2", "ip", "address", "show", "to", vip)

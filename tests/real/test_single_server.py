@@ -56,10 +56,11 @@ MOMENTS = (
 
 @dataclass
 class Written:
-    """What the client has seen: the acknowledged rows, and its longest wait in seconds."""
+    """What the client has seen: the acknowledged rows, its longest wait in seconds, and its errors."""
 
     acknowledged: set[int]
     longest_s: float = 0
+    errors: int = 0
 
 
 def ask(bed: Bed, node: str, query: str, database: str = "shop", port: str = "5432") -> str:
@@ -97,7 +98,11 @@ def writing(bed: Bed, *hosts: str, **options: str) -> Iterator[Written]:
         finally:
             client.terminate()
         told = json.loads(client.stdout.readline())
-    written.acknowledged, written.longest_s = {*told["acknowledged"]}, told["longest_s"]
+    written.acknowledged, written.longest_s, written.errors = (
+        {*told["acknowledged"]},
+        told["longest_s"],
+        told["refused"],
+    )
     sys.stdout.write(f"{len(written.acknowledged)} commits, longest wait {written.longest_s:.2f} s\n")
 
 

@@ -4,6 +4,7 @@ As root, from the project's root; `bed` stands for `.venv/bin/python -m tests.re
 
 bed up NAME[:12]…          make those that are missing (Debian 13, or 12), switch all on, print the ssh_config
 bed up --lived-in NAME…    the same, and each new server runs the scripts in lived-in/, also after a wipe
+bed up --routed NAME…      the same, and each new server is in the second subnet, 10.77.1.0/24
 bed off|on|cycle NAME…     their power: off is a cut, cycle a cut and a boot
 bed freeze|thaw NAME…      a system that hangs; its watchdog goes on
 bed unplug|plug NAME…      its network cable
@@ -33,7 +34,7 @@ from typing import Any, cast
 
 from tuchanka.errors import TuchankaError
 from tuchanka.files import File
-from tuchanka.machines.providers import bridge, cgroups
+from tuchanka.machines.providers import bridge, cgroups, router
 from tuchanka.machines.providers.bmc import control, daemon
 from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.machine import NspawnMachine, end_processes
@@ -91,19 +92,23 @@ LIMITS = Limits(
     watchdog_factor=float(os.environ.get("WATCHDOG_FACTOR", "1")),
 )
 SUITES = {"12": "bookworm", "13": "trixie"}
-NET, GATE = "10.77.0", "10.77.0.254"
+NET, ROUTED_NET, GATE = "10.77.0", "10.77.1", "10.77.0.254"
 APT_PORT = 3142
 BMC_PASSWORD = "calvin"
 INOTIFY = Path("/proc/sys/fs/inotify/max_user_instances")
 HUGE_PAGES, HUGE_PAGES_BEFORE = Path("/proc/sys/vm/nr_overcommit_hugepages"), BED / "huge-pages"
-LIVED_IN = "--lived-in"
+LIVED_IN, ROUTED = "--lived-in", "--routed"
 SERVERS: dict[str, Any] = (
     json.loads(LIST.read_text()) if LIST.exists() else {"bastion": {"debian": "13", "number": 10}}
 )
 
 
+def subnet(name: str) -> str:
+    return ROUTED_NET if SERVERS[name].get("routed") else NET
+
+
 def address(name: str, plus: int = 0) -> str:
-    return f"{NET}.{SERVERS[name]['number'] + plus}"
+    return f"{subnet(name)}.{SERVERS[name]['number'] + plus}"
 
 
 def machine(name: str) -> NspawnMachine:
@@ -124,7 +129,7 @@ def seed(name: str) -> dict[str, File]:
     key = BED / "keys" / name
     key.parent.mkdir(exist_ok=True)
     make_key(key, f"root@{name}")
-    card = f"auto host0\niface host0 inet static\n\taddress {address(name)}/24\n\tgateway {GATE}\n"
+    card = f"auto host0\niface host0 inet static\n\taddress {address(name)}/24\n\tgateway {subnet(name)}.254\n"
     return {
         "/etc/hostname": File(f"{name}\n"),
         "/etc/hosts": File(f"127.0.0.1\tlocalhost\n127.0.1.1\t{name}.example.com\t{name}\n"),
@@ -169,11 +174,11 @@ def start_relays() -> None:
 
 
 async def up(*wanted: str) -> None:
-    for name, _, debian in (server.partition(":") for server in wanted if server != LIVED_IN):
+    for name, _, debian in (server.partition(":") for server in wanted if server not in {LIVED_IN, ROUTED}):
         if debian and debian not in SUITES:
             sys.exit(f"bed: {name}: Debian {' or '.join(SUITES)}, not {debian}")
         new = {"debian": debian or "13", "number": 10 + len(SERVERS), "lived_in": LIVED_IN in wanted}
-        SERVERS.setdefault(name, new)
+        SERVERS.setdefault(name, new | {"routed": ROUTED in wanted})
     make_key(KEPT / "id", "bed")
     for debian in {server["debian"] for server in SERVERS.values()}:
         if not (KEPT / debian).exists():
@@ -189,6 +194,9 @@ async def up(*wanted: str) -> None:
     LIST.write_text(json.dumps(SERVERS, indent=1))
     PATHS.run.mkdir(parents=True, exist_ok=True, mode=0o700)
     await bridge.make_network(PATHS.namespace, IPv4Network(f"{NET}.0/24"), IPv4Address(GATE))
+    if ROUTED in wanted:
+        route = f"ip address replace {ROUTED_NET}.254/24 dev {bridge.BRIDGE}\n{router.FORWARD}"
+        subprocess.run(["nsenter", f"--net={PATHS.namespace_file}", "sh", "-ec", route], check=True)
     if int(INOTIFY.read_text()) < 512:  # the kernel's 128 are soon used up: every systemd takes some
         INOTIFY.write_text("512")
     if not cgroups.processes(f"{PATHS.group}/relays"):
