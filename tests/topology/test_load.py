@@ -254,3 +254,12 @@ def test_every_class_with_keys_is_a_table_and_no_key_is_declared_twice():
     assert {kind for kind in classes if is_dataclass(kind) and any(map(key_of, fields(kind)))} == set(TABLES)
     for kind, keys in ONLY_IN_THE_FILE.items():
         assert not keys.keys() & {field.name for field in fields(kind)}
+
+
+@pytest.mark.parametrize(("parameters", "ip"), [("{}", "192.168.96.254"), ('{ ip = "10.0.0.1" }', "10.0.0.1")])
+def test_fence_virsh_without_an_address_reaches_the_libvirt_of_the_lab(parameters: str, ip: str):
+    text = (Path(__file__).parents[2] / "examples/vm.toml").read_text()
+    text += '[clusters.tuchanka2.fencing]\nlevels = ["device"]\n'
+    text += "".join(f'devices.tuchanka2{n} = {{ agent = "fence_virsh", parameters = {parameters} }}\n' for n in "ab")
+    device = parse(text, "t").clusters[0].fencing.devices[0]
+    assert (device.parameters["ip"], device.bmc, "plug" in device.parameters) == (ip, *[parameters == "{}"] * 2)

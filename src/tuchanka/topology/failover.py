@@ -12,6 +12,8 @@ IPMI_AGENTS = frozenset(
 """The names of fence_ipmilan, whose program is ipmitool."""
 BMC_USER = "fence"
 """Who may switch a machine by a BMC of the lab."""
+HYPERVISOR_AGENT, HYPERVISOR_LOGIN = "fence_virsh", "fence-"
+"""The agent that reaches a lab's libvirt, and what precedes a node's name in the login that can stop the node."""
 FencingLevel: TypeAlias = Literal["device", "watchdog"]
 
 
@@ -19,7 +21,7 @@ FencingLevel: TypeAlias = Literal["device", "watchdog"]
 class FencingDevice:
     """What switches a node off: an installed fence agent with its parameters.
 
-    The password is in ``password_file`` (absolute), or, of a BMC that the lab makes, the lab's own (``bmc``).
+    The password is in ``password_file`` (absolute), or is the lab's own if the lab provides the device (``bmc``).
     """
 
     node: str

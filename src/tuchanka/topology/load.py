@@ -15,7 +15,16 @@ from tuchanka.files import printable, read_text
 from tuchanka.limits import parse_toml
 from tuchanka.system_paths import PATHS
 from tuchanka.topology.explain import Problem, dotted, problems, shown
-from tuchanka.topology.failover import BMC_USER, STOCK, Fencing, FencingDevice, Helpers, Patroni
+from tuchanka.topology.failover import (
+    BMC_USER,
+    HYPERVISOR_AGENT,
+    HYPERVISOR_LOGIN,
+    STOCK,
+    Fencing,
+    FencingDevice,
+    Helpers,
+    Patroni,
+)
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.key import key_of
 from tuchanka.topology.machines import UNMEASURED_FACTOR
@@ -494,7 +503,7 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
         name=name,
         nodes=nodes,
         instances=instances,
-        fencing=_fencing(cluster, folder),
+        fencing=_fencing(cluster, model, folder),
         patroni=patroni,
         reset_factor=UNMEASURED_FACTOR if is_deployed_to_servers else model.limits.watchdog_factor,
     )
@@ -505,7 +514,7 @@ def _file(folder: Path, name: str | None) -> str | None:
     return None if name is None else str((folder / name).absolute())
 
 
-def _fencing(cluster: Table, folder: Path) -> Fencing:
+def _fencing(cluster: Table, model: Table, folder: Path) -> Fencing:
     """Return how the cluster's nodes are fenced; password files are looked for from ``folder``."""
     asked = cluster.fencing
     if not traits_of(cluster.stack).fences:
@@ -513,14 +522,18 @@ def _fencing(cluster: Table, folder: Path) -> Fencing:
     if "device" not in asked.levels:
         return Fencing(tuple(asked.levels), commit_fence=asked.commit_fence)
     switched = [name for name, node in cluster.nodes.items() if node.bmc or name in asked.devices]
-    devices = tuple(_device(name, cluster, folder) for name in switched)
+    devices = tuple(_device(name, cluster, model, folder) for name in switched)
     return Fencing(tuple(asked.levels), devices, asked.commit_fence)
 
 
-def _device(node: str, cluster: Table, folder: Path) -> FencingDevice:
+def _device(node: str, cluster: Table, model: Table, folder: Path) -> FencingDevice:
     its = cluster.fencing.devices.get(node)
     if its is None:
         return FencingDevice(node, BMC_AGENT, {"ip": str(cluster.nodes[node].bmc), **BMC_PARAMETERS}, bmc=True)
+    if (model.provider, its.agent) == ("libvirt", HYPERVISOR_AGENT) and "ip" not in its.parameters:
+        # The lab's libvirt forgets a machine that is off.
+        login = {"ip": str(model.network.host), "username": HYPERVISOR_LOGIN + node, "missing_as_off": "1"}
+        return FencingDevice(node, its.agent, {**login, "plug": node, **its.parameters}, bmc=True)
     return FencingDevice(
         node, its.agent, dict(its.parameters), _file(folder, its.password_file), resource=its.resource
     )

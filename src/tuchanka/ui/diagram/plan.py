@@ -39,7 +39,7 @@ def device(cluster: Cluster, node: Node) -> DeviceTag | None:
     its = cluster.fencing.device_of(node.name)
     if its is None:
         return None
-    if its.bmc:
+    if node.bmc:
         return DeviceTag(f"BMC {node.bmc}")
     address = next((its.parameters[key] for key in ADDRESSES if key in its.parameters), "")
     return DeviceTag(f"{its.agent} {address}".rstrip())

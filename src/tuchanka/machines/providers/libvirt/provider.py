@@ -13,12 +13,14 @@ from tuchanka.machines.providers.host import HostCheck, of_cgroups, of_kernel, r
 from tuchanka.machines.providers.images import root_of
 from tuchanka.machines.providers.libvirt import domain, hypervisor
 from tuchanka.machines.providers.libvirt.domain import lab_mac
+from tuchanka.machines.providers.libvirt.fence_login import start_fence_login
 from tuchanka.machines.providers.libvirt.hypervisor import LibvirtPaths
 from tuchanka.machines.providers.libvirt.machine import NO_STALL, LibvirtMachine
 from tuchanka.machines.providers.paths import DATA, LabPaths
 from tuchanka.machines.providers.provider import LabProvider, remove, traces
 from tuchanka.machines.providers.registry import Kind
 from tuchanka.machines.systems.debian_image import with_kernel
+from tuchanka.topology.failover import HYPERVISOR_AGENT
 from tuchanka.topology.machines import Accelerator
 from tuchanka.topology.types import Topology
 
@@ -119,9 +121,12 @@ class LibvirtProvider(LabProvider):
             await disk_images.make_disks(root_of(one), DATA, self.topology.limits)
 
     async def start_hypervisor(self) -> None:
-        """Make the bridge for commands, and start the lab's libvirt."""
+        """Make the bridge for commands, and start the lab's libvirt, with the logins for ``fence_virsh``."""
         await bridge.make_bridge(self.paths.namespace, domain.MANAGEMENT_BRIDGE)
         await hypervisor.ensure(self.paths, LibvirtPaths(self.paths.libvirt))
+        devices = (device for cluster in self.topology.clusters for device in cluster.fencing.devices)
+        if nodes := [device.node for device in devices if device.bmc and device.agent == HYPERVISOR_AGENT]:
+            await start_fence_login(self.paths, str(self.topology.network.host), nodes, self._enter("sshd"))
 
     async def tidy(self) -> None:
         """Start the lab's libvirt again, if it was killed and machines run on without it.

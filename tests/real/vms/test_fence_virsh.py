@@ -1,0 +1,44 @@
+"""The nodes fence each other through the lab's libvirt, with Debian's fence_virsh."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.real.conftest import Watched
+from tests.real.lab import NODES, RealLab, new_lab
+from tests.real.vms.lab import EXAMPLE, UP_S
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+# No watchdog level: only the agent can allow a promotion. An emulated machine needs long to log in.
+DEVICE = '{ agent = "fence_virsh", parameters = { login_timeout = 60, shell_timeout = 30 } }'
+FENCING = '\n[clusters.tuchanka2.fencing]\nlevels = ["device"]\n' + "".join(
+    f"devices.{n} = {DEVICE}\n" for n in NODES
+)
+
+
+@pytest.fixture(scope="module")
+def lab(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
+    assert watched
+    file = tmp_path_factory.mktemp("virsh") / "vm.toml"
+    file.write_text(EXAMPLE.read_text() + FENCING)
+    with new_lab() as made:
+        made.run("--topology", str(file), "up", seconds=2 * UP_S)
+        yield made
+
+
+def test_a_login_cannot_touch_another_machine(lab: RealLab) -> None:
+    agent = ("fence_virsh", "--ip=192.168.96.254", "--username=fence-tuchanka2b", "--login-timeout=60")
+    agent += ("--shell-timeout=30", "--password-script=/usr/lib/tuchanka/fencing/password-tuchanka2b", "-o", "status")
+    assert "Status: ON" in lab.run("exec", "tuchanka2a", "--", *agent, "--plug=tuchanka2b").stdout
+    refused = lab.run("exec", "tuchanka2a", "--", *agent, "--plug=witness", "--missing-as-off", status=1)
+    assert "existing name" in refused.stderr
+
+
+def test_an_unlinked_primary_is_switched_off_before_the_promotion(lab: RealLab, tmp_path: Path) -> None:
+    lab.run("test", "--fault", "unlink", "--target", "primary", "--out", str(tmp_path / "out"), seconds=2 * UP_S)
+    (trial,) = json.loads((tmp_path / "out/summary.json").read_text())["trials"]
+    assert (trial["recovered"], trial["dual_primary_s"]) == (True, 0)
+    assert [event["well"] for event in trial["fencing"] if "device" in event["how"]][-1]
