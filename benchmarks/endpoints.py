@@ -1,6 +1,7 @@
 """The outage through each endpoint, in one run: ``sudo .venv/bin/python benchmarks/endpoints.py --out DIR``.
 
-Each lab is examples/routed.toml with another endpoint. Takes about ten minutes, and removes its labs.
+Each lab is examples/routed.toml with another endpoint. Only routed labs have the delay between the sites, so the proxy
+is compared with the VIP in one subnet. Takes about ten minutes, and removes its labs.
 """
 
 import argparse
@@ -17,10 +18,12 @@ from measure import tuchanka
 POOLED = (Path(__file__).parents[1] / "examples/routed.toml").read_text(encoding="utf-8")
 HOST_LIST = re.sub(r"(?m)^proxy = .*\n|^\[services\..*\n(?:.+\n)+", "", POOLED)
 VIP = 'primary_vip = { name = "shop", address = "192.168.71.101" }\n'
+ROUTED = re.compile(r"192\.168\.7[23]\.")
 TOPOLOGIES = {
-    "VIP": re.sub(r"192\.168\.7[23]\.", "192.168.71.", HOST_LIST) + VIP,
-    "list of hosts": HOST_LIST,
-    "HAProxy and PgBouncer": POOLED,
+    "VIP, one subnet": ROUTED.sub("192.168.71.", HOST_LIST) + VIP,
+    "proxy, one subnet": ROUTED.sub("192.168.71.", POOLED),
+    "list of hosts, routed": HOST_LIST,
+    "proxy, routed": POOLED,
 }
 FAULTS = ("power-off", "switchover")
 MOST_ADDED_S = 1.0
@@ -55,7 +58,7 @@ def main() -> int:
     record("endpoints", f"benchmarks/endpoints.py --rounds {wanted.rounds}", rows)
     print(rows)
     return int(
-        any(outages["HAProxy and PgBouncer"][fault] > outages["VIP"][fault] + MOST_ADDED_S for fault in FAULTS)
+        any(outages["proxy, one subnet"][fault] > outages["VIP, one subnet"][fault] + MOST_ADDED_S for fault in FAULTS)
     )
 
 
