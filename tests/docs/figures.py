@@ -8,7 +8,6 @@ RESULTS = read()
 # The columns of the table of faults.
 CLUSTERS = (
     "two nodes",
-    "two nodes, overloaded host",
     "four nodes",
     "a load adds",
     "two nodes with BMCs",
