@@ -24,6 +24,8 @@ from tuchanka.waiting import together, wait_until
 
 HEALTHY_S = 120.0
 START_S = 90.0
+# On a busy node, corosync-qdevice can give up on its first heuristics. systemd restarts it, but reports a failure.
+START_UNITS = 'systemctl start "$@" || { sleep 1; systemctl start "$@"; }'
 
 
 async def start_node(cluster: Cluster, node: Node) -> None:
@@ -32,7 +34,7 @@ async def start_node(cluster: Cluster, node: Node) -> None:
     The resource agent promotes no copy that starts without the others (``wait_for_others`` in ``pgsqlms.pl``), except
     where ``START_AGREED`` is newer than corosync: what begins a cluster here has compared the copies.
     """
-    await node.run(["systemctl", "start", *services(cluster)], timeout=START_S)
+    await node.run(["sh", "-c", START_UNITS, "start", *services(cluster)], timeout=START_S)
     await node.run(["install", "-D", "/dev/null", START_AGREED])
     if cluster.start_on_boot:
         await node.run(["sh", "-c", f"{ENABLE} {ON_BOOT}"])
