@@ -1,7 +1,7 @@
 """The outage through each endpoint, in one run: ``sudo .venv/bin/python benchmarks/endpoints.py --out DIR``.
 
-Each lab is examples/routed.toml with another endpoint. Only routed labs have the delay between the sites, so the proxy
-is compared with the VIP in one subnet. Takes about ten minutes, and removes its labs.
+Each lab is examples/routed.toml with another endpoint. Only routed labs have the delay between the sites, so the
+proxy is compared with the VIP in one subnet. Takes about ten minutes, and removes its labs.
 """
 
 import argparse
@@ -58,7 +58,9 @@ def main() -> int:
     record("endpoints", f"benchmarks/endpoints.py --rounds {wanted.rounds}", rows)
     print(rows)
     return int(
-        any(outages["proxy, one subnet"][fault] > outages["VIP, one subnet"][fault] + MOST_ADDED_S for fault in FAULTS)
+        any(
+            outages["proxy, one subnet"][fault] > outages["VIP, one subnet"][fault] + MOST_ADDED_S for fault in FAULTS
+        )
     )
 
 

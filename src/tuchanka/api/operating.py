@@ -35,7 +35,15 @@ def switch_primary(
         cluster = deployment.topology.cluster_with_instance(instance)
         with call.frontend.show_progress() as progress:
             done = run(
-                switch_over(deployment, cluster, cluster.instance(instance), progress, to=to, prewarm_s=prewarm_s)
+                switch_over(
+                    deployment,
+                    cluster,
+                    cluster.instance(instance),
+                    progress,
+                    to=to,
+                    prewarm_s=prewarm_s,
+                    is_repeatable=True,
+                )
             )
         report(done)
         with call.frontend.show_progress() as progress:

@@ -81,7 +81,7 @@ def test_nobody_begins_before_all_are_there_and_then_with_the_best(monkeypatch: 
     ran = provider.commands(A)
     shown = next(at for at, line in enumerate(ran) if f"{on_boot.SETTING}=1:{0x5000028}:{SYSTEM}" in line)
     ended = next(at for at, line in enumerate(ran) if line == f"systemctl stop {on_boot.SHOWN}" and at > shown)
-    started = next(at for at, line in enumerate(ran) if line.startswith("systemctl start corosync"))
+    started = next(at for at, line in enumerate(ran) if "start corosync" in line)
     assert shown < ended < started
     scores = next(step.stdin for step in provider.steps if "crm_attribute" in step.stdin)
     assert re.findall(r"--node (\S+) --name master-krogan2 (--\w+)", scores) == [(A, "--update"), (B, "--delete")]

@@ -280,7 +280,9 @@ def test_the_old_data_is_deleted_only_once_the_standby_streams():
     commands = acted.run()
     swap = next(number for number, command in enumerate(commands) if f"take-place {DATA}" in command)
     gone = next(number for number, command in enumerate(commands) if f"drop-old {DATA}" in command)
-    started = commands.index("systemctl start corosync corosync-qdevice pacemaker")
+    started = next(
+        at for at, line in enumerate(commands) if line.endswith("start corosync corosync-qdevice pacemaker")
+    )
     cleaned = next(number for number, command in enumerate(commands) if "crm_resource --cleanup" in command)
     assert swap < started < cleaned < gone
     assert acted.said[-1] == "krogan2: streams"

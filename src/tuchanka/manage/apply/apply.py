@@ -310,9 +310,7 @@ async def _take_server_step(
         return
     await _wait_ready(lasting, cluster, instance, primary, step.where, note)
     if step.action == "switchover":
-        switch = partial(switch_over, lasting, cluster, instance, Silent(), measure=False)
-        if (await switch()).result.done:  # that only ended an earlier one, which was killed
-            await switch()
+        await switch_over(lasting, cluster, instance, Silent(), measure=False)
     else:
         async with pause_clients(lasting, instance, primary) if step.action == "restart primary" else nullcontext():
             await configuration_of(cluster).restart_in_place(lasting, cluster, instance, step.where)

@@ -22,6 +22,7 @@ async def switch_over(
     to: str | None = None,
     measure: bool = True,
     prewarm_s: float = PREWARM_S,
+    is_repeatable: bool = False,
 ) -> Watched[Switch]:
     """Move the primary to the node ``to``, or to the best standby, once that has caught up.
 
@@ -33,7 +34,7 @@ async def switch_over(
         UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.
     """
     stack = deployment.stack_of(cluster)
-    switch = await stack.plan_switchover(deployment, cluster, instance, to)
+    switch = await stack.plan_switchover(deployment, cluster, instance, to, is_repeatable=is_repeatable)
     if switch.done:
         return Watched(switch, time.monotonic(), None)
     if await _has_unlogged(deployment.machine(switch.source), instance):

@@ -84,7 +84,13 @@ class Patroni:
         return await operate.wait_healthy(deployment, cluster, note=note)
 
     async def plan_switchover(
-        self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
+        self,
+        deployment: Deployment,
+        cluster: Cluster,
+        instance: Instance,
+        to: str | None,
+        *,
+        is_repeatable: bool = False,
     ) -> Switch:
         """Choose the new primary from the cluster's current state."""
         return planned_work.choose(await operate.observe(deployment, cluster, thorough=True), instance, to)

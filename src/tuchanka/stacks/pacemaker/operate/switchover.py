@@ -185,8 +185,12 @@ select application_name from stuck where pg_terminate_backend(pid);
 """
 
 
-async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None) -> Switch:
+async def plan(
+    deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None, *, is_repeatable: bool = False
+) -> Switch:
     """Look at the cluster and choose; goes on with a switchover that was killed a short time ago.
+
+    If that switchover has ended meanwhile, it is the result only with ``is_repeatable``.
 
     Raises:
         UnknownName, SwitchoverRefused: see ``switchover_plan``.
@@ -207,6 +211,8 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
     switch = choose_standby(state, instance, to or _recall(deployment, instance))
     if switch.done:
         _memory(deployment, instance.name).unlink(missing_ok=True)
+        if not is_repeatable:
+            return choose_standby(state, instance, to)
     return switch
 
 
