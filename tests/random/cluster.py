@@ -34,7 +34,7 @@ class Cluster(Story):
         self.turn = 0
         cluster = read_topology(StateFolder(lab.folder).topology_file).cluster(CLUSTER)
         self.stack = cluster.stack
-        self.paths = cluster.instance(INSTANCE).paths
+        self.paths, self.is_pair = cluster.instance(INSTANCE).paths, cluster.instance(INSTANCE).is_pair
         self.table = f"kept_{time.monotonic_ns()}"
         self.vip = str(self.state()["vips"][0]["address"])
         role = f"do $$ begin create role app login password '{PASSWORD}'; exception when duplicate_object then end $$"

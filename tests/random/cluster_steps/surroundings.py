@@ -47,7 +47,10 @@ def read_only_root(world: Cluster, on_primary: Which) -> str:
     node = world.in_role(role)
     world.lab.execute(node, "sh", "-ec", READ_ONLY)
     world.wait_for_problem("system disk that is no longer writable")
-    world.lose(other)
+    if world.is_pair:  # the keeper can't record that the copy is sole, so the node doesn't serve alone
+        world.command("power-off", world.in_role(other))
+    else:
+        world.lose(other)
     world.command("power-off", node)
     return f"the system disk of {node} is read-only, and the {other} is lost"
 
