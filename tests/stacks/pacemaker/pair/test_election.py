@@ -36,6 +36,9 @@ class Ring:
     def has_vote(self):
         return self.vote
 
+    def find_session(self):
+        return self.session
+
     def read_standing(self):
         return Standing(self.session, self.losses, self.rings) if self.session else None
 
@@ -141,3 +144,17 @@ def test_a_lost_sole_copy_gives_way_to_the_copy_that_was_promoted_by_force(pair:
     for node in (a, b, a):
         node.announce_role()
     assert (a.copy.is_sole(), b.copy.is_sole()) == (False, True)
+
+
+@pytest.mark.parametrize(("session", "is_preferred"), [("first", True), ("", False), ("second", False)])
+def test_a_primary_that_may_have_been_replaced_does_not_take_the_vote(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, session: str, *, is_preferred: bool
+):
+    node = make_node(tmp_path)
+    monkeypatch.setattr(LocalCopy, "is_primary", lambda _: True)
+    node.ticket = node.corosync.read_standing()
+    node.mark_preference()
+    node.corosync.session = session
+    answers = iter((False, True))
+    node.wait_for(lambda: next(answers), 600)  # as while it asks a peer that has left
+    assert Path(node.copy.files.preferred).exists() == is_preferred

@@ -115,14 +115,14 @@ class Corosync:
 
     def read_standing(self) -> Standing | None:
         """Return what a ticket is bound to now; ``None`` without a connection to the witness."""
-        rings, session = U64(), self._find_session()
+        rings, session = U64(), self.find_session()
         key = b"stats.srp.operational_entered"
         if not session or self._cmap.cmap_get_uint64(self._of_cmap, key, ctypes.byref(rings)) != OK:
             return None
         self.follow_quorum()
         return Standing(session, self.losses, rings.value)
 
-    def _find_session(self) -> str:
+    def find_session(self) -> str:
         """Return corosync-qdevice's socket to the witness. The long list of all sockets is read rarely."""
         held = set[str]()
         with suppress(FileNotFoundError, ProcessLookupError):

@@ -21,7 +21,7 @@ from collections.abc import Callable
 from dataclasses import astuple, dataclass, replace
 
 from tuchanka.stacks.pacemaker.pair.corosync import Corosync, Standing
-from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy
+from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy, read_file, replace_file
 
 LOG = logging.getLogger(__name__)
 ANSWER_S = 1.5
@@ -90,9 +90,21 @@ class Election:
         while not holds():
             if time.monotonic() >= end:
                 return False
+            self.mark_preference()
             select.select(self.corosync.descriptors, [], [], every_s)
             self.listen()
         return True
+
+    def mark_preference(self) -> None:
+        """Keep the mark by which the witness prefers this node in a tie. No guarantee depends on it.
+
+        A primary that has lost its connection to the witness, as in a pause, may have been replaced. With the mark it
+        would take the vote from the new primary, and both nodes would be reset.
+        """
+        is_outdated = self.ticket is not None and self.ticket.session != self.corosync.find_session()
+        mark = "" if self.copy.is_sole() or (self.copy.is_primary() and not is_outdated) else None
+        if read_file(self.copy.files.preferred) != mark:
+            replace_file(self.copy.files.preferred, mark)
 
     def ask_peer(self, kind: str, *words: object) -> bool:
         """Ask a question, and say whether the peer has agreed in time."""

@@ -86,6 +86,7 @@ class Keeper:
         role = self.election.announce_role()
         self.own_vote.keep_quorum()
         self.election.renew_ticket()
+        self.election.mark_preference()
         self._publish(role)
 
     def follow_primary(self) -> None:
@@ -181,13 +182,10 @@ class Keeper:
                 agent.sendall(f"{self.answer_request(request)}\n".encode())
 
     def _publish(self, role: Role) -> None:
-        """Write the state for ``tuchanka status``, and the mark by which the witness prefers this node in a tie."""
+        """Write the state for ``tuchanka status``."""
         report = {"complete": role.complete, "ticket": self.election.has_ticket(), "why": self.commits.why}
-        files = self.copy.files
-        preferred = "" if role.sole or role.primary else None
-        for path, text in {files.report: json.dumps(report) + "\n", files.preferred: preferred}.items():
-            if read_file(path) != text:
-                replace_file(path, text)
+        if read_file(self.copy.files.report) != (text := json.dumps(report) + "\n"):
+            replace_file(self.copy.files.report, text)
 
 
 def _feed_watchdog() -> None:
