@@ -148,11 +148,10 @@ def test_a_lost_sole_copy_gives_way_to_the_copy_that_was_promoted_by_force(pair:
 
 @pytest.mark.parametrize(("session", "is_preferred"), [("first", True), ("", False), ("second", False)])
 def test_a_primary_that_may_have_been_replaced_does_not_take_the_vote(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, session: str, *, is_preferred: bool
+    pair: tuple[Election, Election], monkeypatch: pytest.MonkeyPatch, session: str, *, is_preferred: bool
 ):
-    node = make_node(tmp_path)
+    node, _ = pair
     monkeypatch.setattr(LocalCopy, "is_primary", lambda _: True)
-    node.ticket = node.corosync.read_standing()
     node.mark_preference()
     node.corosync.session = session
     answers = iter((False, True))
