@@ -36,9 +36,8 @@ def fill_disk(world: Cluster, node: Which) -> str:
     name = pick(world.nodes, node)
     file = "/var/lib/postgresql/somebody-s"
     world.lab.execute(name, "sh", "-c", f"cat /dev/zero > {file}", status=None, seconds=300)
-    done, said = world.client(f"insert into {world.table} values (-1)")
-    if not done:
-        world.client(f"delete from {world.table} where n = -1")
+    # One transaction: a second might find the disk full, and leave the row.
+    done, said = world.client(f"insert into {world.table} values (-1); delete from {world.table} where n = -1")
     world.lab.execute(name, "rm", file)
     return f"the disk of {name} is full for a while{f', and nobody writes: {said[-80:]}' if done else ''}"
 
