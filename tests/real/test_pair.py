@@ -90,7 +90,8 @@ def test_a_stale_standby_is_not_promoted_and_the_sole_primary_needs_no_witness(p
 @pytest.mark.long
 def test_only_force_promotes_the_other_copy_and_names_the_loss(pair: RealLab) -> None:
     primary, standby = lose_standby(pair)
-    pair.run("reset", primary)
+    pair.run("power-off", primary)
+    pair.run("power-on", primary)
     wait_for(lambda: pair.is_booted(primary), "the boot", every=0.5)
     pair.execute(primary, "rm", "-r", f"/{DATA}")
     for words in (("up",), ("restore", CLUSTER, "--yes")):
