@@ -83,6 +83,11 @@ def test_a_cold_start_without_a_loss(a: Found, b: Found, best: str):
     assert (cold.best, cold.losses) == ({"krogan2": best}, {})
 
 
+@pytest.mark.parametrize(("position", "start"), [("0/9", (B,)), ("0/5", (A, B))])
+def test_a_copy_with_more_wal_than_the_sole_copy_is_rewound_before_it_starts(position: str, start: tuple[str, ...]):
+    assert plan(at(position, PAIRED), at("0/5", SOLE)).start == start
+
+
 @pytest.mark.parametrize(
     "a",
     [Found(away=True), Found(marks=Marks(sole=True, known=True)), Found()],

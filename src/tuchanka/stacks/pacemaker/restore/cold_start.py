@@ -62,6 +62,10 @@ class Found:
         same = self.reached[0] == other.reached[0] and not self.jumped(other)
         return same and (not self.common or self.common in {other.common, ""})
 
+    def can_follow(self, first: "Found") -> bool:
+        """Whether this copy needs no rewind after ``first`` is promoted: a pair's sole copy may have less WAL."""
+        return self.is_of(first) and self.reached <= first.reached
+
 
 @dataclass(frozen=True, slots=True)
 class ColdPlan:
@@ -103,7 +107,7 @@ def make_cold_plan(
     best = {instance.name: _best(instance, found) for instance in cluster.instances}
     level = {
         node.name: all(
-            found[instance.name, node.name].is_of(found[instance.name, best[instance.name]])
+            found[instance.name, node.name].can_follow(found[instance.name, best[instance.name]])
             for instance in cluster.instances
             if node.name in instance.nodes and (instance.name, node.name) not in held
         )
