@@ -65,12 +65,14 @@ async def hold_wal(deployment: Deployment, instance: Instance) -> None:
     """Make the server keep the WAL for the standbys; see hold_wal.sh."""
     machine, standbys = deployment.machine(str(instance.data_from)), f"{{{','.join(list_standbys(instance))}}}"
     arguments = (f"{instance.paths.data}/pg_wal", SLOT, standbys, *command(instance.port))
-    await _start_unit(machine, instance, "hold-wal", HOLD_WAL, "sh", *arguments)
 
     async def has_slot() -> str:
         query = f"select 1 from pg_replication_slots where slot_name = '{SLOT}';\n"  # noqa: S608 - a constant
         return (await psql(machine, instance.port, query)).stdout
 
+    if not await has_slot():  # the unit outlives a restart of the server by some seconds
+        await end_units(machine, instance, "hold-wal")
+    await _start_unit(machine, instance, "hold-wal", HOLD_WAL, "sh", *arguments)
     hint = f"see 'journalctl -u {_name_unit(instance, 'hold-wal')}' on {machine.name}"
     await wait_until(has_slot, deadline_s=START_S, what=f"the replication slot {SLOT}", hint=hint)
 

@@ -16,7 +16,8 @@ has_room() { [ "$((10 * $(blocks %a)))" -ge "$(blocks %b)" ] || [ "$((2 * $(bloc
         echo "select pg_replication_slot_advance(slot_name, needed) from pg_replication_slots, (
             select min(flush_lsn) as needed, count(flush_lsn) as standbys from pg_stat_replication
             where application_name = any ('$standbys'::text[])) as copies
-            where slot_name = '$slot' and standbys = cardinality('$standbys'::text[]) and needed > restart_lsn;"
+            where slot_name = '$slot' and standbys = cardinality('$standbys'::text[]) and needed > restart_lsn;" ||
+            exit # psql has ended, and systemd ignores SIGPIPE
         sleep 2
     done
 } | PGOPTIONS='-c log_statement=none' "$@" > /dev/null
