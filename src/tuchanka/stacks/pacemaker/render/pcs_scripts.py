@@ -86,7 +86,9 @@ def load() -> Any:
 
 def run_all(scripts: list[str], main: Any) -> int:
     """Run the scripts up to the first that fails, and return its status."""
-    with tempfile.TemporaryDirectory() as name:
+    # Where /tmp is mounted noexec, the shell would pass over the client, and run the real pcs.
+    is_noexec = os.statvfs(tempfile.gettempdir()).f_flag & os.ST_NOEXEC
+    with tempfile.TemporaryDirectory(dir=Path.home() if is_noexec else None) as name:
         folder = Path(name)
         os.mkfifo(folder / "ask")
         os.mkfifo(folder / "answer")
