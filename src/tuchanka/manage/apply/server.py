@@ -81,7 +81,7 @@ class Setting:
             return ALIASES.get((self.name, word), word)
         if self.name == "client_encoding":
             return text.lower().replace("-", "")
-        return text.lower() if self.name.endswith("timezone") else text
+        return text.lower() if self.name.endswith("timezone") or self.name == "datestyle" else text
 
 
 @dataclass(frozen=True, slots=True)
