@@ -149,3 +149,9 @@ def test_every_other_file_that_has_settings_can_be_written(example: str, others:
     wanted = [render_wanted(machine.name, now, [was], {}) for machine in now.machines]
     plan = Plan(asked={files.machine: tuple(filter(files.is_asked, files.usages)) for files in wanted})
     assert {Path(path).name for step in decide_steps(plan, was, now).steps for path in step.subjects} == others
+
+
+def test_datestyle_means_the_same_as_patroni_writes_it():
+    setting = Setting("datestyle", "ISO, MDY")
+    assert setting.means_the_same("iso, mdy", "ISO, MDY")
+    assert not setting.means_the_same("iso, dmy", "ISO, MDY")
