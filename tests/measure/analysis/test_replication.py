@@ -18,11 +18,6 @@ def test_never_gone() -> None:
     assert redundancy(streaming((9.0, "a", {}), (11.0, "a", ALL_OF_A)), 10.0) == Redundancy(False, None, ())
 
 
-def test_a_standby_may_stream_under_its_qualified_name() -> None:
-    seen = streaming((11.0, "a", {"b.example.com": "streaming/quorum", "c.example.com": "catchup/async"}))
-    assert redundancy(seen, 10.0) == Redundancy(True, None, ("c",))
-
-
 def test_gone_until_every_standby_of_the_new_primary_streams() -> None:
     watched = streaming(
         (11.0, "b", {"c": "streaming/sync"}),

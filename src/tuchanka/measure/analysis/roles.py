@@ -164,9 +164,8 @@ def redundancy(watched: Watched, injected: float) -> Redundancy | None:
 
 
 def _missing(watched: Watched, seen: Streaming) -> tuple[str, ...]:
-    """Return the standbys that the primary doesn't see streaming. An adopted cluster may add a domain to names."""
+    """Return the standbys that the primary doesn't see streaming."""
     streaming = {name for name, state in seen.standbys.items() if state.partition("/")[0] == "streaming"}
-    streaming |= {name.partition(".")[0] for name in streaming}
     return tuple(node for node in watched.nodes if node != seen.node and node not in streaming)
 
 

@@ -124,7 +124,8 @@ class Node:
     """Asks a node directly whether it would accept a write, how far its WAL is, and which standbys it feeds.
 
     Of ``statements`` the first is used that the server doesn't refuse. ``called`` has the name of every server that
-    has said who it is: who is asked by two names is one node.
+    has said who it is: who is asked by two names is one node. ``node_names`` has the node of each standby that
+    streams under another name.
     """
 
     instance: str
@@ -132,6 +133,7 @@ class Node:
     statements: Sequence[str]
     connections: Pool
     called: dict[str, str] = field(default_factory=dict)
+    node_names: dict[str, str] = field(default_factory=dict)
     _noted: Streaming | None = None
 
     async def beat(self, seq: int, due: float, deadline: Deadline) -> list[Event]:
@@ -155,7 +157,8 @@ class Node:
         probe = RoleProbe(t, self.instance, self.name, due, role, lsn=position, timeline=number)
         if role != "primary" or standbys is None:
             return [probe]
-        streaming = Streaming(t, self.instance, self.name, due, json.loads(standbys))
+        states = {self.node_names.get(name, name): state for name, state in json.loads(standbys).items()}
+        streaming = Streaming(t, self.instance, self.name, due, states)
         if self._noted and self._noted.standbys == streaming.standbys and due - self._noted.due < STREAMING_EVERY_S:
             return [probe]
         self._noted = streaming

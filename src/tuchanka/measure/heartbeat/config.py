@@ -25,10 +25,11 @@ class Reader:
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """A node that is asked directly for its role: its name and IP address."""
+    """A node that is asked directly for its role: its name, its IP address, and its name in the cluster stack."""
 
     node: str
     address: str
+    known_as: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -164,7 +164,7 @@ async def _carry_out(
                 await tools.forget_failures(instance, node)
         if not contact.state.node(node).stack_running:
             units = ["corosync", *["corosync-qdevice"] * cluster.witness, "pacemaker"]
-            await machine.run(["systemctl", "start", *units], timeout=control.START_S)
+            await control.start_units(machine, *units)
 
         def missing(state: PacemakerState) -> str:
             if not state.node(node).online:

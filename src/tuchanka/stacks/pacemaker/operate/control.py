@@ -24,8 +24,15 @@ from tuchanka.waiting import together, wait_until
 
 HEALTHY_S = 120.0
 START_S = 90.0
-# On a busy node, corosync-qdevice can give up on its first heuristics. systemd restarts it, but reports a failure.
-START_UNITS = 'systemctl start "$@" || { sleep 1; systemctl start "$@"; }'
+
+
+async def start_units(node: Node, *units: str) -> None:
+    """Start the units of the cluster stack, in two attempts.
+
+    On a busy node, corosync-qdevice can give up on its first heuristics. systemd restarts it, but reports a failure.
+    """
+    script = 'systemctl start "$@" || { sleep 1; systemctl start "$@"; }'
+    await node.run(["sh", "-c", script, "start", *units], timeout=START_S)
 
 
 async def start_node(cluster: Cluster, node: Node) -> None:
@@ -34,7 +41,7 @@ async def start_node(cluster: Cluster, node: Node) -> None:
     The resource agent promotes no copy that starts without the others (``wait_for_others`` in ``pgsqlms.pl``), except
     where ``START_AGREED`` is newer than corosync: what begins a cluster here has compared the copies.
     """
-    await node.run(["sh", "-c", START_UNITS, "start", *services(cluster)], timeout=START_S)
+    await start_units(node, *services(cluster))
     await node.run(["install", "-D", "/dev/null", START_AGREED])
     if cluster.start_on_boot:
         await node.run(["sh", "-c", f"{ENABLE} {ON_BOOT}"])
