@@ -117,6 +117,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance) -> di
     values = {
         "instance": instance,
         "proxy": instance.proxy,
+        "is_patroni": cluster.traits.has_etcd,
         "names": names,
         "address": topology.machine(machine).address,
         "nodes": [cluster.node(name) for name in instance.nodes],
