@@ -144,7 +144,8 @@ def test_a_long_transaction_makes_the_switchover_refuse(routed: RealLab) -> None
 @pytest.mark.parametrize("after_s", [0, 0.05, 0.1, 0.2, 0.3, 0.5, 0.7, 1, 1.3, 1.6])
 def test_the_proxies_resume_if_the_command_is_killed(routed: RealLab, after_s: float) -> None:
     lease = routed.on_disk("proxy1", ProxyNames("shop").lease[1:])
-    running = routed.start("switchover", "shop", "--prewarm", "0")
+    (standby,) = {*NODES} - {find_primary(routed)}  # without --to, the switchover that was killed before counts
+    running = routed.start("switchover", "shop", "--to", standby, "--prewarm", "0")
     running.wait_for(lambda: running.wrote(lease), "the pause")
     time.sleep(after_s)
     running.kill()

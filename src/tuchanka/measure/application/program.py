@@ -96,7 +96,8 @@ async def run_application(
             results = await asyncio.gather(*tasks, return_exceptions=True)
         finally:
             guard.stdin.close()
-        await asyncio.wait_for(guard.wait(), START_S)
+        async with asyncio.timeout(START_S):
+            await guard.wait()
     for result in results:
         if isinstance(result, Exception):
             raise result
@@ -134,7 +135,8 @@ class _Launcher:
             finally:
                 _signal_group(process.pid, signal.SIGKILL)
                 self._tell_guard(self._groups - {process.pid})
-            await asyncio.wait_for(process.wait(), START_S)
+            async with asyncio.timeout(START_S):
+                await process.wait()
 
     def _tell_guard(self, groups: set[int]) -> None:
         self._groups = groups

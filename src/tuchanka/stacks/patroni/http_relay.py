@@ -33,12 +33,14 @@ async def relay(
 ) -> None:
     """Serve one connection. Where Patroni does not answer, the client sees a closed connection."""
     with closing(to_client), suppress(OSError, TimeoutError):
-        first = await asyncio.wait_for(from_client.read(CHUNK_BYTES), SILENT_S)
+        async with asyncio.timeout(SILENT_S):
+            first = await from_client.read(CHUNK_BYTES)
         if not first:
             return
         wrapping = None if first.startswith(HANDSHAKE) else context
         connecting = asyncio.open_connection(PATRONI, port, ssl=wrapping)
-        from_patroni, to_patroni = await asyncio.wait_for(connecting, SILENT_S)
+        async with asyncio.timeout(SILENT_S):
+            from_patroni, to_patroni = await connecting
         with closing(to_patroni):
             to_patroni.write(first)
             request = asyncio.create_task(copy(from_client, to_patroni))
@@ -48,7 +50,8 @@ async def relay(
             if to_patroni.can_write_eof():
                 to_patroni.write_eof()
             # A client may close its side and still wait for the answer.
-            await asyncio.wait_for(answer, SILENT_S)
+            async with asyncio.timeout(SILENT_S):
+                await answer
 
 
 async def listen(address: str, port: int, context: ssl.SSLContext) -> asyncio.Server:

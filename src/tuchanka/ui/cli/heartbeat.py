@@ -42,7 +42,8 @@ async def watch_heartbeat(deployment: Deployment, config: Config, count: Callabl
             while not ended.done():
                 live.update(heartbeat_view(beats, width=console.width), refresh=True)
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(asyncio.shield(ended), REDRAW_S)
+                    async with asyncio.timeout(REDRAW_S):
+                        await asyncio.shield(ended)
             live.update(heartbeat_view(beats, width=console.width), refresh=True)
             await ended
 

@@ -136,7 +136,8 @@ async def start(spec: BmcSpec, enter: Sequence[str], log: Path) -> None:
             stderr=output,
             cwd="/",
         )
-        await asyncio.wait_for(starter.wait(), timeout=ANSWER_S)
+        async with asyncio.timeout(ANSWER_S):
+            await starter.wait()
     await wait_until(answers, deadline_s=START_S, interval_s=0.05, what="the start of the BMCs", hint=f"see {log}")
 
 
@@ -148,7 +149,8 @@ async def ask(run: Path, machine: str, words: str) -> str | None:
         return None
     try:
         writer.write(f"{machine} {words}\n".encode())
-        line = await asyncio.wait_for(reader.readline(), timeout=ANSWER_S)
+        async with asyncio.timeout(ANSWER_S):
+            line = await reader.readline()
     except TimeoutError as error:
         raise MachineError(f"the BMC daemon did not answer {words!r} within {ANSWER_S:g} s", where=machine) from error
     except ConnectionError:  # it has just been ended

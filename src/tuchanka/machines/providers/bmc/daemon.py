@@ -149,7 +149,8 @@ class VirtualBmc:
 
     async def _changes_within(self, seconds: float) -> bool:
         try:
-            await asyncio.wait_for(self.changed.wait(), seconds)
+            async with asyncio.timeout(seconds):
+                await self.changed.wait()
         except TimeoutError:
             return False
         return True

@@ -32,12 +32,14 @@ START_S = 20.0
 async def ask_supervisor(paths: MachinePaths, verb: str, **arguments: object) -> dict[str, Any] | None:
     """Send one request to the supervisor; ``None`` if there is none, which means that the machine is off."""
     try:
-        reader, writer = await asyncio.wait_for(asyncio.open_unix_connection(paths.control), timeout=ANSWER_S)
+        async with asyncio.timeout(ANSWER_S):
+            reader, writer = await asyncio.open_unix_connection(paths.control)
     except (FileNotFoundError, ConnectionRefusedError):
         return None
     try:
         writer.write(json.dumps({"verb": verb, **arguments}).encode() + b"\n")
-        answer = await asyncio.wait_for(reader.readline(), timeout=ANSWER_S)
+        async with asyncio.timeout(ANSWER_S):
+            answer = await reader.readline()
     except ConnectionError:  # it ended while it was asked
         return None
     except TimeoutError as error:
@@ -118,7 +120,8 @@ async def start_supervisor(lab: LabPaths, name: str, base: Path, limits: Limits,
             stderr=log,
             cwd="/",
         )
-        await asyncio.wait_for(starter.wait(), timeout=ANSWER_S)
+        async with asyncio.timeout(ANSWER_S):
+            await starter.wait()
 
     async def has_leader() -> bool:
         status = await ask_supervisor(paths, "status")

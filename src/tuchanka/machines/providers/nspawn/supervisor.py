@@ -278,7 +278,8 @@ class Supervisor:
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Answer one request."""
         try:
-            request: dict[str, Any] = json.loads(await asyncio.wait_for(reader.readline(), timeout=5))
+            async with asyncio.timeout(5):
+                request: dict[str, Any] = json.loads(await reader.readline())
             verb = self.verbs().get(request.get("verb", ""))
             answer = await verb(request) if verb else {"error": "unknown verb"}
             writer.write(json.dumps(answer).encode() + b"\n")
