@@ -141,9 +141,12 @@ async def running(deployment: Deployment, cluster: Cluster) -> PatroniState:
     """Look at the cluster.
 
     Raises:
-        DeploymentError: Patroni runs on no node.
+        DeploymentError: Patroni runs on no node, or no node answers.
     """
     state = await observe(deployment, cluster)
+    if state.unseen:
+        hint = "run 'tuchanka status' for details, then repeat the command"
+        raise DeploymentError("no node reported its state in time", where=cluster.name, hint=hint)
     if not any(node.online for node in state.nodes):
         hint = f"run 'tuchanka cluster start {cluster.name}'"
         raise DeploymentError("the cluster is not running on any node", where=cluster.name, hint=hint)
