@@ -213,3 +213,15 @@ async def test_a_cluster_that_does_not_stop_for_a_restore_loses_its_power_if_all
 )
 def test_what_a_cluster_needs(state: ClusterState, needs: list[str]):
     assert [need_of(state, purpose) for purpose in ("up", "restore", "start")] == needs
+
+
+@pytest.mark.parametrize("fail_counts", [{}, {"krogan2": "1"}])
+async def test_the_failures_of_a_healthy_cluster_are_cleaned_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fail_counts: dict[str, str]
+):
+    state = join_reports(CLUSTER, healthy())
+    recovered = replace(state.node(A), fail_counts=fail_counts, overcome=frozenset(fail_counts))
+    made = world(tmp_path, monkeypatch, replace(state, nodes=(recovered, state.node(B))))
+    await module.bring_up(made.lab, CLUSTER, Silent())
+    commands = [step.what for step in made.provider.steps if step.verb == "run"]
+    assert commands == [f"crm_resource --cleanup --resource {name} --node {A}" for name in fail_counts]

@@ -32,6 +32,9 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
     await together(*map(make_ready, deployment.machines_of((cluster,))))
     state = await observe(deployment, cluster)
     if not problems(state, cluster):
+        if any(node.failures for node in state.nodes):  # Pacemaker has recovered the resource, and still counts
+            await forget_failures(deployment, cluster)
+            return await observe(deployment, cluster)
         return state
     if need_of(state, "up") == "time":
         state = await _settle_or_start_anew(deployment, cluster, progress)
