@@ -121,10 +121,12 @@ def test_no_client_gets_an_error_in_planned_work(routed: RealLab, command: str, 
         "update": ("update", "main", "--reboot"),
         "apply": ("--topology", str(wanted), "apply", "--yes", "main"),
     }
+    if command == "update":
+        routed.execute(before, "touch", "/run/reboot-required")
     with run_clients(routed, tmp_path) as latencies:
         routed.run(*words[command], seconds=UP_S)
     assert latencies
-    assert command == "update" or find_primary(routed) != before
+    assert find_primary(routed) != before
 
 
 def test_a_long_transaction_makes_the_switchover_refuse(routed: RealLab) -> None:
