@@ -41,4 +41,4 @@ def test_an_unlinked_primary_is_switched_off_before_the_promotion(lab: RealLab, 
     lab.run("test", "--fault", "unlink", "--target", "primary", "--out", str(tmp_path / "out"), seconds=2 * UP_S)
     (trial,) = json.loads((tmp_path / "out/summary.json").read_text())["trials"]
     assert (trial["recovered"], trial["dual_primary_s"]) == (True, 0)
-    assert [event["well"] for event in trial["fencing"] if "device" in event["how"]][-1]
+    assert [event["well"] for event in trial["fencing"] if event["how"] == f"fence-{event['target']}"][-1]
