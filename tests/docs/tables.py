@@ -256,6 +256,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
         ([f"`{one.name}`", one.severity, f"{one.seconds} s", one.says, one.todo] for one in ALARMS),
     ),
     "write outages": outages,
+    "routed sites": lambda: outages(("routed, Pacemaker", "routed, Patroni")),
     "stacks": lambda: outages(STACKS, COMPARED),
     "losses": lambda: losses(STACKS, COMPARED[:2]),
     "options": partial(options, PROGRAM),
