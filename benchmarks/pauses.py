@@ -41,7 +41,7 @@ def main() -> int:
         "transactions": str(len(latencies)),
         "median write outage": f"{statistics.median(outage_s for *_, outage_s in switchovers):.1f} s",
         "slowest transaction": f"{max(seconds for _, seconds in latencies):.1f} s",
-        "most beyond its switchover's outage": f"{max(added):.1f} s",
+        "most beyond its switchover's outage": f"{max(0, *added):.1f} s",
     }
     record("pauses", "benchmarks/pauses.py", {"Pacemaker": row})
     print(row, sorted(round(seconds, 2) for seconds in added))
