@@ -29,7 +29,7 @@ class Probe:
 
     node: str
     address: str
-    known_as: str = ""
+    known_as: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
