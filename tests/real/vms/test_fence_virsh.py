@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 # No watchdog level: only the agent can allow a promotion. An emulated machine needs long to log in.
 DEVICE = '{ agent = "fence_virsh", parameters = { login_timeout = 60, shell_timeout = 30 } }'
+TIMING = "\n[timing]\ndevice_start_s = 120\ndevice_timeout_s = 120\ndevice_monitor_s = 300\n"
 FENCING = '\n[clusters.tuchanka2.fencing]\nlevels = ["device"]\n' + "".join(
     f"devices.{n} = {DEVICE}\n" for n in NODES
 )
@@ -23,7 +24,7 @@ FENCING = '\n[clusters.tuchanka2.fencing]\nlevels = ["device"]\n' + "".join(
 def lab(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     assert watched
     file = tmp_path_factory.mktemp("virsh") / "vm.toml"
-    file.write_text(EXAMPLE.read_text() + FENCING)
+    file.write_text(EXAMPLE.read_text().replace("\n[timing]\n", TIMING) + FENCING)
     with new_lab() as made:
         made.run("--topology", str(file), "up", seconds=2 * UP_S)
         yield made
