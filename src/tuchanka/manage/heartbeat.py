@@ -125,10 +125,9 @@ def configure(
                 primary=",".join(endpoint.addresses),
                 attributes=endpoint.attributes,
                 is_pooled=endpoint.is_pooled,
+                node_names=cluster.node_names,
                 readers=tuple(Reader(vip.name, str(vip.address)) for vip in instance.standby_vips),
-                probes=tuple(
-                    Probe(node.name, str(node.address), node.known_as) for node in map(cluster.node, instance.nodes)
-                ),
+                probes=tuple(Probe(name, str(cluster.node(name).address)) for name in instance.nodes),
                 vip=instance.primary_vip.name if endpoint.kind == "vip" else "",
                 sslmode="prefer" if instance.ssl == "required" else "allow",
             )

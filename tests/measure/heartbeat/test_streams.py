@@ -15,10 +15,9 @@ def test_a_standby_is_recorded_under_the_name_of_its_node(monkeypatch: pytest.Mo
     standbys = json.dumps({"db-2.example.com": "streaming/quorum", "barman": "streaming/async"})
     answer = Answer([("f", "off", "1", None, standbys, None)])
     monkeypatch.setattr("tuchanka.measure.client.streams.asked", AsyncMock(return_value=(answer, object())))
-    probes = (Probe("a", "192.0.2.1"), Probe("b", "192.0.2.2", "db-2.example.com"))
-    instance = InstanceConfig(
-        name="shop", port=5432, database="beat", user="beat", password="", primary="192.0.2.9", probes=probes
-    )
+    probes = (Probe("a", "192.0.2.1"), Probe("b", "192.0.2.2"))
+    node_names = {"db-2.example.com": "b"}
+    instance = InstanceConfig("shop", 5432, "beat", "beat", "", "192.0.2.9", probes=probes, node_names=node_names)
     _, first, _ = streams("run", instance)
     _, streaming = asyncio.run(first.beat(1, 0.0, AsyncMock()))
     assert streaming.standbys == {"b": "streaming/quorum", "barman": "streaming/async"}

@@ -25,11 +25,10 @@ class Reader:
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """A node that is asked directly for its role: its name, its IP address, and its name in the cluster stack."""
+    """A node that is asked directly for its role: its name and IP address."""
 
     node: str
     address: str
-    known_as: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +37,7 @@ class InstanceConfig:
 
     ``primary`` has the addresses of the endpoint, separated by commas, and ``attributes`` is libpq's
     ``target_session_attrs`` for them. ``vip`` is the name of the primary's VIP, if that is the endpoint. Behind a
-    pooler (``is_pooled``), a session can't prepare statements.
+    pooler (``is_pooled``), a session can't prepare statements. ``node_names`` is ``Cluster.node_names``.
     """
 
     name: str
@@ -53,6 +52,7 @@ class InstanceConfig:
     sslmode: str = "allow"
     attributes: str = "any"
     is_pooled: bool = False
+    node_names: dict[str, str] = field(default_factory=dict)
 
     @property
     def hosts(self) -> list[str]:

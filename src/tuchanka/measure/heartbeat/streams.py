@@ -31,7 +31,6 @@ def streams(run: str, instance: InstanceConfig) -> Iterator[Stream]:
     yield Writer(name, lambda seq, t: write.call(literal(run), seq, repr(t)), writers)
     for reader in instance.readers:
         yield Reader(name, reader.vip, f"EXECUTE beat({literal(run)})", pool(reader.address, READ_NEWEST))
-    node_names = {probe.known_as: probe.node for probe in instance.probes if probe.known_as}
     for probe in instance.probes:
         connections = pool(probe.address, role_query(standbys=STANDBYS))
-        yield Node(name, probe.node, ["EXECUTE beat"], connections, node_names=node_names)
+        yield Node(name, probe.node, ["EXECUTE beat"], connections, node_names=instance.node_names)
