@@ -9,7 +9,7 @@ import pytest
 from tests.manage.adopt.ours import with_our_timeouts
 from tests.patience import until
 from tests.real.test_adopt import BED, Bed, bed
-from tests.real.test_adopt_managed import operate, primaries, sql
+from tests.real.test_adopt_managed import operate, primaries, sql, wait_for_failovers
 from tests.real.test_single_server import Written, holds, kill_when, writing
 from tuchanka.topology.load import load
 
@@ -50,15 +50,15 @@ def lose_primary(bed: Bed, client: dict[str, str]) -> tuple[float, int]:
     instance = load(bed.file).clusters[0].instances[0]
     if bed.name == "pair" and primaries(bed)[instance.name] == "srv1":  # no node would take over from the tie breaker
         bed.tuchanka("switchover", instance.name)
-    names = primaries(bed)
-    node = names[instance.name]
+    before = primaries(bed)
+    node = before[instance.name]
     others = [other for other in bed.nodes if other != node]
     psql = f"runuser -u postgres -- psql -At -h {instance.paths.sockets} -p {instance.port}"
     writes = psql + """ -c "select 1 from pg_stat_activity where usename = 'clerk'" | grep -q 1"""  # noqa: S608
     with writing(bed, str(instance.primary_vip.address), **client) as written:
         bed.run(*BED, "off", node)
         until(lambda: any(holds(bed, other, writes)() for other in others), "the client on the new primary")
-    until(lambda: len({*primaries(bed).items()} - {(own, node) for own in names}) == len(names), "every failover")
+    wait_for_failovers(bed, before, node)
     lost = count_lost(bed, written)
     bed.run(*BED, "on", node)
     bed.tuchanka("restore", node)

@@ -26,6 +26,11 @@ def primaries(bed: Bed) -> dict[str, str]:
     }
 
 
+def wait_for_failovers(bed: Bed, before: dict[str, str], lost: str) -> None:
+    """Wait until each instance that had a primary has it on another node than ``lost``."""
+    until(lambda: len(now := primaries(bed)) == len(before) and lost not in now.values(), "the failover")
+
+
 def sql(bed: Bed, node: str, instance: Instance, statements: str) -> str:
     psql = f"runuser -u postgres -- psql -qAt -h {instance.paths.sockets} -p {instance.port}"
     return bed.on(node, f'{psql} -c "{statements}"').strip()
@@ -71,7 +76,7 @@ def test_restore_after_a_power_loss(managed: Bed) -> None:
         managed.on(node, "pkill -STOP -f '^postgres: .*walsender'")
         sql(managed, node, instance, "create table unsent as select generate_series(1, 1000)")
     managed.run(*BED, "off", node)
-    until(lambda: len(now := primaries(managed)) == len(before) and node not in now.values(), "the failover")
+    wait_for_failovers(managed, before, node)
     managed.run(*BED, "on", node)
     operate(managed, "restore", node)
     until(lambda: managed.json("status")[0]["healthy"], "a healthy cluster")
