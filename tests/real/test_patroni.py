@@ -19,8 +19,14 @@ systemctl restart etcd
 head -c 900000 /dev/urandom | base64 -w0 > /var/tmp/value
 while etcdctl put "/other/$((number = number + 1))" < /var/tmp/value; do :; done
 """
-
-
+# The argument is the number of bytes that stay free.
+FILL_DISK = """
+cd /var/lib/postgresql
+fallocate --length $(($(df --output=avail --block-size=1 . | tail -n 1) - $1)) filler
+[ "$1" != 0 ] || dd if=/dev/zero bs=4k >> filler
+"""
+LIST_FIT = ". /etc/tuchanka/etcdctl.env; etcdctl get --prefix /tuchanka/fit/"
+VIP = "192.168.98.103"
 LOSE = "systemctl kill --signal=KILL etcd; systemctl stop etcd; rm -rf /var/lib/etcd/*"
 # What a restore does first, before it is killed.
 BEGIN = """
@@ -77,3 +83,22 @@ def test_the_restore_of_a_member_of_etcd_can_be_repeated(patroni: RealLab) -> No
     patroni.execute(primary, "sh", "-ec", BEGIN, "begin", standby)
     patroni.run("restore", standby)
     until_healthy(patroni)
+
+
+def test_a_primary_with_a_full_disk_is_replaced_only_by_a_standby_with_room(patroni: RealLab) -> None:
+    primary, standby = patroni.primary, patroni.standby
+    patroni.sql(primary, "create table orders as select generate_series(1, 1000)")
+    patroni.execute(standby, "sh", "-c", FILL_DISK, "fill", "40000000")
+    wait_for(lambda: not patroni.execute(standby, "sh", "-c", LIST_FIT).strip(), "the guard's report", every=0.2)
+    patroni.execute(primary, "sh", "-c", FILL_DISK, "fill", "0", status=None)
+    stays = f"but stays: {standby} lacks free space"
+    wait_for(lambda: stays in patroni.execute(primary, "journalctl", "-t", "patroni-guard"), stays, every=0.5)
+    assert patroni.sql(primary, "select pg_is_in_recovery()") == "f"
+    patroni.execute(standby, "rm", "/var/lib/postgresql/filler")
+
+    def has_only_standby_the_vip() -> bool:
+        return [VIP in patroni.execute(node, "ip", "address") for node in (primary, standby)] == [False, True]
+
+    wait_for(has_only_standby_the_vip, "the move of the VIP", every=0.5)
+    wait_for(lambda: patroni.sql(standby, "select pg_is_in_recovery()") == "f", "the promotion", every=0.2)
+    assert patroni.sql(standby, "select count(*) from orders") == "1000"

@@ -1,5 +1,6 @@
-"""Patroni after the loss of its only synchronous standby, and of two of five members of etcd."""
+"""Patroni after the loss of its only synchronous standby, of two of five members of etcd, and of a node's resources."""
 
+import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -67,3 +68,13 @@ def test_two_silent_members_of_five_hide_no_other_answer(watched: Watched, tmp_p
 
         wait_for(shows_the_rest, "three votes, a leader of etcd and two sound standbys")
         assert "3 of 5 votes" in lab.run("status", CLUSTER, status=1).stdout
+
+
+@pytest.mark.parametrize("watchdog", ["required", "off"])
+def test_a_primary_that_cannot_write_or_fork_is_replaced(watched: Watched, tmp_path: Path, watchdog: str) -> None:
+    assert watched
+    with lab_with(tmp_path, 'profile = "default"', f'profile = "tight"\nwatchdog = "{watchdog}"') as lab:
+        faults = [f"--fault={fault}" for fault in ("fork-bomb", "data-disk-full", "pgdata-read-only")]
+        lab.run("test", *faults, "--target=primary", "--rounds=1", f"--out={tmp_path}/out", seconds=UP_S)
+    trials = json.loads((tmp_path / "out/summary.json").read_text())["trials"]
+    assert [(trial["recovered"], trial["dual_primary_s"]) for trial in trials] == 3 * [(True, 0)]

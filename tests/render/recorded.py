@@ -10,6 +10,7 @@ from tuchanka.services.zabbix.service import COLLECTOR
 from tuchanka.stacks.pacemaker.pair.settings import PROGRAM as PAIR_KEEPER
 from tuchanka.stacks.pacemaker.render.files import PROGRAM as RESTORE
 from tuchanka.stacks.pacemaker.render.role_checks import PROGRAM as ROLE_CHECK
+from tuchanka.stacks.patroni.guard.files import PROGRAM as GUARD
 
 SOURCE = Path(tuchanka.__file__).parent
 AS_THEY_ARE = {
@@ -21,17 +22,9 @@ AS_THEY_ARE = {
 
 def recorded(tree: dict[str, str]) -> dict[str, str]:
     """Return what is made for the machines: of a program that is only copied its name, of those in Python nothing."""
-    programs = (
-        f"{RESTORE}/",
-        f"{KEEPER}/",
-        f"{ROLES}/",
-        f"{COLLECTOR}/",
-        f"{PAIR_KEEPER}/",
-        f"{ROLE_CHECK}/",
-        f"{CONTROL}/",
-    )
+    programs = (RESTORE, KEEPER, ROLES, COLLECTOR, PAIR_KEEPER, ROLE_CHECK, CONTROL, GUARD)
     return {
         path: AS_THEY_ARE.get(text, text)
         for path, text in tree.items()
-        if not any(program in path for program in programs)
+        if not any(f"{program}/" in path for program in programs)
     }

@@ -20,6 +20,7 @@ from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.patroni import etcd_tls, lease, operate, planned_work, render
 from tuchanka.stacks.patroni import members as membership
+from tuchanka.stacks.patroni.guard.files import RESTART_GUARDS, is_guard_file
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
     ETCD_CONFIG,
@@ -129,6 +130,8 @@ class PatroniConfiguration:
 
     def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
         """Patroni writes a postgresql.conf of its own, which includes ours under another name."""
+        if is_guard_file(path):
+            return ChangeImpact("nothing", activation=RESTART_GUARDS)
         for instance in cluster.instances:
             names = InstanceNames(instance)
             relay = {"relay": names.http_relay, "relay_config": names.http_config}

@@ -90,6 +90,16 @@ class InstanceNames:
         return f"patroni-http@{self.scope}.service"
 
     @property
+    def guard(self) -> str:
+        """The unit of patroni-guard."""
+        return f"patroni-guard@{self.scope}.service"
+
+    @property
+    def guard_config(self) -> str:
+        """The settings of patroni-guard."""
+        return f"/etc/patroni/{self.scope}.guard"
+
+    @property
     def leader_key(self) -> str:
         """The key in etcd that has the name of the primary's node, for as long as its lease lasts."""
         return f"{NAMESPACE}{self.scope}/leader"

@@ -14,11 +14,9 @@ from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.readiness import Reason
 from tuchanka.sizes import size
 from tuchanka.stacks.patroni.names import NAMESPACE, InstanceNames
+from tuchanka.stacks.patroni.tags import MOST_LAG, barring
 
 Value = Mapping[str, Any]
-
-MOST_LAG = 1 << 20
-"""Patroni's ``maximum_lag_on_failover``, where its configuration has none."""
 
 
 def value(keys: Mapping[str, str], names: InstanceNames, key: str) -> dict[str, Any]:
@@ -125,14 +123,6 @@ class Race:
     def _ignores(self, name: str, kind: str) -> bool:
         rules: Iterable[Value] = self.config.get("ignore_slots") or ()
         return any(rule.get("name", name) == name and rule.get("type", kind) == kind for rule in rules)
-
-
-def barring(tags: Mapping[str, Any]) -> str:
-    """Return the tag by which a member is never promoted, as it stands in its configuration; empty if it has none."""
-    if tags.get("nofailover") is not None:
-        return "nofailover" if tags["nofailover"] else ""
-    priority = str(tags.get("failover_priority", "")).strip()
-    return f"failover_priority = {priority}" if re.fullmatch(r"0+|-\d+", priority) else ""
 
 
 def read_race(keys: Mapping[str, str], names: InstanceNames) -> Race:

@@ -15,6 +15,7 @@ from tuchanka.services.archive.service import PUSH_S, archived_here, programs_co
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
 from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
+from tuchanka.stacks.patroni.guard.files import render_guard_files
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
     ETCD_CONFIG,
@@ -108,6 +109,7 @@ def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, Fil
         plain = replace(instance, synchronous=None)
         files |= instance_files(topology, cluster, plain, name, timeouts_of(cluster, instance), manager="Patroni")
         files |= _instance(topology, cluster, instance, here)
+        files |= render_guard_files(topology, cluster, instance, name)
         files |= storage_files(topology, instance, [InstanceNames(instance).patroni])
     return files | guard_files(cluster, name, "patroni@.service", lambda member: member.replace("-", "_"))
 

@@ -62,7 +62,7 @@ async def let_go(deployment: Deployment, cluster: Cluster) -> None:
     async def stop_patroni(node: Node) -> None:
         names = [InstanceNames(instance) for instance in instances_on(cluster, node.name)]
         checks = [f"vip-check@{name.scope}.timer" for name in names]
-        units = (unit for name in names for unit in (name.vip_manager, name.patroni, name.http_relay))
+        units = (unit for name in names for unit in (name.guard, name.vip_manager, name.patroni, name.http_relay))
         await node.run(["sh", "-ec", DISABLE, "systemctl", *checks, *units], timeout=operate.START_S)
 
     await together(*map(stop_patroni, deployment.nodes(cluster)))

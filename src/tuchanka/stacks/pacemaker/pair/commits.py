@@ -4,8 +4,8 @@ import time
 from contextlib import closing
 from dataclasses import dataclass
 
+from tuchanka.postgres.local_session import Session
 from tuchanka.stacks.pacemaker.pair.election import Election
-from tuchanka.stacks.pacemaker.pair.session import Session
 from tuchanka.stacks.pacemaker.pair.settings import Settings
 
 LOOK = """\
@@ -85,7 +85,7 @@ class Commits:
         """
         if obstacle := self._find_obstacle():
             return obstacle
-        with closing(Session(self.settings.sockets, self.settings.port)) as probe:
+        with closing(Session(self.settings.sockets, self.settings.port, "pair-keeper")) as probe:
             returned = probe.ask(PROBE)
             if returned and not self.wait_for_standby(NEAR_S):
                 return f"{self.settings.peer} is catching up"

@@ -16,12 +16,12 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from tuchanka.postgres.local_session import Session
 from tuchanka.stacks.pacemaker.pair.commits import Commits
 from tuchanka.stacks.pacemaker.pair.corosync import Corosync, CorosyncUnavailable
 from tuchanka.stacks.pacemaker.pair.election import Election, Role
 from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy, read_file, replace_file
 from tuchanka.stacks.pacemaker.pair.own_vote import OwnVote
-from tuchanka.stacks.pacemaker.pair.session import Session
 from tuchanka.stacks.pacemaker.pair.settings import PairFiles, Settings, find_settings_file, read_settings
 
 LOG = logging.getLogger(__name__)
@@ -52,7 +52,7 @@ class Keeper:
 
     def __init__(self, settings: Settings, copy: LocalCopy, corosync: Corosync) -> None:
         self.settings, self.copy, self.corosync = settings, copy, corosync
-        self.session = Session(settings.sockets, settings.port)
+        self.session = Session(settings.sockets, settings.port, "pair-keeper")
         self.election = Election(corosync, copy, self.has_received)
         self.commits = Commits(settings, self.election, self.session)
         self.own_vote = OwnVote(settings, corosync, copy.files)

@@ -2,14 +2,13 @@
 
 import hashlib
 import os
-import pwd
 import re
 import signal
 import struct
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
+from tuchanka.postgres.local_session import as_postgres
 from tuchanka.stacks.pacemaker.pair.settings import PairFiles
 
 CONTROL = struct.Struct("=Q8xi28xI")
@@ -17,22 +16,6 @@ CONTROL = struct.Struct("=Q8xi28xI")
 SHUT_DOWN = 1
 SEGMENT = re.compile(r"[0-9A-F]{24}")
 LABEL_BYTES = 4096
-
-
-@contextmanager
-def as_postgres() -> Iterator[None]:
-    """Act as the server's user: for peer authentication, and so that root follows no link of that user."""
-    if os.geteuid() != 0:
-        yield
-        return
-    user = pwd.getpwnam("postgres")
-    os.setegid(user.pw_gid)
-    os.seteuid(user.pw_uid)
-    try:
-        yield
-    finally:
-        os.seteuid(0)
-        os.setegid(0)
 
 
 def replace_file(path: str, text: str | None, *, durable: bool = False) -> None:

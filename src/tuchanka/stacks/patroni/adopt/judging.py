@@ -12,8 +12,8 @@ from tuchanka.errors import DeploymentError
 from tuchanka.sections import limited
 from tuchanka.stacks.common.survey import Account, Risk, Table
 from tuchanka.stacks.patroni.lint import LEAST_MEMBERS
-from tuchanka.stacks.patroni.promotion import barring
 from tuchanka.stacks.patroni.settings import KEYS
+from tuchanka.stacks.patroni.tags import barring
 from tuchanka.topology.remarks import counted
 
 UNDERSTOOD = frozenset(KEYS) | {

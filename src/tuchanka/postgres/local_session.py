@@ -1,11 +1,13 @@
 """A connection to the local PostgreSQL server through libpq, on which no call waits longer than its deadline."""
 
 import ctypes
+import os
+import pwd
 import select
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cache
-
-from tuchanka.stacks.pacemaker.pair.local_copy import as_postgres
 
 ASK_S = 1.0
 CONNECT_S = 30.0
@@ -20,6 +22,22 @@ OPTIONS = (
 )
 
 
+@contextmanager
+def as_postgres() -> Iterator[None]:
+    """Act as the server's user: for peer authentication, and so that root follows no link of that user."""
+    if os.geteuid() != 0:
+        yield
+        return
+    user = pwd.getpwnam("postgres")
+    os.setegid(user.pw_gid)
+    os.seteuid(user.pw_uid)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(0)
+
+
 @cache
 def _load_libpq() -> ctypes.CDLL:
     libpq = ctypes.CDLL("libpq.so.5")
@@ -31,7 +49,7 @@ def _load_libpq() -> ctypes.CDLL:
 class Session:
     """Connects as the superuser when it is first used, and again after a failure."""
 
-    def __init__(self, sockets: str, port: int, name: str = "pair-keeper") -> None:
+    def __init__(self, sockets: str, port: int, name: str) -> None:
         self._libpq = _load_libpq()
         login = f"user=postgres dbname=postgres application_name={name}"
         self._target = f"host={sockets} port={port} {login} options='{OPTIONS}'"
