@@ -49,6 +49,13 @@ async def pause_clients(deployment: Deployment, instance: Instance, primary: str
         await together(*(_ask(machine, "sh", "-c", END, "resume", names.lease, names.pause) for machine in running))
 
 
+async def is_paused(deployment: Deployment, instance: Instance) -> bool:
+    """Say whether a proxy holds the instance's clients."""
+    names = instance.proxy.machines if instance.proxy and instance.proxy.is_pooled else ()
+    is_active = ("systemctl", "is-active", "--quiet", ProxyNames(instance.name).pause)
+    return any(await together(*(_ask(deployment.machine(name), *is_active) for name in names)))
+
+
 async def _pause(machines: list[Node], instance: Instance, proxy: Proxy) -> None:
     start, most_s = ("systemctl", "start", ProxyNames(instance.name).pause), proxy.pause_s + ANSWER_S
     began = time.monotonic()

@@ -1,4 +1,4 @@
-"""A connection to the local PostgreSQL server through libpq, on which no call waits longer than its deadline."""
+"""A connection to the local PostgreSQL server or PgBouncer through libpq, on which no call waits longer than its deadline."""
 
 import ctypes
 import os
@@ -20,6 +20,7 @@ OPTIONS = (
     "-c synchronous_commit=on -c default_transaction_read_only=off "
     "-c statement_timeout=0 -c log_statement=none -c log_min_duration_statement=-1 -c log_duration=off"
 )
+SUPERUSER = f"user=postgres dbname=postgres options='{OPTIONS}'"
 
 
 @contextmanager
@@ -47,12 +48,11 @@ def _load_libpq() -> ctypes.CDLL:
 
 
 class Session:
-    """Connects as the superuser when it is first used, and again after a failure."""
+    """Connects when it is first used, and again after a failure; ``name`` is its application name."""
 
-    def __init__(self, sockets: str, port: int, name: str) -> None:
+    def __init__(self, sockets: str, port: int, name: str, login: str = SUPERUSER) -> None:
         self._libpq = _load_libpq()
-        login = f"user=postgres dbname=postgres application_name={name}"
-        self._target = f"host={sockets} port={port} {login} options='{OPTIONS}'"
+        self._target = f"host={sockets} port={port} application_name={name} {login}"
         self._connection: ctypes.c_void_p | None = None
         self._state, self._began = FAILED, 0.0
 

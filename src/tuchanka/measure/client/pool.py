@@ -6,6 +6,7 @@ gets through a login that takes longer than a beat may.
 
 import asyncio
 import contextlib
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -143,7 +144,7 @@ class Connections(Pool):
     ``known`` is called with what a server said of itself, each time one is connected to, ``serves`` with the server
     that committed something. ``hanging`` is SQL for how many of our commits wait on a server, and for what. With
     ``at_once`` a new connection is used before its server has said who it is: that would hold up the first write.
-    ``is_far``: an answer takes longer than a beat.
+    ``is_far``: an answer takes longer than a beat. ``most_logins`` attempts to connect are under way at once.
     """
 
     most: int
@@ -152,6 +153,7 @@ class Connections(Pool):
     hanging: str = ""
     at_once: bool = False
     is_far: bool = False
+    most_logins: float = math.inf
     _heard: float = -1.0
     _hanging: dict[Connection, asyncio.Task[None]] = field(default_factory=dict)
     _opening: dict[asyncio.Task[None], float] = field(default_factory=dict)
@@ -278,7 +280,7 @@ class Connections(Pool):
     def _try_another(self, future: "asyncio.Future[Connection] | None") -> None:
         """Begin another attempt to connect; where that would be one too many, in the place of an older one."""
         now = _now()
-        if len(self._busy) + len(self._hanging) + len(self._opening) >= self.most:
+        if len(self._opening) >= min(self.most - len(self._busy) - len(self._hanging), self.most_logins):
             attempts = list(self._opening)
             if len(attempts) < 2:
                 return

@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 
 from tuchanka.measure.client.beat import ticks
 from tuchanka.measure.client.connection import Deadline
-from tuchanka.measure.client.streams import Stream
+from tuchanka.measure.client.streams import Stream, Writer
 from tuchanka.measure.events.kinds import Clock, Event, RecorderLate
 from tuchanka.measure.heartbeat.config import Config
-from tuchanka.measure.heartbeat.streams import streams
+from tuchanka.measure.heartbeat.streams import POOLED_DEADLINE, streams
 from tuchanka.measure.heartbeat.vips import watch_vips
 
 # How often the wall clock is noted: a step of the host's clock during a run then shows.
@@ -42,9 +42,11 @@ async def _tick(
     group: asyncio.TaskGroup,
 ) -> None:
     """Start every beat at its tick; one RecorderLate stands for the ticks that a stall cost."""
+    pooled = {instance.name for instance in config.instances if instance.is_pooled}
 
     async def beat(stream: Stream, seq: int, due: float) -> None:
-        for event in await stream.beat(seq, due, Deadline(config.deadline_s)):
+        share = POOLED_DEADLINE if isinstance(stream, Writer) and stream.instance in pooled else 1
+        for event in await stream.beat(seq, due, Deadline(share * config.deadline_s)):
             emit(event)
 
     async for tick in ticks(config.rate, config.duration_s, stop):

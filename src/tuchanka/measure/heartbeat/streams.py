@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from tuchanka.measure.client.identity import SERVER
-from tuchanka.measure.client.pool import Pool
+from tuchanka.measure.client.pool import Connections, Pool
 from tuchanka.measure.client.statement import Statement
 from tuchanka.measure.client.streams import STANDBYS, Node, Reader, Stream, Writer, role_query
 from tuchanka.measure.client.target import Target
@@ -13,6 +13,11 @@ from tuchanka.quoting import literal
 APPLICATION_NAME = "tuchanka-heartbeat"
 WRITE = f"INSERT INTO beat (run, seq, written_mono) VALUES ($1, $2, $3) RETURNING {SERVER}"  # noqa: S608 - a constant
 READ_NEWEST = "SELECT seq, written_mono FROM beat WHERE run = $1 ORDER BY seq DESC LIMIT 1"
+POOLED, POOLED_LOGINS = 16, 1
+"""PgBouncer holds each login until it has a primary. With a login for each beat, all of them would fall due at that
+moment, and delay the first commit."""
+POOLED_DEADLINE = 0.5
+"""The share of the deadline for a write through PgBouncer, which lets clients wait where others are refused."""
 
 
 def streams(run: str, instance: InstanceConfig) -> Iterator[Stream]:
@@ -27,7 +32,10 @@ def streams(run: str, instance: InstanceConfig) -> Iterator[Stream]:
         return Pool(find_target(address), prepare=f"PREPARE beat AS {statement}")
 
     name, write = instance.name, Statement("beat", WRITE, is_prepared=not instance.is_pooled)
-    writers = Pool(find_target(instance.primary, instance.attributes), prepare=write.preparation)
+    endpoint = find_target(instance.primary, instance.attributes)
+    writers = Pool(endpoint, prepare=write.preparation)
+    if instance.is_pooled:
+        writers = Connections(endpoint, POOLED, hanging="SELECT 0", at_once=True, most_logins=POOLED_LOGINS)
     yield Writer(name, lambda seq, t: write.call(literal(run), seq, repr(t)), writers)
     for reader in instance.readers:
         yield Reader(name, reader.vip, f"EXECUTE beat({literal(run)})", pool(reader.address, READ_NEWEST))

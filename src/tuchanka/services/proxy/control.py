@@ -5,14 +5,14 @@ This module and all that it imports are installed on the machine, and run there 
 
 import csv
 import socket
-import subprocess
 import sys
 import time
 from pathlib import Path
 
+from tuchanka.postgres.local_session import Session
 from tuchanka.services.proxy.names import LEASE_S, ProxyNames
 
-ANSWER_S, LOOK_EVERY_S = 2.0, 0.02
+ANSWER_S, LOOK_EVERY_S, UNIT_ENDS_S = 2.0, 0.02, 86400.0
 NO_PRIMARY_S = 30.0
 """After the lease has ended, clients wait this long for a primary; then they get errors, as after a failover."""
 
@@ -32,16 +32,14 @@ def find_primaries(names: ProxyNames) -> list[str] | None:
     return [row["svname"] for row in used] if all(row["check_code"] != "503" for row in used) else []
 
 
-def tell_pgbouncer(names: ProxyNames, port: str, command: str, seconds: float | None = ANSWER_S) -> str:
-    """Run a command in PgBouncer's console, and return its error, if any."""
-    psql = ["psql", "-XAtqw", "-h", names.console, "-p", port, "-U", "pgbouncer", "-d", "pgbouncer", "-c", command]
-    try:
-        done = subprocess.run(
-            psql, user="postgres", cwd="/", capture_output=True, text=True, timeout=seconds, check=False
-        )
-    except subprocess.TimeoutExpired:
-        return "no answer"
-    return " ".join(done.stderr.split()) if done.returncode else ""
+def tell_pgbouncer(console: Session, command: str) -> bool:
+    """Run a command that waits for clients, and say whether it succeeded. The unit of the pause has the deadline."""
+    return console.send(command) and console.receive(UNIT_ENDS_S) is not None
+
+
+def is_answering(console: Session) -> bool:
+    """Say whether PgBouncer's console answers."""
+    return console.ask("SHOW VERSION") is not None
 
 
 def hold_pause(names: ProxyNames) -> None:
@@ -59,20 +57,19 @@ def hold_pause(names: ProxyNames) -> None:
         time.sleep(LOOK_EVERY_S)
 
 
-def resume_clients(names: ProxyNames, port: str) -> str:
-    """End a pause if there is one, and return PgBouncer's error, if any."""
-    error = tell_pgbouncer(names, port, "RESUME", None)
-    return "" if "is not paused" in error else error
+def resume_clients(console: Session) -> bool:
+    """End a pause, and say whether none is left. RESUME fails if PgBouncer is not paused."""
+    return tell_pgbouncer(console, "RESUME") or is_answering(console)
 
 
-def find_problems(names: ProxyNames, port: str, *, is_pooled: bool) -> list[str]:
+def find_problems(names: ProxyNames, console: Session | None) -> list[str]:
     """Return what keeps clients from reaching the primary through this machine."""
     primaries, problems = find_primaries(names), []
     if primaries is None:
         problems.append(f"HAProxy does not answer: see 'systemctl status {names.haproxy}'")
     elif len(primaries) != 1:
         problems.append(f"HAProxy finds {len(primaries) or 'no'} primaries, and refuses clients")
-    if is_pooled and tell_pgbouncer(names, port, "SHOW VERSION"):
+    if console and not is_answering(console):
         problems.append(f"PgBouncer does not answer: see 'systemctl status {names.pgbouncer}'")
     return problems
 
@@ -80,16 +77,18 @@ def find_problems(names: ProxyNames, port: str, *, is_pooled: bool) -> list[str]
 def main() -> int:
     """Run the program, and return its exit status."""
     instance, port, verb = sys.argv[1:]
-    names, error = ProxyNames(instance), ""
-    if verb == "pause":  # its unit has the deadline
-        error = tell_pgbouncer(names, port, "PAUSE", None)
+    names, is_done = ProxyNames(instance), True
+    console = Session(names.console, int(port), "proxy-control", "user=pgbouncer dbname=pgbouncer")
+    if verb == "pause":
+        is_done = tell_pgbouncer(console, "PAUSE")
     elif verb == "hold":
         hold_pause(names)
-        error = resume_clients(names, port)  # sooner than the unit's own command, which has to start first
+        is_done = resume_clients(console)  # sooner than the unit's own command, which has to start first
     elif verb == "resume":
-        error = resume_clients(names, port)
+        is_done = resume_clients(console)
     else:
-        for problem in find_problems(names, port, is_pooled=verb == "check-pooled"):
+        for problem in find_problems(names, console if verb == "check-pooled" else None):
             sys.stdout.write(f"the proxy of {instance}: {problem}\n")
-    sys.stderr.write(error and f"{verb}: {error}\n")
-    return int(bool(error))
+    if not is_done:
+        sys.stderr.write(f"{verb}: PgBouncer did not do it: see 'journalctl -u {names.pgbouncer}'\n")
+    return int(not is_done)

@@ -17,7 +17,7 @@ from tuchanka.cluster.contract.operate import Switch, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
-from tuchanka.cluster.proxies import pause_clients
+from tuchanka.cluster.proxies import is_paused, pause_clients
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
 from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, UnknownName
 from tuchanka.files import write_atomically
@@ -345,7 +345,7 @@ async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
     async def decision() -> str | None:
         nonlocal backlog
         # To look at the whole cluster costs its nodes time that the promotion and the address need; this hardly any.
-        if time.monotonic() - began < paced(BEGIN_S) and not await _has_address(deployment, cluster, switch):
+        if time.monotonic() - began < paced(BEGIN_S) and not await _is_reachable(deployment, cluster, switch):
             return None
         taken = await _accepts_writes(deployment, cluster, switch)
         state = await observe(deployment, cluster)
@@ -383,8 +383,10 @@ async def _accepts_writes(deployment: Deployment, cluster: Cluster, switch: Swit
     return answer.stdout.strip() == "f"
 
 
-async def _has_address(deployment: Deployment, cluster: Cluster, switch: Switch) -> bool:
-    """Ask the target whether it has the primary's VIP, or without a VIP whether it accepts writes."""
+async def _is_reachable(deployment: Deployment, cluster: Cluster, switch: Switch) -> bool:
+    """Say whether the clients are resumed, and the target has the primary's VIP, or without a VIP accepts writes."""
+    if await is_paused(deployment, cluster.instance(switch.instance)):
+        return False
     if not cluster.instance(switch.instance).has_vip:
         return await _accepts_writes(deployment, cluster, switch)
     vip = cluster.instance(switch.instance).primary_vip.address

@@ -11,6 +11,8 @@ from tuchanka.postgres.local_session import Session
 from tuchanka.stacks.pacemaker.role_check.answers import Role
 
 EVERY_S = 0.1
+SOON_S, SOON_FOR_S = 0.02, 10.0
+"""A promotion may follow when a standby stops streaming, so the observer then looks more often for a while."""
 FRESH_S = 1.0
 """A node that has not heard from its server and from Corosync for so long is not sure."""
 LOCATE_S = 5.0
@@ -19,7 +21,8 @@ ROLE = """\
 select pg_is_in_recovery(),
   case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end - '0/0',
   (select coalesce(json_object_agg(application_name, sync_state), '{}') from pg_stat_replication
-    where state = 'streaming')"""
+    where state = 'streaming'),
+  exists (select from pg_stat_wal_receiver where status = 'streaming')"""
 
 
 class Quorum:
@@ -52,6 +55,7 @@ class Observer:
         self._quorum = Quorum()
         self._seen = (0.0, Role())
         self._is_promoted = False
+        self._streamed_at = -SOON_FOR_S
 
     @property
     def role(self) -> Role:
@@ -63,7 +67,8 @@ class Observer:
         """Keep ``role`` up to date."""
         while True:
             self._seen = (time.monotonic(), self._find_role())
-            time.sleep(EVERY_S)
+            is_awaited = not self._is_promoted and EVERY_S / 2 < time.monotonic() - self._streamed_at < SOON_FOR_S
+            time.sleep(SOON_S if is_awaited else EVERY_S)
 
     def _find_role(self) -> Role:
         row = self._session.ask(ROLE)
@@ -73,6 +78,8 @@ class Observer:
         self._is_promoted = is_primary and is_quorate and (self._is_promoted or self._ask_pacemaker())
         if not row:
             return Role()
+        if row[3] == "t":
+            self._streamed_at = time.monotonic()
         if is_primary:
             return Role("primary", self._is_promoted, int(row[1]), json.loads(row[2]))
         return Role("replica", is_quorate, int(row[1] or 0))
