@@ -17,6 +17,7 @@ from tuchanka.stacks.common.server_progress import ServerProgress, watch_servers
 from tuchanka.stacks.patroni.operate import observe, patronictl, start_on, stop, wait_healthy
 from tuchanka.stacks.patroni.reports import PatroniState
 from tuchanka.stacks.patroni.restarting import restart_patroni
+from tuchanka.stacks.patroni.switchover_request import request_switchover
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import UNLIMITED_S, wait_until
 
@@ -115,7 +116,11 @@ async def _move_primary(deployment: Deployment, cluster: Cluster, switch: Switch
     leader, candidate = (cluster.node(name).known_as or name for name in (switch.source, switch.target))
     words = ("--leader", leader, "--candidate", candidate, "--force")
     try:
-        await _ask_patroni(deployment, switch.target, instance, "switchover", *words)
+        if instance.proxy and instance.proxy.is_pooled and not instance.found:
+            work = request_switchover(deployment.machine(switch.source), cluster, instance, candidate)
+            await watch_servers(deployment, [instance], work, what=f"Patroni's switchover of {instance.name}")
+        else:
+            await _ask_patroni(deployment, switch.target, instance, "switchover", *words)
     except DeploymentError as error:
         if UNKNOWN not in error.what:
             raise
