@@ -1,7 +1,7 @@
 """The outage through each endpoint, in one run: ``sudo .venv/bin/python benchmarks/endpoints.py --out DIR``.
 
 Each lab is examples/routed.toml with another endpoint. Only routed labs have the delay between the sites, so the
-proxy is compared with the VIP in one subnet. Takes about ten minutes, and removes its labs.
+proxy is compared with the VIP in one subnet. Takes about half an hour, and removes its labs.
 """
 
 import argparse
@@ -24,6 +24,12 @@ TOPOLOGIES = {
     "proxy, one subnet": ROUTED.sub("192.168.71.", POOLED),
     "list of hosts, routed": HOST_LIST,
     "proxy, routed": POOLED,
+}
+PATRONI = 'stack = "patroni"\npatroni = { profile = "tight", watchdog = "required" }'
+TOPOLOGIES |= {
+    f"Patroni, {name}": text.replace("fencing = { commit_fence = true }", PATRONI)
+    for name, text in TOPOLOGIES.items()
+    if name.endswith("one subnet")
 }
 FAULTS = ("power-off", "switchover")
 MOST_ADDED_S = 1.0
@@ -59,7 +65,10 @@ def main() -> int:
     print(rows)
     return int(
         any(
-            outages["proxy, one subnet"][fault] > outages["VIP, one subnet"][fault] + MOST_ADDED_S for fault in FAULTS
+            outages[name.replace("VIP", "proxy")][fault] > outages[name][fault] + MOST_ADDED_S
+            for name in outages
+            if "VIP" in name
+            for fault in FAULTS
         )
     )
 

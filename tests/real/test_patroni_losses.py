@@ -1,4 +1,4 @@
-"""Patroni after the loss of its only synchronous standby, of two of five members of etcd, and of a node's resources."""
+"""Patroni after the loss of its only synchronous standby, two of five members of etcd, or a node's resources."""
 
 import json
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""A connection to the local PostgreSQL server or PgBouncer through libpq, on which no call waits longer than its deadline."""
+"""A connection to the local PostgreSQL or PgBouncer through libpq, on which no call outlasts its deadline."""
 
 import ctypes
 import os

@@ -82,6 +82,24 @@ def test_after_an_outage_far_away_the_newest_beat_is_served_first(monkeypatch: p
     assert asyncio.run(serve()) == [False, False, True]
 
 
+@pytest.mark.parametrize(("apart_s", "logins"), [(0, 3), (HANGS_S, 1)])
+def test_logins_that_wait_are_not_joined_by_one_for_each_beat(
+    monkeypatch: pytest.MonkeyPatch, apart_s: float, logins: int
+):
+    held = Mock(side_effect=lambda _: asyncio.Event().wait())
+    monkeypatch.setattr("tuchanka.measure.client.pool.connect", held)
+
+    async def beat() -> None:
+        connections = Connections(Target.of("host=paused"), 16, apart_s=apart_s)
+        for _ in range(3):
+            with pytest.raises(Unreachable):
+                await connections.take(Deadline(0.001))
+        await connections.close()
+
+    asyncio.run(beat())
+    assert held.call_count == logins
+
+
 @pytest.mark.parametrize("in_an_outage", [False, True])
 def test_a_late_connection_counts_only_if_nobody_else_met_silence(
     monkeypatch: pytest.MonkeyPatch, in_an_outage: bool

@@ -12,6 +12,7 @@ from tuchanka.node_program import program
 from tuchanka.stacks.patroni.guard import node
 from tuchanka.stacks.patroni.guard.successors import Standby, find_objection, has_reserve
 
+Key = dict[str, object]
 GOOD = Standby("b", 0, {"state": "running"}, is_fit=True)
 SYNCHRONOUS, QUORUM = {"synchronous_mode": True}, {"synchronous_mode": "quorum"}
 
@@ -26,7 +27,7 @@ SYNCHRONOUS, QUORUM = {"synchronous_mode": True}, {"synchronous_mode": "quorum"}
         (QUORUM, {"sync_standby": "b,c", "quorum": 1}, [GOOD, replace(GOOD, name="c", is_fit=False)]),
     ],
 )
-def test_a_standby_takes_over(config, sync, standbys):
+def test_a_standby_takes_over(config: Key, sync: Key, standbys: list[Standby]):
     assert find_objection(config, sync, standbys) == ""
 
 
@@ -46,7 +47,7 @@ def test_a_standby_takes_over(config, sync, standbys):
         (QUORUM, {"sync_standby": "b,c", "quorum": 1}, [GOOD], "too few standbys"),
     ],
 )
-def test_the_primary_stays(config, sync, standbys, said):
+def test_the_primary_stays(config: Key, sync: Key, standbys: list[Standby], said: str):
     assert said in find_objection(config, sync, standbys)
 
 

@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 
 from tests.stacks.patroni.clusters import VIP, changed, example
 from tuchanka.manage.lint.topology import lint
+from tuchanka.prediction import Reaction
 from tuchanka.stacks.patroni.settings import PROFILES, Settings, margin_s, predict, rules, settings_of
 from tuchanka.trials.faults.conditions import serves
 
@@ -33,6 +34,13 @@ def test_a_silent_primary_is_replaced_when_its_lease_is_over(profile: str, least
     prediction = predict(PROFILES[profile], "failover")
     assert prediction is not None
     assert least < prediction.seconds < most
+
+
+@pytest.mark.parametrize("reaction", ["move", "failed stop"])
+def test_a_primary_that_cannot_write_or_fork_is_replaced_before_its_lease_ends(reaction: Reaction) -> None:
+    prediction = predict(PROFILES["default"], reaction)
+    assert prediction is not None
+    assert PROFILES["default"].retry_timeout < prediction.seconds < PROFILES["default"].ttl / 2
 
 
 def said(*changes: tuple[str, str]) -> dict[str, str]:

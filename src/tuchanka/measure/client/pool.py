@@ -6,7 +6,6 @@ gets through a login that takes longer than a beat may.
 
 import asyncio
 import contextlib
-import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -144,7 +143,7 @@ class Connections(Pool):
     ``known`` is called with what a server said of itself, each time one is connected to, ``serves`` with the server
     that committed something. ``hanging`` is SQL for how many of our commits wait on a server, and for what. With
     ``at_once`` a new connection is used before its server has said who it is: that would hold up the first write.
-    ``is_far``: an answer takes longer than a beat. ``most_logins`` attempts to connect are under way at once.
+    ``is_far``: an answer takes longer than a beat. Attempts to connect that overlap begin ``apart_s`` apart.
     """
 
     most: int
@@ -153,7 +152,7 @@ class Connections(Pool):
     hanging: str = ""
     at_once: bool = False
     is_far: bool = False
-    most_logins: float = math.inf
+    apart_s: float = 0.0
     _heard: float = -1.0
     _hanging: dict[Connection, asyncio.Task[None]] = field(default_factory=dict)
     _opening: dict[asyncio.Task[None], float] = field(default_factory=dict)
@@ -280,7 +279,9 @@ class Connections(Pool):
     def _try_another(self, future: "asyncio.Future[Connection] | None") -> None:
         """Begin another attempt to connect; where that would be one too many, in the place of an older one."""
         now = _now()
-        if len(self._opening) >= min(self.most - len(self._busy) - len(self._hanging), self.most_logins):
+        if any(now - began < self.apart_s for began in self._opening.values()):
+            return
+        if len(self._busy) + len(self._hanging) + len(self._opening) >= self.most:
             attempts = list(self._opening)
             if len(attempts) < 2:
                 return

@@ -13,7 +13,7 @@ from tuchanka.quoting import literal
 APPLICATION_NAME = "tuchanka-heartbeat"
 WRITE = f"INSERT INTO beat (run, seq, written_mono) VALUES ($1, $2, $3) RETURNING {SERVER}"  # noqa: S608 - a constant
 READ_NEWEST = "SELECT seq, written_mono FROM beat WHERE run = $1 ORDER BY seq DESC LIMIT 1"
-POOLED, POOLED_LOGINS = 16, 1
+POOLED, LOGINS_APART_S = 16, 0.5
 """PgBouncer holds each login until it has a primary. With a login for each beat, all of them would fall due at that
 moment, and delay the first commit."""
 POOLED_DEADLINE = 0.5
@@ -35,7 +35,7 @@ def streams(run: str, instance: InstanceConfig) -> Iterator[Stream]:
     endpoint = find_target(instance.primary, instance.attributes)
     writers = Pool(endpoint, prepare=write.preparation)
     if instance.is_pooled:
-        writers = Connections(endpoint, POOLED, hanging="SELECT 0", at_once=True, most_logins=POOLED_LOGINS)
+        writers = Connections(endpoint, POOLED, hanging="SELECT 0", at_once=True, apart_s=LOGINS_APART_S)
     yield Writer(name, lambda seq, t: write.call(literal(run), seq, repr(t)), writers)
     for reader in instance.readers:
         yield Reader(name, reader.vip, f"EXECUTE beat({literal(run)})", pool(reader.address, READ_NEWEST))

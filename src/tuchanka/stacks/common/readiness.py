@@ -86,8 +86,10 @@ def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
     """
     data = shlex.quote(one.paths.data)
     psql = shlex.join(command(one.port, programs=one.paths.programs, sockets=one.paths.sockets))
+    # The server logs the whole query three times if an included file is missing, as in a synchronous pair.
+    quiet = "" if one.found else "\nset log_min_messages = fatal;"
     return {
-        f"facts {one.name}": limited(3, f"{as_owner(one.paths)} {psql} <<'END'{FACTS};{FILES}END"),
+        f"facts {one.name}": limited(3, f"{as_owner(one.paths)} {psql} <<'END'{quiet}{FACTS};{FILES}END"),
         f"start {one.name}": limited(GLANCE_S, glance(one.paths)),
         f"claims {one.name}": "true" if one.found else claims_command((one.port, *stack_ports), one.paths.config),
         f"gone {one.name}": f"test -e {data}/PG_VERSION || echo {data}",

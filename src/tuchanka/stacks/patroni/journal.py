@@ -14,6 +14,7 @@ RULES: tuple[JournalRule, ...] = (
     # standbys' race tells it: they ask each other who has most.
     JournalRule(TOKEN_LOST, r"vip-manager", r"Current leader from DCS:\s*$"),
     JournalRule(TOKEN_LOST, r"patroni@\d+-INSTANCE", r"Got response from "),
+    JournalRule(TOKEN_LOST, r"patroni-guard", r"stopping PostgreSQL and Patroni", of="hit"),
     JournalRule(VOTED, r"patroni@\d+-INSTANCE", r"promoted self to leader by acquiring session lock", of="any"),
     JournalRule(PROMOTION_STARTED, r"postgres-INSTANCE", r"received promote request", after=VOTED, of="any"),
     JournalRule(PROMOTION_DONE, r"postgres-INSTANCE", r"archive recovery complete", after=VOTED, of="any"),

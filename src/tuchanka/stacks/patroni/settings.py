@@ -16,6 +16,12 @@ WATCHDOG_S = 5
 """Patroni's default ``safety_margin``: so long before the end of the lease the watchdog resets the node."""
 # Calibrated on nspawn.
 EXPIRES_S, RACE_S, PROMOTED_S, VIP_S, WRITE_S, RECOVERED_S = 0.5, 2.0, 0.5, 0.2, 0.1, 2.0
+RELEASED_S = 0.5
+PROMOTION = (
+    Phase("promoted", PROMOTED_S, "calibrated"),
+    Phase("VIP up", VIP_S, "measured time until vip-manager moves the virtual IP address to the new primary"),
+    Phase("first write", WRITE_S, "calibrated: clients reconnect"),
+)
 LEAST_TTL_S, LEAST_LOOP_WAIT_S, LEAST_RETRY_TIMEOUT_S = 20, 1, 3
 
 
@@ -137,6 +143,8 @@ def predict(settings: Settings, reaction: Reaction) -> Prediction | None:
     match reaction:
         case "failover" | "failover without device" | "self-fence":
             return Prediction(reaction, _failover(settings))
+        case "move" | "failed stop":
+            return Prediction(reaction, _handover(settings))
         case "crash":
             return Prediction(reaction, _crash(settings))
         case "unnoticed":
@@ -170,9 +178,18 @@ def _failover(settings: Settings) -> tuple[Phase, ...]:
             RACE_S,
             "measured time for the standby to query the lost node, and to acquire the leader key",
         ),
-        Phase("promoted", PROMOTED_S, "calibrated"),
-        Phase("VIP up", VIP_S, "measured time until vip-manager moves the virtual IP address to the new primary"),
-        Phase("first write", WRITE_S, "calibrated: clients reconnect"),
+        *PROMOTION,
+    )
+
+
+def _handover(settings: Settings) -> tuple[Phase, ...]:
+    """patroni-guard stops the primary, and Patroni releases the leader key."""
+    return (
+        Phase(
+            "detected", settings.retry_timeout, f"patroni-guard waits for retry_timeout {settings.retry_timeout} s"
+        ),
+        Phase("quorum decided", RELEASED_S, "measured time for the shutdown, and to acquire the leader key"),
+        *PROMOTION,
     )
 
 

@@ -10,6 +10,7 @@ import os
 import signal
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
@@ -77,7 +78,8 @@ class Guard:
             return False
         if not node.signal_program(settings.patroni_unit, "patroni", signal.SIGTERM):
             return False
-        os.kill(postmaster, signal.SIGINT)  # a fast shutdown, even if Patroni fails before it asks for one
+        with suppress(ProcessLookupError):
+            os.kill(postmaster, signal.SIGINT)  # a fast shutdown, even if Patroni fails before it asks for one
         self._session.close()
         self._has_stopped_patroni = True
         todo = f"remove the cause, then run 'tuchanka restore {settings.node}'"

@@ -67,7 +67,7 @@ def signal_program(unit: str, name: str, number: int) -> bool:
     """Send a signal to a unit's processes of that name, and say whether there are any."""
     has_found = False
     for process in Path("/proc").glob("[0-9]*"):
-        with suppress(FileNotFoundError, ProcessLookupError):
+        with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
             is_named = (process / "comm").read_bytes() == f"{name}\n".encode()
             if is_named and f"/{unit}\n".encode() in (process / "cgroup").read_bytes():
                 os.kill(int(process.name), number)
