@@ -42,8 +42,11 @@ def ask(lab: RealLab, host: str, query: str) -> str:
 
 
 def find_primary(lab: RealLab) -> str:
-    (instance,) = json.loads(lab.run("--json", "status", status=None).stdout)[0]["instances"]
-    return next(copy["node"] for copy in instance["copies"] if copy["role"] == "primary")
+    def show_primary() -> str:
+        (instance,) = json.loads(lab.run("--json", "status", status=None).stdout)[0]["instances"]
+        return next((copy["node"] for copy in instance["copies"] if copy["role"] == "primary"), "")
+
+    return wait_for(show_primary, "a primary")  # on a busy host etcd may answer too late
 
 
 def is_paused(lab: RealLab, proxy: str) -> bool:

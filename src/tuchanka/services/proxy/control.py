@@ -9,7 +9,7 @@ import sys
 import time
 from pathlib import Path
 
-from tuchanka.postgres.local_session import Session
+from tuchanka.node_session import Session
 from tuchanka.services.proxy.names import LEASE_S, ProxyNames
 
 ANSWER_S, LOOK_EVERY_S, UNIT_ENDS_S = 2.0, 0.02, 86400.0

@@ -23,6 +23,7 @@ from tuchanka.waiting import UNLIMITED_S, wait_until
 
 MOVED_S = 60.0
 """Without progress of a server."""
+LOOKS = 3
 UNKNOWN = "status unknown"
 """Patroni's answer to a switchover that takes longer than two of its loops, and goes on."""
 
@@ -39,9 +40,8 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
     seen = state.instance(instance.name)
     source = seen.copy(seen.primary or "")
     if source is None or source.lsn is None:
-        raise SwitchoverRefused(
-            "there is no primary to switch over from", where=instance.name, hint="run 'tuchanka status' for details"
-        )
+        what = "etcd or a server answered too late" if state.late else "there is no primary to switch over from"
+        raise SwitchoverRefused(what, where=instance.name, hint="run 'tuchanka status' for details")
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)
     others = [copy for copy in seen.copies if copy is not source and to in {None, copy.node}]
@@ -142,13 +142,22 @@ async def _move_primary(deployment: Deployment, cluster: Cluster, switch: Switch
     )
 
 
+async def observe_patiently(deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
+    """Look at the cluster, and again if etcd or a server answered too late: a busy primary looks like none."""
+    for _ in range(LOOKS):
+        state = await observe(deployment, cluster, thorough=thorough)
+        if not state.late:
+            break
+    return state
+
+
 async def running(deployment: Deployment, cluster: Cluster) -> PatroniState:
     """Look at the cluster.
 
     Raises:
         DeploymentError: Patroni runs on no node, or no node answers.
     """
-    state = await observe(deployment, cluster)
+    state = await observe_patiently(deployment, cluster)
     if state.unseen:
         hint = "run 'tuchanka status' for details, then repeat the command"
         raise DeploymentError("no node reported its state in time", where=cluster.name, hint=hint)

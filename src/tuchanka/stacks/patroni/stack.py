@@ -93,7 +93,8 @@ class Patroni:
         is_repeatable: bool = False,
     ) -> Switch:
         """Choose the new primary from the cluster's current state."""
-        return planned_work.choose(await operate.observe(deployment, cluster, thorough=True), instance, to)
+        state = await planned_work.observe_patiently(deployment, cluster, thorough=True)
+        return planned_work.choose(state, instance, to)
 
     async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
         """Wait until the standby has what the primary had; Patroni waits for the rest."""

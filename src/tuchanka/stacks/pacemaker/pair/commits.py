@@ -4,7 +4,7 @@ import time
 from contextlib import closing
 from dataclasses import dataclass
 
-from tuchanka.postgres.local_session import Session
+from tuchanka.node_session import Session
 from tuchanka.stacks.pacemaker.pair.election import Election
 from tuchanka.stacks.pacemaker.pair.settings import Settings
 

@@ -16,7 +16,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from tuchanka.postgres.local_session import Session
+from tuchanka.node_session import Session
 from tuchanka.stacks.pacemaker.pair.commits import Commits
 from tuchanka.stacks.pacemaker.pair.corosync import Corosync, CorosyncUnavailable
 from tuchanka.stacks.pacemaker.pair.election import Election, Role

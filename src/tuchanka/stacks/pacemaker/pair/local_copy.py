@@ -8,7 +8,7 @@ import struct
 from contextlib import suppress
 from pathlib import Path
 
-from tuchanka.postgres.local_session import as_postgres
+from tuchanka.node_session import as_postgres
 from tuchanka.stacks.pacemaker.pair.settings import PairFiles
 
 CONTROL = struct.Struct("=Q8xi28xI")

@@ -7,7 +7,7 @@ import subprocess
 import time
 from typing import NoReturn
 
-from tuchanka.postgres.local_session import Session
+from tuchanka.node_session import Session
 from tuchanka.stacks.pacemaker.role_check.answers import Role
 
 EVERY_S = 0.1

@@ -16,7 +16,7 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import Any
 
-from tuchanka.postgres.local_session import Session
+from tuchanka.node_session import Session
 from tuchanka.stacks.pacemaker.role_check.answers import OK, Role, decide_status, read_primary
 from tuchanka.stacks.pacemaker.role_check.observer import Observer
 

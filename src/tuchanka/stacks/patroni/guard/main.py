@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
-from tuchanka.postgres.local_session import Session
+from tuchanka.node_session import Session
 from tuchanka.stacks.patroni.guard import node
 from tuchanka.stacks.patroni.guard.peers import Etcd, EtcdUnreachable, ask_patroni
 from tuchanka.stacks.patroni.guard.settings import GuardSettings

@@ -1,4 +1,4 @@
-"""A connection to the local PostgreSQL or PgBouncer through libpq, on which no call outlasts its deadline."""
+"""For programs on the nodes: a libpq connection to the local PostgreSQL or PgBouncer, with deadlines."""
 
 import ctypes
 import os
