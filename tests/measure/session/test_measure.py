@@ -125,8 +125,8 @@ def test_a_frozen_server_is_waited_for_no_longer_than_a_beat(server: Server, tmp
         measurement.until("first write was acknowledged")
         server.freeze()
         try:
-            with pytest.raises(subprocess.TimeoutExpired):
-                measurement.process.wait(3)
+            wait(lambda: '"indeterminate"' in (measurement.out / "history.jsonl").read_text())
+            assert measurement.process.poll() is None
         finally:
             server.thaw()
         measurement.until(OUTAGE)
