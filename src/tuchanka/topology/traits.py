@@ -45,7 +45,7 @@ PACEMAKER = Traits(
     collector="tuchanka.stacks.pacemaker.collector",
 )
 PATRONI = Traits(
-    journal_units=r"patroni@.*|vip-manager",
+    journal_units=r"patroni@.*|patroni-guard|vip-manager",
     fences=False,
     sets_watchdog=True,
     always_starts_on_boot=True,

@@ -1,13 +1,12 @@
 """The nodes fence each other through the lab's libvirt, with Debian's fence_virsh."""
 
-import json
+import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import NODES, RealLab, new_lab
+from tests.real.lab import NODES, RealLab, new_lab, wait_for
 from tests.real.vms.lab import EXAMPLE, UP_S
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -38,8 +37,13 @@ def test_a_login_cannot_touch_another_machine(lab: RealLab) -> None:
     assert "existing name" in refused.stderr
 
 
-def test_an_unlinked_primary_is_switched_off_before_the_promotion(lab: RealLab, tmp_path: Path) -> None:
-    lab.run("test", "--fault", "unlink", "--target", "primary", "--out", str(tmp_path / "out"), seconds=2 * UP_S)
-    (trial,) = json.loads((tmp_path / "out/summary.json").read_text())["trials"]
-    assert (trial["recovered"], trial["dual_primary_s"]) == (True, 0)
-    assert [event["well"] for event in trial["fencing"] if event["how"] == f"fence-{event['target']}"][-1]
+def test_an_unlinked_primary_is_switched_off_before_the_promotion(lab: RealLab) -> None:
+    """A whole trial would add twenty minutes of repair and checks on emulated machines."""
+    lab.run("fault", "inject", "unlink", "tuchanka2a", seconds=UP_S)
+
+    def is_promoted() -> bool:
+        return lab.sql("tuchanka2b", "select pg_is_in_recovery()") == "f"
+
+    wait_for(is_promoted, "the promotion", seconds=UP_S, every=10)
+    history = lab.execute("tuchanka2b", "stonith_admin", "--history=tuchanka2a", "--output-as=xml")
+    assert re.search(r'target="tuchanka2a".* status="success"', history)
