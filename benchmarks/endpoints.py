@@ -55,10 +55,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--only", default="", help="a regular expression for the names of the rows")
     wanted = parser.parse_args()
     outages = {
         name: measure_endpoint(wanted.out / str(number), text, wanted.rounds)
         for number, (name, text) in enumerate(TOPOLOGIES.items())
+        if re.search(wanted.only, name)
     }
     rows = {name: {f"`{fault}`": f"{s:.1f} s" for fault, s in own.items()} for name, own in outages.items()}
     record("endpoints", f"benchmarks/endpoints.py --rounds {wanted.rounds}", rows)
@@ -67,7 +69,7 @@ def main() -> int:
         any(
             outages[name.replace("VIP", "proxy")][fault] > outages[name][fault] + MOST_ADDED_S
             for name in outages
-            if "VIP" in name
+            if "VIP" in name and name.replace("VIP", "proxy") in outages
             for fault in FAULTS
         )
     )
