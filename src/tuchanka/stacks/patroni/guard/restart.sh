@@ -8,6 +8,7 @@ done
 [ -e /etc/systemd/system/patroni-guard@.service ] || exit 0
 for file in /etc/patroni/*.guard; do
     scope=$(basename "$file" .guard)
-    [ -e "$file" ] && [ "$(systemctl is-enabled "patroni-guard@$scope")" != masked ] || continue
+    [ -e "$file" ] || continue
+    [ "$(systemctl is-enabled "patroni-guard@$scope")" != masked ] || continue
     ! systemctl is-active --quiet "patroni@$scope" || systemctl start "patroni-guard@$scope"
 done
