@@ -12,6 +12,7 @@ from tuchanka.errors import DeploymentError, SwitchoverRefused, UnknownName
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.psql import psql
+from tuchanka.services.proxy.service import is_pooled
 from tuchanka.sizes import size
 from tuchanka.stacks.common.server_progress import ServerProgress, watch_servers
 from tuchanka.stacks.patroni.operate import observe, patronictl, start_on, stop, wait_healthy
@@ -116,7 +117,7 @@ async def _move_primary(deployment: Deployment, cluster: Cluster, switch: Switch
     leader, candidate = (cluster.node(name).known_as or name for name in (switch.source, switch.target))
     words = ("--leader", leader, "--candidate", candidate, "--force")
     try:
-        if instance.proxy and instance.proxy.is_pooled and not instance.found:
+        if is_pooled(instance) and not instance.found:
             work = request_switchover(deployment.machine(switch.source), cluster, instance, candidate)
             await watch_servers(deployment, [instance], work, what=f"Patroni's switchover of {instance.name}")
         else:
