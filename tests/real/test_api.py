@@ -23,7 +23,9 @@ def _in_a_directory_with_a_topology(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 def test_the_example_of_a_failover(disturbed: RealLab) -> None:
     headings = ("Open a deployment", "Measure a failover", "Use it with asyncio")
     names = run_examples(*headings, lab=disturbed.folder)
-    assert names["downtime"].write_s > 0 == names["downtime"].lost
+    downtime = names["downtime"]
+    assert downtime.write_s > 0
+    assert downtime.lost < downtime.acknowledged  # krogan2 is asynchronous: its last commits may not have been sent
 
 
 @pytest.mark.apart
