@@ -31,6 +31,9 @@ NODES = {"pg1": "192.168.71.11", "pg2": "192.168.72.12"}
 PROXIES = {"proxy1": "192.168.71.21", "proxy2": "192.168.72.22"}
 PAUSE = "proxy-pause@shop.service"
 
+Latencies = dict[str, list[tuple[float, float]]]
+"""For each proxy, the end and the duration of each transaction."""
+
 
 def as_client(lab: RealLab, *argv: str) -> list[str]:
     return lab.argv_inside("env", *LOGIN, *argv)
@@ -54,10 +57,10 @@ def is_paused(lab: RealLab, proxy: str) -> bool:
 
 
 @contextmanager
-def new_routed_lab(stack: str) -> Iterator[RealLab]:
-    """Give a lab of the example, with pgbench's tables."""
+def new_routed_lab(topology: str) -> Iterator[RealLab]:
+    """Give a lab of a variant of the example, with pgbench's tables."""
     with new_lab() as lab, tempfile.NamedTemporaryFile("w", suffix=".toml") as file:
-        file.write(TOPOLOGIES[stack])
+        file.write(topology)
         file.flush()
         lab.run("--topology", file.name, "up", seconds=UP_S)
         lab.run(
@@ -68,14 +71,16 @@ def new_routed_lab(stack: str) -> Iterator[RealLab]:
 
 
 @contextmanager
-def run_clients(lab: RealLab, folder: Path) -> Iterator[list[tuple[float, float]]]:
-    """Run 50 clients, none of which may get an error; then the list has each transaction's end and duration."""
-    latencies: list[tuple[float, float]] = []
+def run_clients(lab: RealLab, folder: Path) -> Iterator[Latencies]:
+    """Run 50 clients, none of which may get an error; the latencies are filled in after the block."""
+    latencies: Latencies = {proxy: [] for proxy in PROXIES}
     bench = ("pgbench", "-nN", "-c", "25", "-R", "25", "-T", "36000", "-M", "extended", "--log")
     with tempfile.TemporaryFile("w+") as output:
         clients = [
-            subprocess.Popen(as_client(lab, *bench, "-h", host), stdout=output, stderr=output, cwd=folder)
-            for host in PROXIES.values()
+            subprocess.Popen(
+                as_client(lab, *bench, f"--log-prefix={folder / proxy}", "-h", host), stdout=output, stderr=output
+            )
+            for proxy, host in PROXIES.items()
         ]
         try:
             wait_for(lambda: ask(lab, PROXIES["proxy1"], HAS_NEW_ROWS) == "t", "the clients")
@@ -89,15 +94,16 @@ def run_clients(lab: RealLab, folder: Path) -> Iterator[list[tuple[float, float]
                 client.wait()
         output.seek(0)
         assert (re.findall(r".*(?:error|abort).*", output.read()), statuses) == ([], [0, 0])
-    for line in (line for log in folder.glob("pgbench_log.*") for line in log.read_text().splitlines()):
-        _, _, since_due, _, seconds, fraction, late = map(int, line.split())
-        latencies.append((seconds + fraction / 1e6, (since_due - late) / 1e6))
+    for log in folder.glob("proxy?.*"):
+        for line in log.read_text().splitlines():
+            _, _, since_due, _, seconds, fraction, late = map(int, line.split())
+            latencies[log.stem].append((seconds + fraction / 1e6, (since_due - late) / 1e6))
 
 
 @pytest.fixture(scope="module", params=TOPOLOGIES)
 def routed(request: pytest.FixtureRequest, watched: Watched) -> Iterator[RealLab]:
     assert watched
-    with new_routed_lab(request.param) as lab:
+    with new_routed_lab(TOPOLOGIES[request.param]) as lab:
         yield lab
 
 
@@ -128,7 +134,7 @@ def test_no_client_gets_an_error_in_planned_work(routed: RealLab, command: str, 
         routed.execute(before, "touch", "/run/reboot-required")
     with run_clients(routed, tmp_path) as latencies:
         routed.run(*words[command], seconds=UP_S)
-    assert latencies
+    assert all(latencies.values())
     assert find_primary(routed) != before
 
 
