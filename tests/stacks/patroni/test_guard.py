@@ -22,6 +22,7 @@ SYNCHRONOUS, QUORUM = {"synchronous_mode": True}, {"synchronous_mode": "quorum"}
     [
         ({}, {}, [GOOD]),
         ({}, {}, [replace(GOOD, lag_bytes=1 << 20)]),
+        ({"maximum_lag_on_failover": "1kB"}, {}, [replace(GOOD, lag_bytes=1 << 20)]),
         ({"synchronous_mode": False}, {}, [replace(GOOD, name="c", is_fit=False), GOOD]),
         (SYNCHRONOUS, {"sync_standby": "b"}, [GOOD]),
         (QUORUM, {"sync_standby": "b,c", "quorum": 1}, [GOOD, replace(GOOD, name="c", is_fit=False)]),
@@ -42,7 +43,9 @@ def test_a_standby_takes_over(config: Key, sync: Key, standbys: list[Standby]):
         ({}, {}, [replace(GOOD, status={**GOOD.status, "watchdog_failed": True})], "b has no watchdog"),
         ({"maximum_lag_on_failover": 1 << 30}, {}, [replace(GOOD, lag_bytes=2 << 20)], "b lags"),
         ({"maximum_lag_on_failover": 100}, {}, [replace(GOOD, lag_bytes=101)], "b lags"),
+        ({"maximum_lag_on_failover": 0}, {}, [replace(GOOD, lag_bytes=1)], "b lags"),
         (SYNCHRONOUS, {"sync_standby": None}, [GOOD], "b is not synchronous"),
+        ({"synchronous_mode": "yes"}, {}, [GOOD], "b is not synchronous"),
         (SYNCHRONOUS, {"sync_standby": "bb"}, [GOOD, replace(GOOD, name="bb", is_fit=False)], "bb lacks free space"),
         (QUORUM, {"sync_standby": "b,c", "quorum": 1}, [GOOD], "too few standbys"),
     ],

@@ -14,7 +14,7 @@ from tuchanka.postgres.controldata import lsn
 from tuchanka.postgres.readiness import Reason
 from tuchanka.sizes import size
 from tuchanka.stacks.patroni.names import NAMESPACE, InstanceNames
-from tuchanka.stacks.patroni.tags import MOST_LAG, barring
+from tuchanka.stacks.patroni.values import barring, is_on, read_most_lag
 
 Value = Mapping[str, Any]
 
@@ -41,12 +41,12 @@ class Race:
     @property
     def paused(self) -> bool:
         """Whether Patroni is configured to promote no standby."""
-        return bool(self.config.get("pause"))
+        return is_on(self.config.get("pause"))
 
     @property
     def awaits(self) -> tuple[str, ...]:
         """The synchronous standbys, one of which alone may follow; none where others may, too."""
-        if self.config.get("synchronous_mode") not in {True, "true", "on"} or not self.sync.get("leader"):
+        if not is_on(self.config.get("synchronous_mode")) or not self.sync.get("leader"):
             return ()
         return tuple(filter(None, str(self.sync.get("sync_standby") or "").split(",")))
 
@@ -73,7 +73,7 @@ class Race:
         if (tag := self._barring(node)) and not self._is_meant(node):
             todo = f"remove the tag from {self.names.config}, then run 'systemctl reload {self.names.patroni}'"
             yield Reason("score", f"is never promoted: its Patroni has the tag {tag}", todo)
-        most = int(self.config.get("maximum_lag_on_failover", MOST_LAG))
+        most = read_most_lag(self.config)
         lacks = int(self.status.get("optime") or 0) - lsn(received) if received else 0
         if isinstance(told := self.members.get(node, {}).get("lag"), int):  # by the REST API
             lacks = told

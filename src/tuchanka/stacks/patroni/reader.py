@@ -16,6 +16,7 @@ from tuchanka.stacks.patroni.adopt import judging, summary
 from tuchanka.stacks.patroni.api import ask_api, read_api
 from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.settings import KEYS, Settings
+from tuchanka.stacks.patroni.values import is_on
 from tuchanka.topology.types import Instance
 
 NEEDS = "a running Patroni"
@@ -129,7 +130,7 @@ def read_settings(patroni: Table, view: Table) -> Table:
     for key in KEYS:
         usual = getattr(Settings(), key)
         text = str(config.get(key, usual)).lower()
-        told[key] = judging.is_on(text) if isinstance(usual, bool) else int(text) if text.isdecimal() else usual
+        told[key] = is_on(text) if isinstance(usual, bool) else int(text) if text.isdecimal() else usual
     modes = {"require": "required", "required": "required", "auto": "automatic", "automatic": "automatic"}
     return told | {"watchdog": modes.get(str(patroni["watchdog"]).lower(), "off")}
 

@@ -13,7 +13,7 @@ from tuchanka.sections import limited
 from tuchanka.stacks.common.survey import Account, Risk, Table
 from tuchanka.stacks.patroni.lint import LEAST_MEMBERS
 from tuchanka.stacks.patroni.settings import KEYS
-from tuchanka.stacks.patroni.tags import barring
+from tuchanka.stacks.patroni.values import barring, is_synchronous
 from tuchanka.topology.remarks import counted
 
 UNDERSTOOD = frozenset(KEYS) | {
@@ -22,11 +22,6 @@ UNDERSTOOD = frozenset(KEYS) | {
     *("standby_cluster", "log"),
 }
 """The keys of the dynamic configuration that the topology has, or that don't change a failover."""
-
-
-def is_on(value: object) -> bool:
-    """Read a boolean as Patroni does."""
-    return str(value).lower() in {"true", "on", "yes", "1"}
 
 
 def refuse_unsupported(patroni: Table, view: Table) -> None:
@@ -57,7 +52,7 @@ def find_unknowns(patroni: Table, view: Table) -> Iterator[str]:
 def read_synchronous(config: Table) -> Table | None:
     """Return the table ``synchronous`` that Patroni's synchronous mode amounts to."""
     mode, count = str(config.get("synchronous_mode")).lower(), str(config.get("synchronous_node_count", 1))
-    if not (is_on(mode) or mode == "quorum"):
+    if not is_synchronous(config):
         return None
     return {"method": "ANY" if mode == "quorum" else "FIRST", "count": int(count) if count.isdecimal() else 1}
 

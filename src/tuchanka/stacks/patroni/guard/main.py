@@ -19,6 +19,7 @@ from tuchanka.stacks.patroni.guard import node
 from tuchanka.stacks.patroni.guard.peers import Etcd, EtcdUnreachable, ask_patroni
 from tuchanka.stacks.patroni.guard.settings import GuardSettings
 from tuchanka.stacks.patroni.guard.successors import Standby, find_objection
+from tuchanka.stacks.patroni.values import is_on
 
 EVERY_S, HANDOVER_EVERY_S = 1.0, 0.1
 ANSWER_S = 60.0
@@ -106,7 +107,7 @@ class Guard:
         if not self._has_stopped_patroni and node.signal_program(settings.patroni_unit, "patroni", 0):
             return False
         keys = self._etcd.read_keys(settings.keys)
-        if json.loads(keys.get("config") or "{}").get("pause"):
+        if is_on(json.loads(keys.get("config") or "{}").get("pause")):
             return False
         if keys.get("leader") != settings.node:
             node.release_address(settings.vip, settings.vip_unit)

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tuchanka.stacks.patroni.tags import MOST_LAG, barring
+from tuchanka.stacks.patroni.values import MOST_LAG, barring, is_on, is_synchronous, read_most_lag
 
 RESERVE_PERCENT, RESERVE_BYTES = 5, 10 << 30
 """A successor's disks have the smaller of these free: the disks of all nodes often fill together."""
@@ -34,7 +34,7 @@ def has_reserve(free_bytes: int, total_bytes: int) -> bool:
 
 def find_objection(config: Mapping[str, Any], sync: Mapping[str, Any], standbys: Sequence[Standby]) -> str:
     """Return why the primary has to stay, or an empty string. ``config`` and ``sync`` are Patroni's keys in etcd."""
-    if config.get("pause"):
+    if is_on(config.get("pause")):
         return "Patroni is paused"
     reasons = {standby.name: _judge(standby, config, sync) for standby in standbys}
     promotable = [standby for standby in standbys if not reasons[standby.name]]
@@ -46,13 +46,12 @@ def find_objection(config: Mapping[str, Any], sync: Mapping[str, Any], standbys:
 
 def _judge(standby: Standby, config: Mapping[str, Any], sync: Mapping[str, Any]) -> str:
     """Return why Patroni would not promote the standby, or why its promotion could lose commits."""
-    is_synchronous_mode = str(config.get("synchronous_mode")).lower() in {"true", "on", "quorum"}
     if standby.status.get("state") != "running":
         return "has no Patroni that reports a running server"
     if tag := barring(standby.status.get("tags") or {}):
         return f"has the tag {tag}"
     if standby.status.get("watchdog_failed"):
         return "has no watchdog"
-    if is_synchronous_mode and standby.name not in str(sync.get("sync_standby") or "").split(","):
+    if is_synchronous(config) and standby.name not in str(sync.get("sync_standby") or "").split(","):
         return "is not synchronous"
-    return "lags" if standby.lag_bytes > min(int(config.get("maximum_lag_on_failover") or MOST_LAG), MOST_LAG) else ""
+    return "lags" if standby.lag_bytes > min(read_most_lag(config), MOST_LAG) else ""
