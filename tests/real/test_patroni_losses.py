@@ -10,6 +10,7 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, UP_S, RealLab, new_lab, wait_for
 from tests.stacks.patroni.clusters import EXAMPLE, VIP
+from tuchanka.stacks.patroni.guard.main import UNKNOWN
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -78,3 +79,4 @@ def test_a_primary_that_cannot_write_or_fork_is_replaced(watched: Watched, tmp_p
         lab.run("test", *faults, "--target=primary", "--rounds=1", f"--out={tmp_path}/out", seconds=UP_S)
     trials = json.loads((tmp_path / "out/summary.json").read_text())["trials"]
     assert [(trial["recovered"], trial["dual_primary_s"]) for trial in trials] == 3 * [(True, 0)]
+    assert UNKNOWN not in (tmp_path / "out/history.jsonl").read_text()

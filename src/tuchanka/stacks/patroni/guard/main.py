@@ -27,7 +27,10 @@ ANSWER_S = 60.0
 ROLE = "select pg_is_in_recovery(), pg_backend_pid()"
 LAGS = """\
 select coalesce(json_object_agg(application_name, pg_current_wal_flush_lsn() - flush_lsn), '{}')
-  from pg_stat_replication where state = 'streaming' and flush_lsn is not null"""
+  from pg_stat_get_wal_senders() as sender join pg_stat_get_activity(null) using (pid)
+ where sender.state = 'streaming' and flush_lsn is not null"""
+"""On a read-only disk the server cannot open any file, so this reads no table; pg_stat_replication reads pg_authid."""
+UNKNOWN = "the server does not report its standbys"
 
 
 class Guard:
@@ -64,6 +67,8 @@ class Guard:
         self._etcd.announce(is_fit=is_standby and not trouble and node.has_room(data))
         if trouble and not is_standby:
             return self._hand_over(trouble, postmaster)
+        if not is_standby:
+            self._ask(LAGS)  # the session caches the catalogue entries while the server can still open their files
         self._said = ""
         return False
 
@@ -74,7 +79,8 @@ class Guard:
         is_lasting = time.monotonic() - self._well_at >= float(config.get("retry_timeout", 10))
         if keys.get("leader") != settings.node or not is_lasting:
             return False
-        if objection := find_objection(config, sync, self._find_standbys(keys)):
+        standbys = self._find_standbys(keys)
+        if objection := UNKNOWN if standbys is None else find_objection(config, sync, standbys):
             self._say(f"the primary {trouble}, but stays: {objection}")
             return False
         if not node.signal_program(settings.patroni_unit, "patroni", signal.SIGTERM):
@@ -87,13 +93,15 @@ class Guard:
         self._say(f"the primary {trouble}: stopping PostgreSQL and Patroni, so that a standby takes over; {todo}")
         return True
 
-    def _find_standbys(self, keys: dict[str, str]) -> list[Standby]:
+    def _find_standbys(self, keys: dict[str, str]) -> list[Standby] | None:
         members = (key.removeprefix("members/") for key in keys if key.startswith("members/"))
         others = [name for name in members if name != self._settings.node]
         urls = {name: json.loads(keys[f"members/{name}"]).get("api_url", "") for name in others}
         statuses = {name: ask_patroni(self._settings, url) for name, url in urls.items()}
         fit = self._etcd.read_keys(self._settings.fit_keys)
-        lags = json.loads((self._ask(LAGS) or ["{}"])[0])
+        if not (row := self._ask(LAGS)):
+            return None
+        lags = json.loads(row[0])
         return [Standby(name, int(lags[name]), statuses[name], name in fit) for name in others if name in lags]
 
     def _release_vip(self) -> bool:
