@@ -29,7 +29,7 @@ LAGS = """\
 select coalesce(json_object_agg(application_name, pg_current_wal_flush_lsn() - flush_lsn), '{}')
   from pg_stat_get_wal_senders() as sender join pg_stat_get_activity(null) using (pid)
  where sender.state = 'streaming' and flush_lsn is not null"""
-"""On a read-only disk the server cannot open any file, so this reads no table; pg_stat_replication reads pg_authid."""
+"""On a read-only disk the server can open no file, so this reads no table; pg_stat_replication reads pg_authid."""
 UNKNOWN = "the server does not report its standbys"
 
 
