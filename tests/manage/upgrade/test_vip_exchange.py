@@ -2,12 +2,17 @@
 
 from dataclasses import replace
 
+import pytest
+
+from tests.topology.test_endpoint import ROUTED
 from tuchanka.cluster.deployment.folder import with_vips
+from tuchanka.errors import InputError
 from tuchanka.manage.moves.record import Move
-from tuchanka.manage.upgrade.vip_exchange import vip_changes, with_changes
+from tuchanka.manage.upgrade.new_version import with_instance
+from tuchanka.manage.upgrade.vip_exchange import check_endpoints, vip_changes, with_changes
 from tuchanka.stacks.pacemaker.operate.reconfigure import rename_vips
 from tuchanka.topology.load import default_text, parse
-from tuchanka.topology.types import Topology
+from tuchanka.topology.types import NO_VIP, Topology
 
 TEXT = default_text()
 TOPOLOGY = parse(TEXT, "t")
@@ -29,6 +34,28 @@ def test_clients_names_and_addresses_go_along_and_come_back():
     assert vips(after, "krogan1a") == vips(TOPOLOGY, "krogan1a")
     assert vip_changes(after, MOVE) == {}  # done already
     assert with_changes(after, vip_changes(after, BACK)) == TOPOLOGY
+
+
+def test_a_third_instance_without_a_vip_stays_as_it_is():
+    third = replace(TOPOLOGY.clusters[0].instance("krogan1a"), primary_vip=NO_VIP, standby_vips=())
+    before = with_instance(TOPOLOGY, third)
+    assert with_changes(before, vip_changes(before, MOVE)).clusters[0].instance("krogan1a") == third
+
+
+def test_an_exchange_that_clients_would_not_follow_is_refused():
+    routed = parse(ROUTED, "t")
+    proxied = routed.clusters[0].instance("shop")
+    listed = replace(proxied, proxy=None)
+    with_vip = replace(listed, primary_vip=TOPOLOGY.clusters[0].instances[0].primary_vip)
+    check_endpoints(routed, with_vip, with_vip)
+    for source, target, says in (
+        (proxied, with_vip, "has a proxy"),
+        (listed, with_vip, "has no primary_vip"),
+        (with_vip, listed, "has no primary_vip"),
+        (with_vip, replace(with_vip, home="pg2"), "between the subnets"),
+    ):
+        with pytest.raises(InputError, match=says):
+            check_endpoints(routed, source, target)
 
 
 def test_the_labs_text_says_the_same():

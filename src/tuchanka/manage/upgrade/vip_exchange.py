@@ -32,6 +32,26 @@ LEAN_NO_MORE = "alter system reset primary_conninfo;\nselect pg_reload_conf();\n
 STREAMS = "select count(*) from pg_stat_wal_receiver where status = 'streaming' and sender_host = '{address}';\n"
 
 
+def check_endpoints(topology: Topology, source: Instance, target: Instance) -> None:
+    """Raise ``InputError`` unless an exchange of the VIPs leads the source's clients to the target. Pure."""
+    otherwise = "cut over without --take-vip, and give the clients the new address"
+    if source.port != target.port:
+        what = f"listens on port {source.port}, and {target.name} on {target.port}"
+        raise InputError(what, where=source.name, hint=otherwise)
+    if source.proxy:
+        raise InputError("has a proxy, whose clients would not follow a VIP", where=source.name, hint=otherwise)
+    for instance in (source, target):
+        if not instance.has_vip:
+            raise InputError("has no primary_vip to swap", where=instance.name, hint=otherwise)
+        if not listens_everywhere(instance):
+            hint = 'apply listen_addresses = ["*"] first, or cut over without --take-vip'
+            raise InputError("does not listen on the VIPs of the other instance", where=instance.name, hint=hint)
+    here, there = topology.subnet_of(source.home), topology.subnet_of(target.home)
+    if here != there:
+        what = f"a VIP can't move between the subnets {here} and {there}"
+        raise InputError(what, where=source.name, hint=otherwise)
+
+
 async def vip_pairs(deployment: Deployment, move: Move) -> dict[str, str]:
     """Return which VIPs of the source and of the target can change places, by their names.
 
@@ -41,15 +61,8 @@ async def vip_pairs(deployment: Deployment, move: Move) -> dict[str, str]:
     source, target = (
         deployment.topology.cluster_with_instance(name).instance(name) for name in (move.source, move.target)
     )
-    if source.port != target.port:
-        what = f"listens on port {source.port}, and {target.name} on {target.port}"
-        raise InputError(
-            what, where=source.name, hint="cut over without --take-vip, and give the clients the new address"
-        )
+    check_endpoints(deployment.topology, source, target)
     for instance in (source, target):
-        if not listens_everywhere(instance):
-            hint = 'apply listen_addresses = ["*"] first, or cut over without --take-vip'
-            raise InputError("does not listen on the VIPs of the other instance", where=instance.name, hint=hint)
         there = await databases_of(await side_of(deployment, instance.name))
         if others := sorted(there.keys() - {*OWN_DATABASES, *move.databases}):
             what = f"serves {others[0]!r} behind the same VIP, and that database is not being moved"
@@ -78,6 +91,8 @@ def with_changes(topology: Topology, found: Mapping[IPv4Address, Vip]) -> Topolo
     """Return the topology with these VIPs in place of those with the addresses. Pure."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
+            if not instance.has_vip:
+                continue
             primary, *standbys = (found.get(vip.address, vip) for vip in instance.vips)
             topology = with_instance(topology, replace(instance, primary_vip=primary, standby_vips=tuple(standbys)))
     return topology
