@@ -19,6 +19,8 @@ from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, new_lab, wait_for
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.services.proxy.names import ProxyNames
+from tuchanka.services.proxy.service import RELOAD
+from tuchanka.stacks.pacemaker.render.role_checks import RESTART_ROLE_CHECKS
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -136,6 +138,37 @@ def test_no_client_gets_an_error_in_planned_work(routed: RealLab, command: str, 
         routed.run(*words[command], seconds=UP_S)
     assert all(latencies.values())
     assert find_primary(routed) != before
+
+
+@pytest.mark.parametrize("secrets", ["passwords", "certificates"])
+def test_no_client_gets_an_error_in_a_rotation(routed: RealLab, secrets: str, tmp_path: Path) -> None:
+    topology = str(StateFolder(routed.folder).topology_file)
+    with run_clients(routed, tmp_path) as latencies:
+        routed.run("--topology", topology, "apply", "--yes", "main", "--renew", secrets, seconds=UP_S)
+    assert all(latencies.values())
+
+
+def test_no_client_gets_an_error_when_new_files_are_put_in_force(routed: RealLab, tmp_path: Path) -> None:
+    with run_clients(routed, tmp_path) as latencies:
+        for node, proxy in zip(NODES, PROXIES, strict=True):
+            routed.execute(node, "sh", "-ec", RESTART_ROLE_CHECKS)
+            routed.execute(proxy, "sh", "-ec", RELOAD)
+    assert all(latencies.values())
+
+
+def test_a_session_from_before_a_reload_ends_with_the_primary(routed: RealLab) -> None:
+    primary = find_primary(routed)
+    sleep = as_client(routed, "psql", "-Xq", "-h", PROXIES["proxy1"], "-c", "select pg_sleep(3600)")
+    with subprocess.Popen(sleep) as psql:
+        try:
+            sleeping = "select pid from pg_stat_activity where wait_event = 'PgSleep' and usename = 'app'"
+            wait_for(lambda: routed.sql(primary, sleeping), "the session")
+            routed.execute("proxy1", "systemctl", "reload", ProxyNames("shop").haproxy)
+            routed.run("fault", "inject", "unlink", primary)
+            assert psql.wait(HANGS_S) == 2
+        finally:
+            psql.kill()
+    routed.run("up", seconds=UP_S)
 
 
 def test_a_long_transaction_makes_the_switchover_refuse(routed: RealLab) -> None:

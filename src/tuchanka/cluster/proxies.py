@@ -1,4 +1,4 @@
-"""Pauses an instance's clients in PgBouncer while its primary moves or restarts.
+"""Keeps planned work from the clients of an instance's proxies: pauses PgBouncer, or suspends HAProxy's checks.
 
 Each proxy resumes its clients by itself: as soon as another node is the primary, or when the lease is not renewed.
 """
@@ -21,6 +21,7 @@ RENEW_S = LEASE_S / 6
 BEGIN = 'systemctl is-active --quiet "$1"; systemctl stop "$2"; echo "$3" > "$4"'
 # Without a lease the pause lasts until HAProxy has a primary, which is at once unless the primary has just restarted.
 END = 'rm -f "$1"; while systemctl is-active --quiet "$2"; do sleep 0.05; done'
+EXEMPT = 'echo "$1" > "$2.new"; mv "$2.new" "$2"'
 
 
 @asynccontextmanager
@@ -38,15 +39,26 @@ async def pause_clients(deployment: Deployment, instance: Instance, primary: str
     begin = ("sh", "-ec", BEGIN, "pause", names.pgbouncer, names.pause, primary, names.lease)
     states = await together(*(_ask(machine, *begin) for machine in machines))
     running = [machine for machine, is_active in zip(machines, states, strict=True) if is_active]
-    renewals = [asyncio.create_task(_renew_lease(machine, names)) for machine in running]
     try:
-        await _pause(running, instance, proxy)
-        yield
+        async with _renew_lease(running, "touch", "--no-create", names.lease):
+            await _pause(running, instance, proxy)
+            yield
     finally:
-        for renewal in renewals:
-            renewal.cancel()
-        await asyncio.gather(*renewals, return_exceptions=True)
         await together(*(_ask(machine, "sh", "-c", END, "resume", names.lease, names.pause) for machine in running))
+
+
+@asynccontextmanager
+async def suspend_checks(deployment: Deployment, instance: Instance, node: str) -> AsyncIterator[None]:
+    """Run the block while HAProxy keeps ``node`` as the primary, if it is that, even though its role check is silent.
+
+    Each proxy resumes the checks when the lease has run out, or as soon as another node passes as the primary.
+    """
+    machines = [deployment.machine(name) for name in (instance.proxy.machines if instance.proxy else ())]
+    exempt = ("sh", "-ec", EXEMPT, "exempt", node, ProxyNames(instance.name).exemption)
+    if any(await together(*(_ask(machine, *exempt) for machine in machines))):
+        await asyncio.sleep(RENEW_S)  # proxy-watch reads the file several times meanwhile
+    async with _renew_lease(machines, *exempt):
+        yield
 
 
 async def is_paused(deployment: Deployment, instance: Instance) -> bool:
@@ -68,10 +80,22 @@ async def _pause(machines: list[Node], instance: Instance, proxy: Proxy) -> None
         raise SwitchoverRefused(what, where=instance.name, hint=hint)
 
 
-async def _renew_lease(machine: Node, names: ProxyNames) -> None:
-    while True:
-        await _ask(machine, "touch", "--no-create", names.lease)
-        await asyncio.sleep(RENEW_S)
+@asynccontextmanager
+async def _renew_lease(machines: list[Node], *argv: str) -> AsyncIterator[None]:
+    """Repeat the command on each machine while the block runs."""
+
+    async def repeat(machine: Node) -> None:
+        while True:
+            await _ask(machine, *argv)
+            await asyncio.sleep(RENEW_S)
+
+    renewals = [asyncio.create_task(repeat(machine)) for machine in machines]
+    try:
+        yield
+    finally:
+        for renewal in renewals:
+            renewal.cancel()
+        await asyncio.gather(*renewals, return_exceptions=True)
 
 
 async def _ask(machine: Node, *argv: str, seconds: float = ANSWER_S) -> bool:

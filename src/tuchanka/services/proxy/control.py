@@ -1,35 +1,21 @@
-"""The program of a proxy's machine: ``INSTANCE PORT VERB``. It pauses and resumes PgBouncer, and reports problems.
+"""The program on a proxy: ``INSTANCE PORT VERB``. It pauses PgBouncer, watches HAProxy and reports problems.
 
 This module and all that it imports are installed on the machine, and run there with the standard library alone.
 """
 
-import csv
-import socket
+import subprocess
 import sys
 import time
-from pathlib import Path
 
 from tuchanka.node_session import Session
-from tuchanka.services.proxy.names import LEASE_S, ProxyNames
+from tuchanka.services.proxy.haproxy import find_worker
+from tuchanka.services.proxy.lease import Lease
+from tuchanka.services.proxy.names import ProxyNames
+from tuchanka.services.proxy.watch import watch_haproxy
 
-ANSWER_S, LOOK_EVERY_S, UNIT_ENDS_S = 2.0, 0.02, 86400.0
+LOOK_EVERY_S, UNIT_ENDS_S = 0.02, 86400.0
 NO_PRIMARY_S = 30.0
 """After the lease has ended, clients wait this long for a primary; then they get errors, as after a failover."""
-
-
-def find_primaries(names: ProxyNames) -> list[str] | None:
-    """Return the nodes that HAProxy uses, but none while it is dropping a node; ``None`` if it does not answer."""
-    try:
-        with socket.socket(socket.AF_UNIX) as status:
-            status.settimeout(ANSWER_S)
-            status.connect(names.status_socket)
-            status.sendall(b"show stat -1 4 -1\n")
-            with status.makefile() as table:
-                rows = list(csv.DictReader(table))
-    except OSError:
-        return None
-    used = [row for row in rows if row["status"].startswith("UP")]
-    return [row["svname"] for row in used] if all(row["check_code"] != "503" for row in used) else []
 
 
 def tell_pgbouncer(console: Session, command: str) -> bool:
@@ -44,15 +30,11 @@ def is_answering(console: Session) -> bool:
 
 def hold_pause(names: ProxyNames) -> None:
     """Return when the primary is not the node that the lease names, or when the lease has ended and there is one."""
-    before, renewal, renewed = Path(names.lease).read_text(encoding="utf-8").split(), 0, time.monotonic()
+    lease = Lease(names.lease)
     while True:
-        try:
-            if (stamp := Path(names.lease).stat().st_mtime_ns) != renewal:
-                renewal, renewed = stamp, time.monotonic()
-        except FileNotFoundError:  # the command has ended the lease
-            renewed = min(renewed, time.monotonic() - LEASE_S)
-        overdue_s, primaries = time.monotonic() - renewed - LEASE_S, find_primaries(names) or []
-        if overdue_s > NO_PRIMARY_S or (len(primaries) == 1 and (overdue_s > 0 or primaries != before)):
+        overdue_s, worker = -lease.measure_remaining(), find_worker(names.status_socket)
+        primaries = worker.primaries if worker else []
+        if overdue_s > NO_PRIMARY_S or (len(primaries) == 1 and (overdue_s > 0 or primaries != [lease.node])):
             return
         time.sleep(LOOK_EVERY_S)
 
@@ -64,11 +46,14 @@ def resume_clients(console: Session) -> bool:
 
 def find_problems(names: ProxyNames, console: Session | None) -> list[str]:
     """Return what keeps clients from reaching the primary through this machine."""
-    primaries, problems = find_primaries(names), []
-    if primaries is None:
+    worker, problems = find_worker(names.status_socket), []
+    is_watched = ["systemctl", "is-active", "--quiet", names.watch]
+    if worker is None:
         problems.append(f"HAProxy does not answer: see 'systemctl status {names.haproxy}'")
-    elif len(primaries) != 1:
-        problems.append(f"HAProxy finds {len(primaries) or 'no'} primaries, and refuses clients")
+    elif len(worker.primaries) != 1:
+        problems.append(f"HAProxy finds {len(worker.primaries) or 'no'} primaries, and refuses clients")
+    if worker and subprocess.run(is_watched, check=False).returncode:
+        problems.append(f"sessions to a lost primary may stay open: run 'systemctl start {names.watch}'")
     if console and not is_answering(console):
         problems.append(f"PgBouncer does not answer: see 'systemctl status {names.pgbouncer}'")
     return problems
@@ -84,6 +69,8 @@ def main() -> int:
     elif verb == "hold":
         hold_pause(names)
         is_done = resume_clients(console)  # sooner than the unit's own command, which has to start first
+    elif verb == "watch":
+        watch_haproxy(names)
     elif verb == "resume":
         is_done = resume_clients(console)
     else:

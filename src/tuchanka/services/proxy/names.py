@@ -9,7 +9,7 @@ CHECK_EVERY_S, CHECK_S, FAILED_CHECKS = 0.1, 1.0, 3
 PRIMARY_CHECK_EVERY_S = 0.3
 """The interval for a node that passes the check; HAProxy also allows each check this long to connect."""
 LEASE_S = 3.0
-"""A pause ends if its lease is not renewed for so long."""
+"""A pause or an exemption ends if its lease is not renewed for so long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,8 +38,18 @@ class ProxyNames:
         return f"proxy-pause@{self.instance}.service"
 
     @property
+    def watch(self) -> str:
+        """The unit of ``watch.py``."""
+        return f"proxy-watch@{self.instance}.service"
+
+    @property
+    def exemption(self) -> str:
+        """The lease that names a node whose role check is about to restart."""
+        return f"/run/proxy-exemption-{self.instance}"
+
+    @property
     def status_socket(self) -> str:
-        """HAProxy's read-only socket."""
+        """HAProxy's socket, which only root can open."""
         return f"/run/proxy-haproxy-{self.instance}/status"
 
     @property

@@ -5,6 +5,7 @@ A client connects to the instance's port on a proxy. With pooling PgBouncer list
 """
 
 from collections.abc import Mapping
+from importlib import resources
 
 from tuchanka.files import File
 from tuchanka.node_program import program
@@ -35,14 +36,7 @@ PACKAGE = "tuchanka.services.proxy"
 UNITS = "/etc/systemd/system"
 ROLE = "pgbouncer_lookup"
 """The role with which PgBouncer looks up passwords, and the name of that role's secret."""
-RELOAD = f"""\
-for link in {UNITS}/multi-user.target.wants/proxy-pgbouncer@* {UNITS}/multi-user.target.wants/proxy-haproxy@*; do
-    [ ! -L "$link" ] || [ -e "$link" ] || {{ systemctl stop "${{link##*/}}"; rm "$link"; }}
-done
-systemctl daemon-reload
-systemctl try-reload-or-restart 'proxy-haproxy@*' 'proxy-pgbouncer@*'
-"""
-"""Stops the proxies whose units were removed, and reloads the others without ending a session."""
+RELOAD = resources.files(PACKAGE).joinpath("reload.sh").read_text(encoding="utf-8")
 PROXY_PATHS = ("/etc/tuchanka/proxy/", f"{CONTROL}/", f"{UNITS}/proxy-")
 """How the paths of all its files begin."""
 
@@ -100,9 +94,9 @@ class ProxyService(Service):
         return any(own.name == machine and PROXY in own.runs for own in topology.services)
 
     def recertify(self, topology: Topology, machine: str) -> str:
-        """Sessions continue."""
+        """Reload PgBouncer; sessions continue. HAProxy has no certificate."""
         del topology, machine
-        return RELOAD
+        return "systemctl try-reload-or-restart 'proxy-pgbouncer@*'"
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that asks each proxy whether it runs, and has one primary."""
@@ -140,7 +134,8 @@ def _render_instance(topology: Topology, machine: str, instance: Instance) -> di
         "role": ROLE,
         "control": f"/usr/bin/python3 -IB {CONTROL} {instance.name} {instance.port}",
     }
-    templates = {names.find_config("haproxy.cfg"): "haproxy.cfg", f"{UNITS}/{names.haproxy}": "haproxy.service"}
+    templates = {names.find_config("haproxy.cfg"): "haproxy.cfg"}
+    templates |= {f"{UNITS}/{names.haproxy}": "haproxy.service", f"{UNITS}/{names.watch}": "watch.service"}
     if is_pooled(instance):
         templates |= {names.find_config(name): name for name in ("pgbouncer.ini", "pgbouncer_hba.conf")}
         templates |= {f"{UNITS}/{names.pgbouncer}": "pgbouncer.service", f"{UNITS}/{names.pause}": "pause.service"}

@@ -17,6 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from tuchanka.node_session import Session
+from tuchanka.node_systemd import notify_systemd
 from tuchanka.stacks.pacemaker.pair.commits import Commits
 from tuchanka.stacks.pacemaker.pair.corosync import Corosync, CorosyncUnavailable
 from tuchanka.stacks.pacemaker.pair.election import Election, Role
@@ -65,7 +66,7 @@ class Keeper:
         while True:
             self.election.listen()
             self.take_turn()
-            _feed_watchdog()
+            notify_systemd(b"WATCHDOG=1")
             if requests.fileno() in select.select([requests.fileno(), *self.corosync.descriptors], [], [], TICK_S)[0]:
                 self._serve(requests)
 
@@ -186,13 +187,6 @@ class Keeper:
         report = {"complete": role.complete, "ticket": self.election.has_ticket(), "why": self.commits.why}
         if read_file(self.copy.files.report) != (text := json.dumps(report) + "\n"):
             replace_file(self.copy.files.report, text)
-
-
-def _feed_watchdog() -> None:
-    """Tell systemd that the keeper works. Source: sd_notify(3)."""
-    if address := os.environ.get("NOTIFY_SOCKET"):
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager, suppress(BlockingIOError):
-            manager.sendto(b"WATCHDOG=1", socket.MSG_DONTWAIT, address.replace("@", "\0", 1))
 
 
 def run_keeper(settings: Settings, copy: LocalCopy) -> None:

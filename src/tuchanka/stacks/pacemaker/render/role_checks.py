@@ -23,7 +23,7 @@ def _read(name: str) -> str:
     return resources.files(PACKAGE).joinpath(name).read_text(encoding="utf-8")
 
 
-RESTART_ROLE_CHECKS = with_variables(_read("restart.sh"), settings=SETTINGS)
+RESTART_ROLE_CHECKS = with_variables(_read("restart.sh"), program=PROGRAM, settings=SETTINGS)
 
 
 def list_checked(cluster: Cluster, node: str) -> list[Instance]:

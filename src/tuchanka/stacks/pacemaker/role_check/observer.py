@@ -63,10 +63,14 @@ class Observer:
         since, role = self._seen
         return role if time.monotonic() - since < FRESH_S else Role()
 
+    def look(self) -> None:
+        """Update ``role`` once."""
+        self._seen = (time.monotonic(), self._find_role())
+
     def observe(self) -> NoReturn:
         """Keep ``role`` up to date."""
         while True:
-            self._seen = (time.monotonic(), self._find_role())
+            self.look()
             is_awaited = not self._is_promoted and EVERY_S / 2 < time.monotonic() - self._streamed_at < SOON_FOR_S
             time.sleep(SOON_S if is_awaited else EVERY_S)
 

@@ -12,11 +12,13 @@ import sys
 import threading
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import Any
 
 from tuchanka.node_session import Session
+from tuchanka.node_systemd import notify_systemd
 from tuchanka.stacks.pacemaker.role_check.answers import OK, Role, decide_status, read_primary
 from tuchanka.stacks.pacemaker.role_check.observer import Observer
 
@@ -41,16 +43,28 @@ class Settings:
     authority: str
 
 
+def find_context(settings: Settings) -> ssl.SSLContext:
+    """Return the context with the node's current certificate, which ``apply`` renews."""
+    versions = tuple(Path(path).stat().st_ctime_ns for path in (settings.certificate, settings.key))
+    return _load_context(settings.certificate, settings.key, versions)
+
+
+@lru_cache(maxsize=1)
+def _load_context(certificate: str, key: str, _versions: tuple[int, ...]) -> ssl.SSLContext:
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(certificate, key)
+    return context
+
+
 class RoleServer(socketserver.ThreadingTCPServer):
     """Answers each connection in a thread of its own."""
 
-    allow_reuse_address = daemon_threads = True
+    # A second process shares the port while the unit restarts: see restart.sh.
+    allow_reuse_address = allow_reuse_port = daemon_threads = True
     request_queue_size = 128
 
     def __init__(self, settings: Settings, observer: Observer) -> None:
         self.settings, self.observer = settings, observer
-        self._own = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-        self._own.load_cert_chain(settings.certificate, settings.key)
         self._trusted = ssl.create_default_context(cafile=settings.authority)
         super().__init__((settings.address, settings.port), RoleHandler)
 
@@ -61,7 +75,7 @@ class RoleServer(socketserver.ThreadingTCPServer):
             if request.recv(1, socket.MSG_PEEK) != HANDSHAKE:
                 RoleHandler(request, client_address, self)
                 return
-            with self._own.wrap_socket(request, server_side=True) as encrypted:
+            with find_context(self.settings).wrap_socket(request, server_side=True) as encrypted:
                 RoleHandler(encrypted, client_address, self)
 
     def ask_primary(self) -> Role | None:
@@ -104,5 +118,8 @@ def main() -> None:
     observer = Observer(
         settings.instance, settings.node, Session(settings.sockets, settings.server_port, "role-check")
     )
+    find_context(settings)  # an unusable certificate ends the program with a message
+    observer.look()  # or a primary would answer 503 at first
     threading.Thread(target=RoleServer(settings, observer).serve_forever, daemon=True).start()
+    notify_systemd(b"READY=1")
     observer.observe()
