@@ -15,6 +15,8 @@ cd /proc/sys/net/ipv4
 echo 1 > ip_forward
 for device in conf/*; do echo 0 > $device/send_redirects; echo 0 > $device/rp_filter; done
 """
+KEEP_MAC = f"ip -brief link show {BRIDGE} | {{ read -r _ _ mac _; ip link set {BRIDGE} address $mac; }}\n"
+"""Otherwise a bridge has the lowest MAC address of its ports, and the loss of that machine cuts off all sites."""
 DELAY = f"""\
 ip link show {LINE} > /dev/null 2>&1 || ip tuntap add {LINE} mode tun
 ip link set {LINE} up txqueuelen 5000
@@ -31,7 +33,7 @@ def render_router(topology: Topology) -> str:
         f"ip address replace {network.find_gateway(subnet)}/{subnet.prefixlen} dev {BRIDGE}\n"
         for subnet in topology.subnets
     )
-    return "".join((*addresses, DELAY if network.round_trip_ms else "", FORWARD))
+    return "".join((KEEP_MAC, *addresses, DELAY if network.round_trip_ms else "", FORWARD))
 
 
 async def start_router(topology: Topology, enter: Sequence[str]) -> None:
