@@ -245,3 +245,16 @@ def test_apply_moves_the_clients_from_a_vip_to_proxies_and_back(watched: Watched
         lab.run("plan")
         lab.run("test", "--fault", "power-off", "--out", str(tmp_path / "run"), seconds=UP_S)
         assert lab.execute("pg2", "ip", "address", "show", "to", vip)
+
+
+@pytest.mark.parametrize("method", ["logical", "link"])
+def test_an_upgraded_pair_survives_the_loss_of_its_primary(watched: Watched, method: str, tmp_path: Path) -> None:
+    assert watched
+    with new_routed_lab(f"{EXAMPLE}postgresql = 15\n") as lab:
+        done = lab.run("--json", "upgrade", "shop", "--to", "17", "--method", method, "--yes", seconds=UP_S)
+        assert json.loads(done.stdout)["lost"] == 0
+        if method == "logical":
+            lab.run("move", "finish", "shop", "--yes", seconds=UP_S)
+        lab.run("test", "--fault", "power-off", "--target", "primary", "--out", str(tmp_path), seconds=UP_S)
+        kept = "select current_setting('server_version_num')::int / 10000, count(*) from pgbench_accounts"
+        assert [ask(lab, host, kept) for host in PROXIES.values()] == 2 * ["17|500000"]

@@ -11,7 +11,14 @@ from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.services.proxy.names import CONTROL
+from tuchanka.services.proxy.service import ROLE, render_lookup
 from tuchanka.topology.load import parse
+
+
+def test_no_log_of_statements_gets_the_password_of_pgbouncer():
+    instance, secrets = parse(ROUTED, "routed.toml").clusters[0].instances[0], {ROLE: "sesame"}
+    sql = render_lookup(instance, secrets)
+    assert ("sesame" in sql, "SCRAM-SHA-256$" in sql, render_lookup(instance, secrets)) == (False, True, sql)
 
 
 @pytest.mark.parametrize("started", [0, 1])

@@ -123,7 +123,9 @@ async def settle(
 
 async def _serve(deployment: Deployment, move: Move, endpoint: Endpoint, home: str) -> None:
     await endpoint.swap(deployment, home)
-    await psql(deployment.machine(home), endpoint.port, open_databases(move.limits))
+    # A synchronous standby may not be streaming from this server yet.
+    opening = f"set synchronous_commit = local;\n{open_databases(move.limits)}"
+    await psql(deployment.machine(home), endpoint.port, opening)
 
 
 async def _go_on(

@@ -36,7 +36,7 @@ from tuchanka.postgres.long_work import run_long
 from tuchanka.postgres.psql import psql
 from tuchanka.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together
+from tuchanka.waiting import apart, together
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,8 +76,15 @@ class SamePort:
         raise DeploymentError(what, where=self.following.name, hint="restore the primary first")
 
     async def swap(self, deployment: Deployment, home: str) -> None:
+        """Swap the primary's servers, and at the same time those of the standbys if commits wait for them."""
+        standbys = [name for name in self.following.nodes if name != home and self.following.synchronous]
+        # A standby that fails must not keep the databases closed; ``adopt`` tries it again, and reports the failure.
+        early = apart(*(self._swap_node(deployment, name) for name in standbys))
+        await together(self._swap_node(deployment, home), early)
+
+    async def _swap_node(self, deployment: Deployment, node: str) -> None:
         """Let the following version's server run on the instance's port of a node."""
-        machine = deployment.machine(home)
+        machine = deployment.machine(node)
         if await pg_ctl.port(machine, self.following.paths) != self.port:
             await together(servers.stop_server(machine, self.serving), servers.stop_server(machine, self.following))
             await pg_ctl.start_to_stay(machine, self.following.paths)
@@ -85,7 +92,7 @@ class SamePort:
     async def adopt(self, deployment: Deployment, home: str, progress: Progress) -> Deployment:
         """Let the standbys follow, and the stack and the lab know the version; what served runs beside it then."""
         with progress.step("swap", self.cluster.name):
-            await together(*(self.swap(deployment, name) for name in self.following.nodes if name != home))
+            await together(*(self._swap_node(deployment, name) for name in self.following.nodes if name != home))
         with progress.step("adopt", self.cluster.name) as note:
             await adopt(deployment, self.cluster, self.serving, self.following, note)
         text = deployment.folder.topology_file.read_text(encoding="utf-8")

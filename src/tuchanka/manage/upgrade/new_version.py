@@ -21,6 +21,7 @@ from tuchanka.postgres.work_state import ignore_note
 from tuchanka.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.services.archive.service import SERVER
 from tuchanka.services.extensions import created
+from tuchanka.services.proxy.service import render_lookup
 from tuchanka.stacks.common.instance import initdb, replicator_sql
 from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.waiting import together
@@ -126,7 +127,8 @@ async def make_servers(deployment: Deployment, new: Instance, primary: str) -> N
     machine = deployment.machine(primary)
     await make_empty(deployment, new, primary)
     await start_servers(deployment, new, primary, (primary,))
-    await psql(machine, new.port, replicator_sql(deployment.secrets().replication))
+    secrets = deployment.secrets()
+    await psql(machine, new.port, replicator_sql(secrets.replication) + render_lookup(new, secrets.services))
     # Its jobs come with the databases.
     for extension in created(new):
         await psql(machine, new.port, extension.statements, database=extension.database)

@@ -4,11 +4,13 @@ A client connects to the instance's port on a proxy. With pooling PgBouncer list
 127.0.0.1. Sources: HAProxy's Configuration Manual; pgbouncer(5).
 """
 
+import hashlib
 from collections.abc import Mapping
 from importlib import resources
 
 from tuchanka.files import File
 from tuchanka.node_program import program
+from tuchanka.scram import verifier
 from tuchanka.services.base import (
     LAB_CA,
     PATRONI_CA_OF,
@@ -46,6 +48,16 @@ def is_pooled(instance: Instance) -> bool:
     return instance.proxy is not None and instance.proxy.is_pooled
 
 
+def render_lookup(instance: Instance, secrets: Mapping[str, str]) -> str:
+    """Return the repeatable SQL for PgBouncer's role and its function in the database postgres, if it needs them."""
+    if not is_pooled(instance):
+        return ""
+    salt = hashlib.sha256(secrets[ROLE].encode()).digest()[:16]  # not random, because apply compares the SQL
+    return unless_there("role", ROLE) + fill(
+        PACKAGE, "lookup.sql.j2", role=ROLE, password=verifier(secrets[ROLE], salt)
+    )
+
+
 class ProxyService(Service):
     """HAProxy, and PgBouncer where an instance asks for pooling."""
 
@@ -62,11 +74,8 @@ class ProxyService(Service):
         return (ROLE,)
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
-        """Return PgBouncer's role, and the function by which it looks up the passwords of ordinary roles."""
-        if not is_pooled(instance):
-            return ()
-        lookup = fill(PACKAGE, "lookup.sql.j2", role=ROLE, password=secrets[ROLE])
-        return (Sql("postgres", unless_there("role", ROLE) + lookup),)
+        """Return what PgBouncer needs in a pooled instance."""
+        return (Sql("postgres", render_lookup(instance, secrets)),) if is_pooled(instance) else ()
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of a proxy's machine, without the secrets."""

@@ -1,8 +1,5 @@
 """The setup of one instance: data directory, users and databases, and a base backup for each standby."""
 
-import base64
-import hashlib
-import hmac
 import os
 
 from tuchanka.cluster.contract.configuration import configuration_of
@@ -14,13 +11,14 @@ from tuchanka.machines.base import Runner
 from tuchanka.postgres import pg_ctl, storage
 from tuchanka.postgres.base_backup import base_backup
 from tuchanka.postgres.psql import psql
+from tuchanka.scram import verifier
 from tuchanka.services import heartbeat, registry
+from tuchanka.services.proxy.service import render_lookup
 from tuchanka.stacks.common.replication_tls import trust_new_instance
 from tuchanka.topology.types import Instance
 from tuchanka.waiting import together
 
 INITDB_S = 120.0
-ROUNDS = 4096
 ALTER = "select format('alter role %I password %L', rolname, '{1}') from pg_roles where rolname = '{0}' \\gexec\n"
 IS_EMPTY = '{ [ ! -e "$1" ] || { ! mountpoint -q "$1" && [ -z "$(ls -A "$1/" 2>&1)" ]; }; }'
 
@@ -56,17 +54,6 @@ def replicator_sql(password: str) -> str:
     return f"create role replicator with login replication password '{password}';\n"
 
 
-def verifier(password: str, salt: bytes) -> str:
-    """Return what PostgreSQL keeps of a password of plain ASCII, so that no log of statements gets that. Pure.
-
-    Source: RFC 5802, section 3; PostgreSQL, "pg_authid".
-    """
-    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, ROUNDS)
-    stored = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
-    parts = (base64.b64encode(part).decode() for part in (salt, stored, hmac.digest(salted, b"Server Key", "sha256")))
-    return "SCRAM-SHA-256${}:{}${}:{}".format(ROUNDS, *parts)
-
-
 def password_files(deployment: Deployment, node: str) -> dict[str, File]:
     """Return path → file of all by which a node is let in by the others."""
     of_stack = configuration_of(deployment.topology.cluster_of(node)).secret_files(deployment)
@@ -88,6 +75,7 @@ async def set_passwords(deployment: Deployment, instance: Instance, primary: str
         of_stack = configuration_of(deployment.topology.cluster_of(primary)).roles
         roles |= {"replicator": secrets.replication} | {role: secrets.services[of_stack[role]] for role in of_stack}
     statements = "".join(ALTER.format(role, verifier(password, os.urandom(16))) for role, password in roles.items())
+    statements += render_lookup(instance, secrets.services)  # data from the archive may be older than the proxy
     local = f"begin read write;\nset local synchronous_commit = local;\n{statements}commit;\n"
     await psql(machine, instance.port, local, programs=instance.paths.programs)
 

@@ -7,9 +7,9 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.postgres.psql import command, psql
 from tuchanka.postgres.single_server import MARK
+from tuchanka.scram import verifier
 from tuchanka.sections import knock
 from tuchanka.services.base import unless_there
-from tuchanka.stacks.common.instance import verifier
 from tuchanka.topology.types import Instance
 from tuchanka.waiting import wait_until
 

@@ -1,24 +1,23 @@
 """A lab's router, in a network namespace without machines."""
 
+import os
 import subprocess
 
 import pytest
 
-from tests.real.conftest import Watched
 from tests.topology.test_endpoint import ROUTED
 from tuchanka.machines.providers.bridge import BRIDGE
 from tuchanka.machines.providers.router import render_router
 from tuchanka.topology.load import parse
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root")]
 
 PLUG = f"ip link add port address 02:00:00:00:00:01 master {BRIDGE} type veth"
 SHOW = f"ip -brief link show {BRIDGE}"
 
 
 @pytest.mark.parametrize("is_running", [False, True])
-def test_the_router_keeps_its_mac_address_when_a_machine_is_lost(watched: Watched, is_running: bool) -> None:
-    assert watched
+def test_the_router_keeps_its_mac_address_when_a_machine_is_lost(is_running: bool) -> None:
     router = render_router(parse(ROUTED.replace("round_trip_ms = 20", ""), "routed.toml"))
     setup = (PLUG, SHOW, router) if is_running else (router, PLUG, SHOW)
     script = "\n".join((f"ip link add {BRIDGE} type bridge", *setup, "ip link delete port", SHOW))
