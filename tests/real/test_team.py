@@ -19,7 +19,8 @@ from tests.debian_python import DEBIAN_PYTHON, environment_for_debian_python, ne
 from tests.patience import HANGS_S, until
 from tests.real.loopback import EXAMPLE, Sshd, sshd, sshds, write_ssh_config
 
-pytestmark = [pytest.mark.lab, pytest.mark.apart]
+# Not `apart`, so that the runs of scripts/test end at about the same time.
+pytestmark = pytest.mark.lab
 
 ALL = ("pg1", "pg2", "qw")
 OVERRIDE = "--without-majority"

@@ -64,6 +64,8 @@ def uri(
         typer.echo(f"any driver   {place.uri}\nlibpq        {place.libpq}\nJDBC         {place.jdbc}")
         typer.echo("".join(f"~/.pgpass    {line}\n" for line in place.pgpass.splitlines()), nl=False)
         typer.echo(f"environment  {place.exports}")
+        if endpoint.is_pooled and not read and user == "postgres":
+            typer.echo("PgBouncer admits no superuser: name your application's role with --user", err=True)
 
 
 def psql(
