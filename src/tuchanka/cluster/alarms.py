@@ -11,16 +11,21 @@ from typing import Literal
 
 from tuchanka.cluster.health import NO_HINDRANCE, problems
 from tuchanka.cluster.state import ClusterState, InstanceState, PairState
+from tuchanka.postgres.readiness import Kind
 from tuchanka.topology.types import Cluster
 
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """One gauge with its labels, of which ``cluster`` is always one."""
+    """One gauge with its labels, of which ``cluster`` is always one.
+
+    ``causes`` are the beginnings of those lines of ``health.problems`` that explain the value.
+    """
 
     name: str
     labels: dict[str, str]
     value: float
+    causes: tuple[str, ...] = ()
 
 
 HELP = {
@@ -39,6 +44,7 @@ HELP = {
     "tuchanka_node_watchdog": "1 if the watchdog of an online node is armed.",
     "tuchanka_node_failures": "Failed resources on the node that have not recovered, or would soon move.",
     "tuchanka_instance_primaries": "Nodes that accept writes; should be 1.",
+    "tuchanka_instance_commits_blocked": "1 while commits wait for a synchronous standby that does not confirm them.",
     "tuchanka_instance_standbys_missing": "Standbys in the topology that are not streaming.",
     "tuchanka_copy_ready": "1 if the standby could be promoted now, and would start after a restart.",
     "tuchanka_instance_standbys_ahead": "Standbys with WAL that the primary lacks.",
@@ -116,6 +122,8 @@ def figures(
     for instance in state.instances:
         labels = {"cluster": state.name, "instance": instance.name}
         yield from (Figure(f"tuchanka_instance_{name}", labels, value) for name, value in _of(instance))
+        blocks = _find_blocks(instance)
+        yield Figure("tuchanka_instance_commits_blocked", labels, float(bool(blocks)), blocks)
         if instance.pair:
             yield from _of_pair(instance, instance.pair, state.name)
         for copy in instance.copies:
@@ -153,9 +161,25 @@ def _of(instance: InstanceState) -> Iterator[tuple[str, float]]:
     yield "waiting_bytes", max((copy.waiting_bytes or 0 for copy in instance.copies), default=0)
 
 
+def _list_findings(instance: InstanceState, kind: Kind) -> tuple[str, ...]:
+    return tuple(
+        f"{instance.name} on {copy.node} {reason.says}"
+        for copy in instance.copies
+        for reason in copy.found
+        if reason.kind == kind
+    )
+
+
+def _find_blocks(instance: InstanceState) -> tuple[str, ...]:
+    """Return why the instance's commits are blocked, according to its pair's keeper or its primary."""
+    if instance.pair and instance.pair.blocked:
+        return (f"{instance.name} {instance.pair.says}",)
+    return _list_findings(instance, "commits")
+
+
 def _of_pair(instance: InstanceState, pair: PairState, cluster: str) -> Iterator[Figure]:
     labels, is_alone = {"cluster": cluster, "instance": instance.name}, pair.mode == "alone"
-    yield Figure("tuchanka_pair_synchronous", labels, float(pair.mode == "synchronous" and not pair.todo))
+    yield Figure("tuchanka_pair_synchronous", labels, float(pair.mode == "synchronous" and not pair.is_unhealthy))
     yield Figure("tuchanka_pair_alone", labels, float(is_alone))
     yield Figure("tuchanka_pair_alone_since_seconds", labels, (is_alone and pair.since) or 0)
     for copy in instance.copies:
@@ -203,6 +227,11 @@ ALARMS = (
         unless=("NoQuorum",),
     ),
     Alarm(
+        *("CommitsBlocked", "critical", "tuchanka_instance_commits_blocked", "==", 1, 30),
+        says="blocks commits: they wait for a synchronous standby that does not confirm them",
+        todo="run 'tuchanka status' for the cause and the remedy",
+    ),
+    Alarm(
         *("PairWaiting", "critical", "tuchanka_pair_waiting", "==", 1, 30),
         says="is the copy that its synchronous pair is waiting for: no commit is acknowledged without it",
         todo="run 'tuchanka restore CLUSTER'; if that copy is permanently lost, add --force to accept the loss",
@@ -248,7 +277,7 @@ ALARMS = (
         *("NotReady", "warning", "tuchanka_copy_ready", "==", 0, 30),
         says="is not ready for the next failover",
         todo="run 'tuchanka status' for the cause and the remedy",
-        unless=("NoQuorum", "NoPrimary"),
+        unless=("NoQuorum", "NoPrimary", "CommitsBlocked"),
     ),
     Alarm(
         *("SlotFailing", "warning", "tuchanka_copy_slots_failing", ">", 0, 60),
@@ -275,7 +304,7 @@ ALARMS = (
         *("PairNotReady", "warning", "tuchanka_pair_synchronous", "==", 0, 60),
         says="would block commits after the loss of a node",
         todo="run 'tuchanka status' for the node and the cause",
-        unless=("NoQuorum", "NoPrimary", "PairWaiting", "RunningAlone", "QuorumDeviceSilent"),
+        unless=("NoQuorum", "NoPrimary", "CommitsBlocked", "PairWaiting", "RunningAlone", "QuorumDeviceSilent"),
     ),
     Alarm(
         *("EtcdSilent", "warning", "tuchanka_cluster_etcd_silent", ">", 0, 300),
@@ -336,6 +365,12 @@ class Judged:
     cluster: str
     about: str
     on: bool
+    causes: tuple[str, ...] = ()
+
+    def is_explained_by(self, problem: str) -> bool:
+        """Say whether a line of ``health.problems`` is about this alarm; a copy's lines begin with its name."""
+        is_about_copy = " on " in self.about
+        return problem.startswith(f"{self.about} " if is_about_copy else self.causes)
 
 
 def judged(figures: Iterable[Figure], alarms: Sequence[Alarm] = ALARMS) -> tuple[Judged, ...]:
@@ -349,7 +384,6 @@ def judged(figures: Iterable[Figure], alarms: Sequence[Alarm] = ALARMS) -> tuple
                 cluster = one.labels["cluster"]
                 about = next((name for label, name in one.labels.items() if label != "cluster"), cluster)
                 holds = HOLDS[alarm.compares](one.value, alarm.with_)
-                found.append(
-                    Judged(alarm, cluster, about, holds and not any((name, cluster) in on for name in alarm.unless))
-                )
+                is_superseded = any((name, cluster) in on for name in alarm.unless)
+                found.append(Judged(alarm, cluster, about, holds and not is_superseded, one.causes))
     return tuple(found)

@@ -139,8 +139,9 @@ def _of_instances(state: ClusterState) -> Iterator[str]:
             for found in copy.found:
                 if found.kind != "constraint":
                     yield f"{instance.name} on {copy.node} {found.says}: {found.todo}"
-        if instance.pair and instance.pair.todo:
-            yield f"{instance.name} {instance.pair.says}: {instance.pair.todo.replace('CLUSTER', state.name)}"
+        if instance.pair and instance.pair.is_unhealthy:
+            todo = instance.pair.todo.replace("CLUSTER", state.name)
+            yield f"{instance.name} {instance.pair.says}{todo and f': {todo}'}"
 
 
 def is_catching_up(copy: Copy) -> bool:
@@ -210,7 +211,7 @@ def restarts(state: ClusterState) -> Iterator[str]:
 def describe_pairs(state: ClusterState) -> Iterator[str]:
     """Yield the state of each synchronous pair that ``problems`` does not describe."""
     for instance in state.instances:
-        if instance.pair and not (instance.pair.todo and state.running and state.known):
+        if instance.pair and not (instance.pair.is_unhealthy and state.running and state.known):
             yield f"{instance.name} {instance.pair.says}"
 
 

@@ -128,7 +128,8 @@ class PairState:
     ``node`` is the standby that commits wait for, the primary that is running ``alone``, or the node that the pair is
     ``waiting`` for; ``since`` is when that node began to run alone, in seconds since 1970. ``says`` completes a
     sentence about the instance, and ``todo`` is empty unless something is wrong. ``held_back`` would not be promoted.
-    ``sole`` are the nodes that may have acknowledged commits which the other node lacks.
+    ``sole`` are the nodes that may have acknowledged commits which the other node lacks. ``blocked``: sessions
+    have waited for a standby for longer than the fallback should take, whatever the mode is.
     """
 
     mode: Literal["synchronous", "alone", "waiting"]
@@ -138,6 +139,12 @@ class PairState:
     since: int | None = None
     held_back: str = ""
     sole: tuple[str, ...] = ()
+    blocked: bool = False
+
+    @property
+    def is_unhealthy(self) -> bool:
+        """Whether the pair needs attention."""
+        return self.blocked or bool(self.todo)
 
 
 @dataclass(frozen=True, slots=True)

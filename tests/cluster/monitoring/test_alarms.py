@@ -81,6 +81,19 @@ def test_a_service_that_fails_is_an_alarm_but_not_that_of_a_lost_node() -> None:
     ]
 
 
+@pytest.mark.parametrize("mode", ["synchronous", "alone", "waiting"])
+@pytest.mark.parametrize("todo", ["", "correct the file"])
+def test_blocked_commits_of_a_pair_are_critical_in_any_mode(mode: Any, todo: str) -> None:
+    pair = PairState(mode, B, "blocks 3 commits", todo, blocked=True)
+    state = replace(HEALTHY, instances=(replace(HEALTHY.instances[0], pair=pair),))
+    (problem,) = problems(state, CLUSTER)
+    first = next(found for found in judged(figures(CLUSTER, state, [problem], {})) if found.on)
+    assert (first.alarm.name, first.alarm.severity) == ("CommitsBlocked", "critical")
+    assert problem.endswith(todo)
+    assert first.is_explained_by(problem)
+    assert not first.is_explained_by("krogan2 has no primary")
+
+
 def test_every_figure_is_told_and_explained() -> None:
     device = DeviceState(A, "fence-a", nodes=(B,), failed=False, askable=True)
     pairs = tuple(replace(one, pair=PairState("synchronous", B, "is synchronous")) for one in HEALTHY.instances)

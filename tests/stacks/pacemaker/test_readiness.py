@@ -123,7 +123,7 @@ def test_each_finding_is_a_problem_an_alarm_and_a_word_to_a_switchover(
     assert problem.startswith(f"krogan2 on {node} ")
     assert words in problem
     on = [(one.alarm.name, one.about) for one in judged(figures(CLUSTER, state, (problem,), {})) if one.on]
-    assert on == [("NotReady", f"krogan2 on {node}")]
+    assert on == [("CommitsBlocked", "krogan2") if kind == "commits" else ("NotReady", f"krogan2 on {node}")]
     if refused:
         with pytest.raises(SwitchoverRefused, match=r"krogan2"):
             choose_standby(state, CLUSTER.instance("krogan2"))

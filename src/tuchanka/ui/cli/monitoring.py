@@ -100,15 +100,7 @@ def alarms(context: typer.Context, clusters: Clusters = None) -> None:
     """
     watching = _watch(context, clusters)
     found = [one for one in judged(run(_figures(watching, once=False))) if one.on]
-    # What is found against a copy begins with its name: "krogan2 on tuchanka2b has …".
-    why = [
-        [
-            line
-            for line in watching.reasons.get(one.cluster, ())
-            if " on " in one.about and line.startswith(f"{one.about} ")
-        ]
-        for one in found
-    ]
+    why = [[line for line in watching.reasons.get(one.cluster, ()) if one.is_explained_by(line)] for one in found]
     if settings(context).json:
         rows = [{**asdict(one.alarm), "cluster": one.cluster, "about": one.about} for one in found]
         show_json([{**row, "why": lines} for row, lines in zip(rows, why, strict=True)])
