@@ -19,6 +19,8 @@ class KeeperReport:
     complete: bool = False
     ticket: bool = False
     why: str = ""
+    blocked: str = ""
+    outdated: bool = False
 
 
 def list_sections(cluster: Cluster, node: str) -> dict[str, str]:
@@ -47,6 +49,8 @@ def _read_keeper(text: str) -> KeeperReport:
         complete=told.get("complete", False),
         ticket=told.get("ticket", False),
         why=told.get("why", ""),
+        blocked=told.get("blocked", ""),
+        outdated=told.get("outdated", False),
     )
 
 
@@ -57,6 +61,12 @@ def judge_pair(instance: InstanceState, keepers: Mapping[str, KeeperReport]) -> 
         found = _judge_with_primary(instance, instance.primary, keepers)
     else:
         found = _judge_without_primary(instance, sole, keepers) if keepers else None
+    if found and (cause := keepers.get(instance.primary or "", KeeperReport()).blocked):
+        says = "blocks commits"
+        if found.mode == "alone":
+            says = f"is running alone on {found.node}, but each commit waits until pair-keeper cancels the wait"
+        todo = f"correct the cause; 'journalctl -t pair-keeper' on {instance.primary} has the details"
+        found = replace(found, says=f"{says} ({cause})", todo=todo, blocked=True)
     return found and replace(found, sole=sole)
 
 
@@ -98,6 +108,11 @@ def _judge_without_primary(
     instance: InstanceState, sole: tuple[str, ...], keepers: Mapping[str, KeeperReport]
 ) -> PairState:
     nodes = [copy.node for copy in instance.copies]
+    for node in (node for node in sole if keepers[node].outdated):
+        says = (
+            f"is waiting for a decision: {node} was running alone, but the other copy has been in service since then"
+        )
+        return PairState("waiting", node, says, "'tuchanka restore CLUSTER' compares the copies", held_back=node)
     runs = [node for node in nodes if keepers.get(node, KeeperReport()).runs]
     awaited = next(iter(sole or [node for node in nodes if node not in runs]), "")
     if not awaited or (awaited in runs and keepers[awaited].complete):

@@ -6,15 +6,14 @@ Sources: quorum_overview(3), votequorum_getinfo(3), cpg_overview(3), cmap_keys(7
 
 import ctypes
 import sys
-from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
+
+from tuchanka.stacks.pacemaker.pair.host import Host
 
 U32, U64, POINTER = ctypes.c_uint32, ctypes.c_uint64, ctypes.c_void_p
 OK, DISPATCH_ALL, AGREED, CURRENT_AND_CHANGES, STATISTICS = 1, 2, 2, 3, 1
 FLAGS, VOTE_IS_CAST = 7, 128 | 256
-QNETD_PORT, ESTABLISHED = 5403, "01"
-QDEVICE_PID = "/run/corosync-qdevice/corosync-qdevice.pid"
+QNETD_PORT = 5403
 
 
 class CorosyncUnavailable(Exception):
@@ -50,7 +49,7 @@ class Corosync:
         """Known sooner than ``members``: while Corosync waits for the quorum device's vote in the new membership."""
         self._ring = RingId()
         self._mail: list[str] = []
-        self._session = ""
+        self._host, self._session = Host(), ""
         self._quorum, self._votes, self._cpg, self._cmap = (
             ctypes.CDLL(f"lib{name}") for name in ("quorum.so.5", "votequorum.so.8", "cpg.so.4", "cmap.so.4")
         )
@@ -124,15 +123,9 @@ class Corosync:
 
     def find_session(self) -> str:
         """Return corosync-qdevice's socket to the witness. The long list of all sockets is read rarely."""
-        held = set[str]()
-        with suppress(FileNotFoundError, ProcessLookupError):
-            for link in Path(f"/proc/{find_qdevice()}/fd").iterdir():
-                with suppress(FileNotFoundError):
-                    held.add(str(link.readlink()))
+        held = self._host.list_sockets(self._host.find_qdevice())
         if held and self._session not in held:
-            rows = map(str.split, Path("/proc/net/tcp").read_text(encoding="ascii").splitlines())
-            to_witness = (row for row in rows if row[2].endswith(f":{QNETD_PORT:04X}") and row[3] == ESTABLISHED)
-            self._session = min(held.intersection(f"socket:[{row[9]}]" for row in to_witness), default="")
+            self._session = min(held.intersection(self._host.list_connections(QNETD_PORT)), default="")
         return self._session if self._session in held else ""
 
     def _note_quorum(self, _handle: int, quorate: int, _ring: int, members: int, _list: int) -> None:
@@ -144,15 +137,6 @@ class Corosync:
     def _note_message(self, _handle: int, _group: int, node: int, _pid: int, text: int, length: int) -> None:
         if node != self._node.value:
             self._mail.append(ctypes.string_at(text, length).decode(errors="replace"))
-
-
-def find_qdevice() -> int:
-    """Return the process ID of corosync-qdevice, or 0."""
-    with suppress(FileNotFoundError, ProcessLookupError, ValueError):
-        pid = int(Path(QDEVICE_PID).read_text(encoding="ascii"))
-        if Path(f"/proc/{pid}/comm").read_text(encoding="ascii", errors="replace").startswith("corosync-qdev"):
-            return pid
-    return 0
 
 
 def _require(status: int) -> None:

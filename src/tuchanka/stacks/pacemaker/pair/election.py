@@ -9,19 +9,19 @@ A *ticket* is the peer's word that it was not sole, given in a membership of bot
 kept in memory, and is void after any event that could have let the peer claim: a new connection to the witness, a
 loss of quorum, or any membership except the next one. corosync-qnetd's algorithm ffsplit gives its vote to a lone
 node only after such an event on the other node.
+
+A snapshot can bring back the mark of a copy that is no longer sole. The *epoch* exposes such a mark; see ``Marks``.
 """
 
 import logging
-import random
 import secrets
-import select
-import time
 import zlib
 from collections.abc import Callable
-from dataclasses import astuple, dataclass, replace
+from dataclasses import dataclass, fields, replace
 
 from tuchanka.stacks.pacemaker.pair.corosync import Corosync, Standing
-from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy, read_file, replace_file
+from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy
+from tuchanka.stacks.pacemaker.pair.marks import Marks
 
 LOG = logging.getLogger(__name__)
 ANSWER_S = 1.5
@@ -32,7 +32,10 @@ RETRY_S = (0.05, 0.3)
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """What a keeper announces of its copy; see ``LocalCopy``. ``data`` identifies the data directory."""
+    """What a keeper announces of its copy; see ``LocalCopy``. ``data`` identifies the data directory.
+
+    A keeper of an earlier release announces neither ``epoch`` nor ``receiver_port``, and ignores both.
+    """
 
     sole: bool
     primary: bool
@@ -40,15 +43,18 @@ class Role:
     complete: bool
     known: bool
     data: int
+    epoch: int | None = None
+    receiver_port: int | None = None
 
     def __str__(self) -> str:
-        return " ".join(str(int(value)) for value in astuple(self))
+        values = (getattr(self, field.name) for field in fields(self))
+        return " ".join(str(int(value)) for value in values if value is not None)
 
     @classmethod
     def parse(cls, words: list[str]) -> "Role":
         """Read what ``str`` wrote."""
-        sole, primary, timeline, complete, known, data = map(int, words[:6])
-        return cls(bool(sole), bool(primary), timeline, bool(complete), bool(known), data)
+        sole, primary, timeline, complete, known, data, *later = map(int, words[:8])
+        return cls(bool(sole), bool(primary), timeline, bool(complete), bool(known), data, *later)
 
 
 class Election:
@@ -59,6 +65,7 @@ class Election:
 
     def __init__(self, corosync: Corosync, copy: LocalCopy, has_received: Callable[[int, int], bool]) -> None:
         self.corosync, self.copy, self._has_received = corosync, copy, has_received
+        self.host, self.receiver_port = copy.host, 0
         self.ticket: Standing | None = None
         self.reserved = False
         """Whether the copy has claimed in advance, and neither a promotion nor a fencing has relied on that yet."""
@@ -70,28 +77,46 @@ class Election:
     @property
     def peer(self) -> Role | None:
         """The peer's last announcement, if that is recent."""
-        return self._peer if self.corosync.members == 2 and time.monotonic() < self._heard_at + FORGET_S else None
+        return (
+            self._peer if self.corosync.members == 2 and self.host.read_clock() < self._heard_at + FORGET_S else None
+        )
+
+    def is_outdated(self) -> bool:
+        """Say whether the peer has shown that this copy's mark is from an earlier epoch, even if it has left since."""
+        peer = self._peer
+        if peer is None or not self.copy.is_sole():
+            return False
+        return Marks(epoch=self.copy.read_epoch()).is_outdated_by(Marks(complete=peer.complete, epoch=peer.epoch))
+
+    def begin_epoch(self) -> None:
+        """Outdate every snapshot of this copy's mark. The count begins when both keepers record epochs."""
+        peer, epoch = self.peer, self.copy.read_epoch()
+        if peer and peer.epoch is not None:
+            self.copy.record_epoch(max(epoch, peer.epoch) + 1)
+            self._send_role(self._read_role())
 
     def listen(self) -> None:
         """Take in Corosync's events, and answer the peer's questions."""
         for message in self.corosync.receive():
             kind, name, *words = message.split()
             if kind == "role":
-                self._peer, self._heard_at = Role.parse([name, *words]), time.monotonic()
+                self._peer, self._heard_at = Role.parse([name, *words]), self.host.read_clock()
+                self._adopt_epoch(self._peer.epoch or 0)
             elif kind in {"yes", "no"}:
+                self._adopt_epoch(int(words[0]) if words else 0)
                 self._answer = kind if name == self._question else self._answer
             else:
                 agrees = not self._question and self.answer_question(kind, words)
-                self.corosync.send(f"{'yes' if agrees else 'no'} {name}")
+                self.corosync.send(f"{'yes' if agrees else 'no'} {name} {self.copy.read_epoch()}")
 
     def wait_for(self, holds: Callable[[], object], seconds: float, *, every_s: float = 0.01) -> bool:
         """Listen until a condition holds, and say whether it did before the deadline."""
-        end = time.monotonic() + seconds
+        end = self.host.read_clock() + seconds
         while not holds():
-            if time.monotonic() >= end:
+            if self.host.read_clock() >= end:
                 return False
             self.mark_preference()
-            select.select(self.corosync.descriptors, [], [], every_s)
+            self.host.wait_for_input(self.corosync.descriptors, every_s)
             self.listen()
         return True
 
@@ -103,8 +128,8 @@ class Election:
         """
         is_outdated = self.ticket is not None and self.ticket.session != self.corosync.find_session()
         mark = "" if self.copy.is_sole() or (self.copy.is_primary() and not is_outdated) else None
-        if read_file(self.copy.files.preferred) != mark:
-            replace_file(self.copy.files.preferred, mark)
+        if self.host.read_file(self.copy.files.preferred) != mark:
+            self.host.replace_file(self.copy.files.preferred, mark)
 
     def ask_peer(self, kind: str, *words: object) -> bool:
         """Ask a question, and say whether the peer has agreed in time."""
@@ -123,8 +148,6 @@ class Election:
                 return self.give_consent(to_primary=asker == "primary")
             case "confirmed", [_, _, data] if int(data) != self._identify_data() or self.copy.is_primary():
                 return False
-            case "confirmed", _ if self.copy.is_complete():
-                return True
             case (("confirmed" | "received"), [timeline, position, *_]):
                 return self._has_received(int(timeline), int(position)) and self.copy.record_complete()
         return False
@@ -139,19 +162,19 @@ class Election:
             self.give_up_sole("the other copy is being promoted")
         if self.copy.is_sole() or self.copy.is_primary() or not (to_primary or self.copy.is_known()):
             return False
-        self.ticket, self._renew_at = None, time.monotonic() + 2 * RETRY_S[1]
+        self.ticket, self._renew_at = None, self.host.read_clock() + 2 * RETRY_S[1]
         return True
 
     def renew_ticket(self) -> None:
         """Ask for a ticket, unless the ticket is still valid."""
-        if self.corosync.members != 2 or time.monotonic() < self._renew_at:
+        if self.corosync.members != 2 or self.host.read_clock() < self._renew_at:
             return
         if self.copy.is_sole() or not self.copy.is_complete():
             self.ticket = None
             return
         before = self._read_voted_standing()
         if before is not None and before != self.ticket:
-            self._renew_at = time.monotonic() + random.uniform(*RETRY_S)  # noqa: S311 - no secret
+            self._renew_at = self.host.read_clock() + self.host.draw_delay(*RETRY_S)
             if self.ask_peer("ticket") and self._read_voted_standing() == before:
                 self.ticket = before
 
@@ -190,6 +213,7 @@ class Election:
 
     def give_up_sole(self, why: str) -> None:
         """Remove the mark. The caller knows that the other copy has every acknowledged commit."""
+        self.begin_epoch()
         self.copy.set_sole(sole=False)
         self.reserved, self._renew_at = False, 0.0
         LOG.info("synchronous: %s", why)
@@ -199,17 +223,38 @@ class Election:
 
         Two copies are sole only after an administrator has accepted the loss of one; that copy gives way here.
         """
-        copy, peer, now = self.copy, self.peer, time.monotonic()
-        timeline, data = copy.read_checkpoint_timeline(), self._identify_data()
-        role = Role(copy.is_sole(), copy.is_primary(), timeline, copy.is_complete(), copy.is_known(), data)
+        role, peer = self._read_role(), self.peer
         is_outranked = peer and peer.sole and (peer.primary or peer.timeline > role.timeline)
         if role.sole and not role.primary and is_outranked:
-            self.give_up_sole("an administrator has promoted the other copy")
-            role = replace(role, sole=False)
-        if role != self._announced or now > self._announced_at + ANNOUNCE_S:
-            self.corosync.send(f"role {role}")
-            self._announced, self._announced_at = role, now
+            self.copy.record_watched_run(0)  # its commits did not wait, so only --force discards them
+            self.copy.set_sole(sole=False)
+            self.reserved, role = False, replace(role, sole=False)
+            LOG.warning("this copy gives way, because the other copy has been promoted without it")
+        if role != self._announced or self.host.read_clock() > self._announced_at + ANNOUNCE_S:
+            self._send_role(role)
         return role
+
+    def _read_role(self) -> Role:
+        copy = self.copy
+        return Role(
+            sole=copy.is_sole(),
+            primary=copy.is_primary(),
+            timeline=copy.read_checkpoint_timeline(),
+            complete=copy.is_complete(),
+            known=copy.is_known(),
+            data=self._identify_data(),
+            epoch=copy.read_epoch(),
+            receiver_port=self.receiver_port,
+        )
+
+    def _send_role(self, role: Role) -> None:
+        self.corosync.send(f"role {role}")
+        self._announced, self._announced_at = role, self.host.read_clock()
+
+    def _adopt_epoch(self, epoch: int) -> None:
+        """Record the peer's epoch. A sole copy keeps the epoch of its mark."""
+        if not self.copy.is_sole():
+            self.copy.record_epoch(epoch)
 
     def _identify_data(self) -> int:
         return zlib.crc32(" ".join(self.copy.identify_data()).encode())

@@ -10,30 +10,30 @@ import logging
 import os
 import select
 import socket
-import subprocess
 import sys
-import time
 from contextlib import suppress
+from dataclasses import asdict
 from pathlib import Path
 
-from tuchanka.node_session import Session
 from tuchanka.node_systemd import notify_systemd
 from tuchanka.stacks.pacemaker.pair.commits import Commits
 from tuchanka.stacks.pacemaker.pair.corosync import Corosync, CorosyncUnavailable
 from tuchanka.stacks.pacemaker.pair.election import Election, Role
-from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy, read_file, replace_file
+from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy
+from tuchanka.stacks.pacemaker.pair.local_server import LocalServer
+from tuchanka.stacks.pacemaker.pair.marks import Marks
 from tuchanka.stacks.pacemaker.pair.own_vote import OwnVote
 from tuchanka.stacks.pacemaker.pair.settings import PairFiles, Settings, find_settings_file, read_settings
 
 LOG = logging.getLogger(__name__)
 TICK_S = 0.2
+CANCEL_TICK_S = 0.02
+"""The tick while every commit waits until the keeper cancels its wait."""
 REQUEST_S = 1.0
 PROMOTE_S = 4.0
 NFT_S = 2.0
 FOLLOWS_S = 30.0
 """A primary that was to be fenced has been reset by then, and a promotion that was allowed has begun."""
-STREAMS = "select 1 from pg_stat_wal_receiver where status = 'streaming'"
-RECEIVED = "select greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0' where pg_is_in_recovery()"
 SHUT_OUT = """\
 table inet tuchanka-pair {{
     set fenced {{ type ipv4_addr; flags timeout; }}
@@ -51,51 +51,67 @@ add element inet tuchanka-pair fenced {{ {address} timeout {seconds}s }}
 class Keeper:
     """Runs the election and the primary's commits, and answers the resource agent and the fence agent."""
 
-    def __init__(self, settings: Settings, copy: LocalCopy, corosync: Corosync) -> None:
+    def __init__(self, settings: Settings, copy: LocalCopy, corosync: Corosync, server: LocalServer) -> None:
         self.settings, self.copy, self.corosync = settings, copy, corosync
-        self.session = Session(settings.sockets, settings.port, "pair-keeper")
+        self.server, self.host = server, copy.host
         self.election = Election(corosync, copy, self.has_received)
-        self.commits = Commits(settings, self.election, self.session)
-        self.own_vote = OwnVote(settings, corosync, copy.files)
+        self.commits = Commits(settings, self.election, server)
+        self.own_vote = OwnVote(settings, corosync, copy.files, copy.host)
         self._unused_timeline = 0
         """The timeline of a standby that became sole for its promotion, until that promotion."""
-        self._follows_since = time.monotonic()
+        self._follows_since = self.host.read_clock()
+
+    @property
+    def tick_s(self) -> float:
+        """The longest time between two turns."""
+        return CANCEL_TICK_S if self.commits.fallback.failure else TICK_S
 
     def run(self, requests: socket.socket) -> None:
         """Work until Corosync ends, which raises ``CorosyncUnavailable``."""
+        descriptors = [requests.fileno(), *self.corosync.descriptors]
         while True:
             self.election.listen()
             self.take_turn()
             notify_systemd(b"WATCHDOG=1")
-            if requests.fileno() in select.select([requests.fileno(), *self.corosync.descriptors], [], [], TICK_S)[0]:
+            if requests.fileno() in self.host.wait_for_input(descriptors, self.tick_s):
                 self._serve(requests)
 
     def take_turn(self) -> None:
         """Do what the present state asks for."""
-        if not self.copy.is_sole():
-            self.copy.name_standbys(None)
+        self.copy.repair_marks()
         if self.copy.is_primary():
             self._unused_timeline = 0
-            self._follows_since = time.monotonic()
+            self._follows_since = self.host.read_clock()
             self.commits.keep_primary()
         else:
-            self.commits.forget_primary()
-            self.follow_primary()
-            self.session.close()
-            if self.corosync.members == 1 and self.copy.find_postmaster():
-                self.election.reserve(f"{self.settings.peer} has left the cluster")
+            self.keep_standby()
         role = self.election.announce_role()
         self.own_vote.keep_quorum()
         self.election.renew_ticket()
         self.election.mark_preference()
         self._publish(role)
 
+    def keep_standby(self) -> None:
+        """Take the turn of a copy that is a standby, or is stopped."""
+        self.commits = Commits(self.settings, self.election, self.server)
+        if not self.copy.is_sole():
+            self.copy.name_standbys(None)
+        self.follow_primary()
+        self.server.close()
+        peer = self.election.peer
+        if peer and peer.primary and not peer.sole:
+            self.copy.record_watched_run(0)
+        if self.corosync.members == 2:
+            self.election.receiver_port = self.copy.find_receiver_port(self.settings.port)
+        elif self.copy.find_postmaster():
+            self.election.reserve(f"{self.settings.peer} has left the cluster")
+
     def follow_primary(self) -> None:
         """Give up the mark of a standby that keeps streaming: the primary has everything that this copy has."""
         peer = self.election.peer
-        if not (peer and peer.primary and self.copy.is_sole() and self.session.ask(STREAMS)):
-            self._follows_since = time.monotonic()
-        elif time.monotonic() > self._follows_since + FOLLOWS_S:
+        if not (peer and peer.primary and self.copy.is_sole() and self.server.is_streaming()):
+            self._follows_since = self.host.read_clock()
+        elif self.host.read_clock() > self._follows_since + FOLLOWS_S:
             self.election.give_up_sole(f"this copy streams from {self.settings.peer}")
 
     def allow_promotion(self) -> bool:
@@ -106,11 +122,13 @@ class Keeper:
             is_hopeless = self.corosync.members == 1 and election.ticket is None
             return election.become_sole("this copy is being promoted") or is_hopeless
 
+        if was_used:  # the peer's announcement may outdate the mark
+            election.wait_for(lambda: election.peer or self.corosync.members != 2, PROMOTE_S)
         election.wait_for(is_decided, PROMOTE_S, every_s=0.05)
-        if not (self.copy.is_sole() and self.copy.is_complete()):
+        if not (self.copy.is_sole() and self.copy.is_complete()) or election.is_outdated():
             LOG.warning("waiting for %s: this copy may lack acknowledged commits", self.settings.peer)
             return False
-        election.reserved, self._follows_since = False, time.monotonic()
+        election.reserved, self._follows_since = False, self.host.read_clock()
         self._unused_timeline = self._unused_timeline if was_used else self.copy.find_newest_timeline()
         self.commits.commit_alone()
         return True
@@ -124,9 +142,7 @@ class Keeper:
             return False
         self.election.reserved = False
         rules = SHUT_OUT.format(address=self.settings.peer_address, seconds=self.settings.reset_s)
-        try:
-            subprocess.run(["nft", "-f", "-"], input=rules.encode(), check=True, timeout=NFT_S)
-        except (OSError, subprocess.SubprocessError) as error:
+        if error := self.host.run_command(["nft", "-f", "-"], NFT_S, rules):
             LOG.warning("cannot keep %s out of the cluster until its reset: %s", self.settings.peer, error)
         return True
 
@@ -146,13 +162,12 @@ class Keeper:
 
     def has_received(self, timeline: int, position: int) -> bool:
         """Say whether the local standby has the WAL of this timeline up to this position."""
-        row = self.session.ask(RECEIVED)
-        return bool(row and row[0] and int(row[0]) >= position and self.copy.find_newest_timeline() == timeline)
+        return self.server.read_received() >= position and self.copy.find_newest_timeline() == timeline
 
     def find_chance(self) -> str:
         """Return ``sole`` or ``yes`` if this standby would be allowed a promotion now, and ``no`` otherwise."""
         peer = self.election.peer
-        if not self.copy.is_complete() or (peer and peer.primary):
+        if not self.copy.is_complete() or (peer and peer.primary) or self.election.is_outdated():
             return "no"
         return "sole" if self.copy.is_sole() else "yes" if peer and peer.known and not peer.sole else "no"
 
@@ -184,15 +199,22 @@ class Keeper:
 
     def _publish(self, role: Role) -> None:
         """Write the state for ``tuchanka status``."""
-        report = {"complete": role.complete, "ticket": self.election.has_ticket(), "why": self.commits.why}
-        if read_file(self.copy.files.report) != (text := json.dumps(report) + "\n"):
-            replace_file(self.copy.files.report, text)
+        report = {
+            "complete": role.complete,
+            "ticket": self.election.has_ticket(),
+            "why": self.commits.why,
+            "blocked": self.commits.blocked,
+            "outdated": self.election.is_outdated(),
+        }
+        if self.host.read_file(self.copy.files.report) != (text := json.dumps(report) + "\n"):
+            self.host.replace_file(self.copy.files.report, text)
 
 
 def run_keeper(settings: Settings, copy: LocalCopy) -> None:
     """Run the keeper until Corosync ends."""
     copy.flush_marks()
-    keeper = Keeper(settings, copy, Corosync(f"pair-{settings.instance}"))
+    copy.note_unwatched_run()
+    keeper = Keeper(settings, copy, Corosync(f"pair-{settings.instance}"), LocalServer(settings))
     with socket.socket(socket.AF_UNIX) as requests:
         Path(copy.files.socket).unlink(missing_ok=True)
         requests.bind(copy.files.socket)
@@ -201,28 +223,37 @@ def run_keeper(settings: Settings, copy: LocalCopy) -> None:
         keeper.run(requests)
 
 
+def change_marks(copy: LocalCopy, verb: str, epoch: int = 0) -> Marks:
+    """Carry out a verb, and return the marks. Even ``show`` records a run by hand, which the next start would hide."""
+    if verb == "show":
+        copy.note_unwatched_run()
+    elif verb == "declare":
+        copy.record_epoch(epoch)
+        copy.set_sole(sole=True)
+        copy.record_complete()
+    elif copy.is_sole():
+        copy.record_watched_run(0)
+        copy.set_sole(sole=False)
+    return copy.read_marks()
+
+
 def main() -> int:
     """Run the program, and return its exit status."""
     parser = argparse.ArgumentParser(prog="pair-keeper", description="Keeps one copy of a synchronous pair.")
     parser.add_argument("instance")
     parser.add_argument("verb", nargs="?", choices=("show", "declare", "resign"))
+    parser.add_argument("epoch", nargs="?", type=int, default=0, help="the epoch that declare records")
     arguments = parser.parse_args()
     logging.basicConfig(level=logging.INFO, format=f"{arguments.instance}: %(message)s")
     os.umask(0o022)
     try:
         settings = read_settings(Path(find_settings_file(arguments.instance)).read_text(encoding="utf-8"))
         copy = LocalCopy(settings.data, PairFiles(settings.instance))
-        match arguments.verb:
-            case "show":
-                marks = {"sole": copy.is_sole(), "complete": copy.is_complete(), "known": copy.is_known()}
-                sys.stdout.write(json.dumps(marks) + "\n")
-            case "declare":
-                copy.set_sole(sole=True)
-                copy.record_complete()
-            case "resign":
-                copy.set_sole(sole=False)
-            case _:
-                run_keeper(settings, copy)
+        if arguments.verb:
+            marks = change_marks(copy, arguments.verb, arguments.epoch)
+            sys.stdout.write(json.dumps(asdict(marks)) + "\n")
+        else:
+            run_keeper(settings, copy)
     except (OSError, CorosyncUnavailable) as error:
         LOG.error("%s", error)  # noqa: TRY400 - one line, not a traceback
         return 1

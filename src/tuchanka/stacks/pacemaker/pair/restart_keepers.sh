@@ -4,13 +4,13 @@
 # Variables: settings, run and kept are the keepers' directories.
 # shellcheck disable=SC2154
 set -e
-for mark in "$run"/*.preferred "$run"/*.conf "$run"/*/report "$kept"/*.data "$kept"/*.sole; do
+for mark in "$run"/*.preferred "$run"/*.conf "$run"/*/report "$kept"/*.data "$kept"/*.sole "$kept"/*.epoch "$kept"/*.watched; do
     name=${mark%/report}
     name=${name##*/}
     name=${name%.*}
     if [ -e "$mark" ] && [ ! -e "$settings/$name.json" ]; then
         systemctl stop "pair-keeper@$name.service" || [ ! -e "$run/$name/report" ]
-        rm -f "$run/$name.conf" "$run/$name.preferred" "$kept/$name.data" "$kept/$name.sole"
+        rm -f "$run/$name.conf" "$run/$name.preferred" "$kept/$name".*
         sync "$kept"
     fi
 done

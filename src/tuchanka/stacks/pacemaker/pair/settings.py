@@ -28,6 +28,16 @@ class PairFiles:
         return f"{self.kept}/{self.instance}.data"
 
     @property
+    def epoch(self) -> str:
+        """Has the newest epoch that this node knows."""
+        return f"{self.kept}/{self.instance}.epoch"
+
+    @property
+    def watched(self) -> str:
+        """Has the timeline that this copy wrote under its keeper, and the start time of that server."""
+        return f"{self.kept}/{self.instance}.watched"
+
+    @property
     def names(self) -> str:
         """Overrides ``synchronous_standby_names``; postgresql.conf includes the file if it exists."""
         return f"{self.run}/{self.instance}.conf"

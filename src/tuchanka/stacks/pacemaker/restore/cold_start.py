@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import permutations
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
@@ -14,9 +15,10 @@ from tuchanka.postgres.wal import NO_LOG, SEGMENT_BYTES, Log
 from tuchanka.sizes import size
 from tuchanka.stacks.pacemaker.observe.readiness import LAST_RECORDS
 from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node
+from tuchanka.stacks.pacemaker.pair.marks import Marks
 from tuchanka.stacks.pacemaker.render.files import services
 from tuchanka.stacks.pacemaker.restore.copy_facts import hash_log, look_at_copy
-from tuchanka.stacks.pacemaker.restore.pair_marks import Marks, find_lost_copy, read_marks, set_sole
+from tuchanka.stacks.pacemaker.restore.pair_marks import declare_sole, find_lost_copy, read_marks
 from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
 from tuchanka.stacks.pacemaker.restore.scores import keep_scores
 from tuchanka.topology.types import Cluster, Instance
@@ -66,6 +68,31 @@ class Found:
         """Whether this copy needs no rewind after ``first`` is promoted: a pair's sole copy may have less WAL."""
         return self.is_of(first) and self.reached <= first.reached
 
+    def has_wal_beyond(self, other: "Found") -> bool:
+        """Whether this copy has a later timeline than the other copy, or more or other WAL of the same timeline."""
+        if self.reached[0] != other.reached[0]:
+            return self.reached[0] > other.reached[0]
+        if self.common and other.common and self.common != other.common:
+            return True
+        # A standby's control file may name the end of the record of which the primary's WAL shows the beginning.
+        return bool(other.log.last) and lsn(self.log.last or "0/0") > other.reached[1]
+
+    def contradict(self, sole: "Found") -> str:
+        """Return how this copy disproves that a pair's ``sole`` copy has every commit; empty if it does not."""
+        if not sole.marks.must_lead or self.data is None or sole.data is None or self.stray:
+            return ""
+        if self.data.system != sole.data.system:
+            return ""
+        if sole.marks.is_outdated_by(self.marks):
+            return f"has been in service since then (epoch {self.marks.epoch}, against {sole.marks.epoch or 0})"
+        if self.marks.must_lead:
+            return "was running alone, too"
+        timeline = self.reached[0]
+        was_its_primary = self.marks.has_waited_on(timeline) and (sole.marks.watched_timeline or 0) < timeline
+        if self.has_wal_beyond(sole) and not (was_its_primary and self.marks.watched_timeline):
+            return f"has WAL that no failover explains (timeline {timeline} up to {position_text(self.reached[1])})"
+        return ""
+
 
 @dataclass(frozen=True, slots=True)
 class ColdPlan:
@@ -75,7 +102,8 @@ class ColdPlan:
     to start first; ``recover`` the (instance, node) that must recover from a crash before. ``away`` are the nodes
     that can't be reached, ``behind`` those whose copies aren't all of the newest timeline. ``parted`` are the
     instances of which two copies were primaries, or one was reset, so that no number says which is newer.
-    ``losses`` maps a synchronous pair to the acknowledged commits that the start may lose, in words.
+    ``losses`` maps a synchronous pair to the acknowledged commits that the start may lose, in words; ``disputed``
+    are those of the pairs whose marks and data disagree.
     """
 
     best: dict[str, str]
@@ -86,11 +114,15 @@ class ColdPlan:
     behind: tuple[str, ...] = ()
     parted: tuple[str, ...] = ()
     losses: dict[str, str] = field(default_factory=dict)
+    disputed: tuple[str, ...] = ()
 
     def refuse_losses(self, cluster: str) -> None:
         """Raise ``RestoreRefused`` if the start would promote a pair's copy that may lack acknowledged commits."""
-        for loss in self.losses.values():
-            hint = f"bring that copy back, or accept the loss with 'tuchanka restore {cluster} --force'"
+        for name, loss in self.losses.items():
+            first = (
+                "compare the copies (see Restore in the manual)" if name in self.disputed else "bring that copy back"
+            )
+            hint = f"{first}, or accept the loss with 'tuchanka restore {cluster} --force'"
             raise RestoreRefused(loss, where=cluster, hint=hint)
 
 
@@ -138,12 +170,25 @@ def make_cold_plan(
             for instance in cluster.instances
             if instance.is_pair and (loss := _describe_loss(instance, best[instance.name], found))
         },
+        disputed=tuple(instance.name for instance in cluster.instances if _find_disputes(instance, found)),
     )
+
+
+def _find_disputes(instance: Instance, found: Mapping[tuple[str, str], Found]) -> dict[str, str]:
+    """Return node → why its mark as a pair's sole copy cannot be trusted."""
+    return {
+        sole: f"{sole} was running alone, but {other} {why}"
+        for sole, other in permutations(instance.nodes, 2)
+        if (why := found[instance.name, other].contradict(found[instance.name, sole]))
+    }
 
 
 def _describe_loss(instance: Instance, best: str, found: Mapping[tuple[str, str], Found]) -> str:
     """Say which acknowledged commits of a pair are lost if ``best`` is promoted; empty if none can be."""
     copies = {node: found[instance.name, node] for node in instance.nodes}
+    for node, dispute in _find_disputes(instance, found).items():
+        if node != best:
+            return f"{instance.name}: {dispute}; any commit that only {node} has is lost if {best} is promoted"
     lost = find_lost_copy({node: None if copy.away else copy.marks for node, copy in copies.items()}, best)
     if not lost:
         return ""
@@ -179,13 +224,16 @@ def _best(instance: Instance, found: Mapping[tuple[str, str], Found]) -> str:
     """Return the node with the most advanced copy; of equal ones the instance's home, else the first.
 
     One that pg_resetwal moved past another goes after it, and one that was promoted by hand comes last. The sole copy
-    of a synchronous pair comes first, however much WAL the other copy has.
+    of a synchronous pair comes first, unless the other copy contradicts its mark; of two sole copies, the later epoch.
     """
+    disputes = _find_disputes(instance, found)
     return max(
         instance.nodes,
         key=lambda node: (
             found[instance.name, node].data is not None,
+            node not in disputes,
             found[instance.name, node].marks.must_lead,
+            bool(disputes) and (found[instance.name, node].marks.epoch or 0),
             not found[instance.name, node].stray,
             not _jumped(instance, found, node),
             found[instance.name, node].reached,
@@ -202,6 +250,8 @@ def _why(instance: Instance, best: str, found: Mapping[tuple[str, str], Found]) 
     first = found[instance.name, best]
     others = [f"{node} {_beside(found[instance.name, node], first)}" for node in instance.nodes if node != best]
     reached = f"timeline {first.reached[0]} up to {position_text(first.reached[1])}"
+    if _find_disputes(instance, found):
+        return f"{reached}; it was in service last"
     if first.marks.must_lead:
         return f"{reached}; it was running alone, and has every acknowledged commit"
     return f"{reached}; {', '.join(others) or 'the only one'}"
@@ -309,14 +359,15 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
         copies = {instance.name: instance.nodes for instance in cluster.instances}
         await together(*(keep_scores(machine, copies, cold.best) for machine in nodes))
         for pair in (instance.name for instance in cluster.instances if instance.is_pair):
-            for machine in sorted(nodes, key=lambda node: node.name == cold.best[pair]):
-                await set_sole(machine, pair, sole=machine.name == cold.best[pair])
+            await declare_sole(nodes, pair, cold.best[pair], is_forced=pair in cold.losses)
         await together(*(start_node(cluster, deployment.machine(name)) for name in cold.start))
 
 
 async def _refuse_newer_marks(deployment: Deployment, cluster: Cluster, cold: ColdPlan, nodes: list[Node]) -> None:
     """Raise ``RestoreRefused`` if the cluster has made another copy of a pair the sole copy since the plan."""
-    for pair in (instance.name for instance in cluster.instances if instance.is_pair):
+    for pair in (
+        instance.name for instance in cluster.instances if instance.is_pair and instance.name not in cold.disputed
+    ):
         best = await read_marks(deployment.machine(cold.best[pair]), pair)
         for node in (node for node in nodes if node.name != cold.best[pair] and not best.must_lead):
             if (await read_marks(node, pair)).must_lead:

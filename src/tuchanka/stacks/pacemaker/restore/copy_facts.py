@@ -16,7 +16,8 @@ from tuchanka.postgres.pg_ctl import runs
 from tuchanka.postgres.wal import NO_LOG, Log, Segment, end_of_run, newest_run, parse_waldump, segment_name, segments
 from tuchanka.postgres.written import NO_TAIL, STOPPED_BYTES, Tail, written_after
 from tuchanka.sections import read_sections
-from tuchanka.stacks.pacemaker.pair.settings import PairFiles
+from tuchanka.stacks.pacemaker.pair.settings import find_settings_file
+from tuchanka.stacks.pacemaker.restore.pair_marks import KEEPER, parse_marks
 from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room, Seen, choose
 
 # Where a folder isn't there yet, its disk is that of the nearest one above that is.
@@ -37,7 +38,7 @@ done
 
 def script(paths: InstancePaths) -> str:
     """Return the shell script that shows a copy's files; its sections begin with ``@@``."""
-    pair = PairFiles(paths.instance)
+    show_marks = f"{' '.join(KEEPER)} {paths.instance} show || echo {{}}"  # marks that can't be read prove nothing
     sections = {
         "control": f"LC_ALL=C {paths.programs}/pg_controldata -D {paths.data}",
         "wal": f"ls {paths.data}/pg_wal",
@@ -51,7 +52,7 @@ def script(paths: InstancePaths) -> str:
         "rewinding": f"ls -d {paths.rewinding}",
         "backup": f"ls -d {paths.data}/backup_label",
         "stray": f"ls -d {paths.stray}",
-        "pair": f"if [ -e {pair.sole} ]; then echo sole; elif [ -e {pair.record} ]; then echo other; fi",
+        "pair": f"if [ -e {find_settings_file(paths.instance)} ]; then {show_marks}; fi",
     }
     return "cd /\n" + "\n".join(f"echo '@@{name}'; {command} 2>/dev/null" for name, command in sections.items())
 
@@ -77,7 +78,7 @@ def read_copy(text: str, *, where: str) -> CopySeen:
         kept=bool(sections.get("kept")),
         half_rewound=bool(sections.get("rewinding")),
         stray=bool(sections.get("stray")),
-        pair=sections.get("pair", ""),
+        marks=parse_marks(sections["pair"]) if sections.get("pair") else None,
         server_runs=bool(sections.get("server")),
         written=" ".join(sections.get("written", "").split()[5:8]),
         history=_history(sections.get("history", ""), data),

@@ -11,15 +11,17 @@ The server ends as soon as corosync is started.
 
 import asyncio
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal
 
-from tuchanka.errors import DeploymentError
+from tuchanka.errors import DeadlineExceeded, DeploymentError
 from tuchanka.instance_paths import START_AGREED
 from tuchanka.machines.base import Runner
 from tuchanka.postgres import pg_ctl
 from tuchanka.postgres.controldata import lsn, position_text
 from tuchanka.postgres.long_work import wait_for_servers
+from tuchanka.stacks.pacemaker.pair.marks import Marks
 from tuchanka.stacks.pacemaker.pair.settings import PairFiles
 from tuchanka.stacks.pacemaker.restore.copy_facts import has_other_log, look_at_copy
 from tuchanka.stacks.pacemaker.restore.node_state import (
@@ -29,6 +31,7 @@ from tuchanka.stacks.pacemaker.restore.node_state import (
     find_primary,
     look_at_primary,
 )
+from tuchanka.stacks.pacemaker.restore.pair_marks import read_marks
 from tuchanka.stacks.pacemaker.restore.plan import CopySeen
 from tuchanka.stacks.pacemaker.restore.scores import keep_scores
 from tuchanka.waiting import together, wait_until
@@ -38,6 +41,8 @@ ON_BOOT = "tuchanka-on-boot.service"
 SHOWN = "tuchanka-shown-*.service"
 """Those of the servers that run meanwhile."""
 SETTING = "tuchanka.reached"
+EPOCH_SETTING = "tuchanka.epoch"
+"""The epoch of a synchronous pair's complete copy."""
 START_S = 90.0
 LOOK_S = 0.5
 # Who still waits for a node that is off takes so long until its next look.
@@ -99,12 +104,35 @@ Begun = Literal["begun", "runs", "behind"]
 
 
 async def may_start_alone(machine: Runner, settings: NodeSettings) -> bool:
-    """Say whether every instance is a synchronous pair whose sole copy is here, and that has no primary."""
+    """Say whether every instance is a synchronous pair whose sole copy is here, and that has no primary.
+
+    Raises:
+        DeploymentError: the other node shows that the mark is outdated.
+    """
     for kept in settings.instances:
         is_sole = (await machine.run(["test", "-e", PairFiles(kept.name).sole], check=False)).status == 0
         if not is_sole or await find_primary(machine, settings, kept):
             return False
+    await together(*(_refuse_outdated_mark(machine, settings, kept) for kept in settings.instances))
     return bool(settings.instances)
+
+
+async def _refuse_outdated_mark(machine: Runner, settings: NodeSettings, kept: KeptInstance) -> None:
+    """Compare the epochs, if the peer has booted already or is about to show its copy."""
+    peer, epoch = next(iter(kept.others)), "0"
+    with suppress(DeadlineExceeded):  # a sole copy does not need its peer
+        epoch = await wait_until(
+            lambda: ask(machine, kept, peer, f"SHOW {EPOCH_SETTING}"),
+            deadline_s=SEEN_S,
+            interval_s=LOOK_S,
+            what=f"the epoch of {peer}",
+        )
+    if (await read_marks(machine, kept.name)).is_outdated_by(Marks(complete=True, epoch=int(epoch))):
+        raise DeploymentError(
+            f"{kept.name} was running alone on this node, but {peer} has been in service since then",
+            where=settings.node,
+            hint=f"run 'tuchanka restore {settings.cluster}', which inspects both nodes",
+        )
 
 
 async def begin_together(machine: Runner, settings: NodeSettings, say: Callable[[str], None]) -> Begun:
@@ -122,7 +150,7 @@ async def begin_together(machine: Runner, settings: NodeSettings, say: Callable[
                 what, where=settings.node, hint=f"run 'tuchanka restore {settings.cluster}', which inspects all nodes"
             )
         if not (await look_at_others(machine, kept)).runs:
-            await _show(machine, kept, mine[kept.name])
+            await _show(machine, kept, mine[kept.name], found[kept.name].marks or Marks())
     missing: list[str] = []
     seen: dict[str, Others] = {}
 
@@ -189,13 +217,14 @@ async def start(machine: Runner, settings: NodeSettings) -> None:
     await machine.run(["systemctl", "start", *settings.services], timeout=START_S)
 
 
-async def _show(machine: Runner, kept: KeptInstance, reached: Reached) -> None:
+async def _show(machine: Runner, kept: KeptInstance, reached: Reached, marks: Marks) -> None:
+    epoch = marks.epoch if marks.complete else 0
     await machine.run(["touch", f"{kept.paths.data}/standby.signal"], user="postgres")
     ends = [f"{relation}=corosync.service" for relation in ("Conflicts", "Before")]
     await pg_ctl.start_to_stay(
         machine,
         kept.paths,
-        settings=f"-c {SETTING}={reached}",
+        settings=f"-c {SETTING}={reached} -c {EPOCH_SETTING}={epoch or 0}",
         properties=ends,
         name=SHOWN.replace("*", kept.name),
     )

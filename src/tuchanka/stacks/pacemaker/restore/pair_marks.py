@@ -1,27 +1,13 @@
 """The marks of a synchronous pair's copies, read and set while the cluster is stopped."""
 
 import json
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
 
 from tuchanka.machines.base import Runner
+from tuchanka.stacks.pacemaker.pair.marks import EPOCH_LEAP, Marks
 from tuchanka.stacks.pacemaker.pair.settings import PROGRAM
 
 KEEPER = ("python3", "-IB", PROGRAM)
-
-
-@dataclass(frozen=True, slots=True)
-class Marks:
-    """What the keeper knows of a copy; see ``pair.local_copy.LocalCopy``."""
-
-    sole: bool = False
-    complete: bool = False
-    known: bool = False
-
-    @property
-    def must_lead(self) -> bool:
-        """Whether the copy is the only copy that has every acknowledged commit."""
-        return self.sole and self.complete
 
 
 def find_lost_copy(marks: Mapping[str, Marks | None], best: str) -> str:
@@ -38,11 +24,28 @@ def find_lost_copy(marks: Mapping[str, Marks | None], best: str) -> str:
     return "" if any(found and found.complete for found in marks.values()) else best
 
 
+def choose_epoch(marks: Mapping[str, Marks], best: str, *, is_forced: bool) -> int:
+    """Return the epoch in which ``best`` is declared the sole copy; 0 until both keepers record epochs. Pure."""
+    newest = max(found.epoch or 0 for found in marks.values())
+    if marks[best].epoch is None or not newest:
+        return 0
+    return newest + EPOCH_LEAP if is_forced else newest
+
+
+def parse_marks(text: str) -> Marks:
+    """Read the output of the keeper's verb ``show``."""
+    return Marks(**json.loads(text))
+
+
 async def read_marks(machine: Runner, instance: str) -> Marks:
     """Ask the keeper's program, which needs no running cluster."""
-    return Marks(**json.loads((await machine.run([*KEEPER, instance, "show"])).stdout))
+    return parse_marks((await machine.run([*KEEPER, instance, "show"])).stdout)
 
 
-async def set_sole(machine: Runner, instance: str, *, sole: bool) -> None:
-    """Declare the node's copy the sole copy, or take that mark away."""
-    await machine.run([*KEEPER, instance, "declare" if sole else "resign"])
+async def declare_sole(machines: Sequence[Runner], instance: str, best: str, *, is_forced: bool) -> None:
+    """Make one node's copy the sole copy. The other copy resigns last, so that an interruption hides no claim."""
+    marks = {machine.name: await read_marks(machine, instance) for machine in machines}
+    epoch = choose_epoch(marks, best, is_forced=is_forced)
+    declare = ["declare", str(epoch)] if epoch else ["declare"]
+    for machine in sorted(machines, key=lambda machine: machine.name != best):
+        await machine.run([*KEEPER, instance, *(declare if machine.name == best else ["resign"])])

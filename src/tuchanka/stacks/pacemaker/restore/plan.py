@@ -12,6 +12,7 @@ from tuchanka.postgres.discarded_wal import DiscardedWal
 from tuchanka.postgres.wal import NO_LOG, Log, Segment, common_redo, holds, newest_run, segment_name
 from tuchanka.postgres.written import NO_TAIL, Tail
 from tuchanka.sizes import size
+from tuchanka.stacks.pacemaker.pair.marks import Marks
 
 Method = Literal["restart", "rewind", "delta", "base-backup"]
 # Beyond this a local copy of the data, to keep it, costs about what pg_rewind saves.
@@ -73,7 +74,7 @@ class CopySeen:
     ``segments`` and ``log`` are its WAL. ``kept``: an unfinished restore has put the old data aside.
     ``half_rewound``: a pg_rewind did not come to its end. ``stray``: it was promoted by hand, beside the primary.
     ``server_runs``: PostgreSQL runs there. ``history``: which timelines its own comes from, and where each was left.
-    ``written``: when its WAL last was. ``pair``: it is a synchronous pair's ``sole`` copy, or its ``other`` copy.
+    ``written``: when its WAL last was. ``marks``: ``None`` unless it is a copy of a synchronous pair.
     """
 
     data: ControlData | None
@@ -86,7 +87,7 @@ class CopySeen:
     server_runs: bool = False
     history: Mapping[int, str] = field(default_factory=dict)
     written: str = ""
-    pair: str = ""
+    marks: Marks | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -512,9 +513,9 @@ def check(seen: Seen, *, force: bool) -> None:
         reason = (
             f"its WAL up to {seen.reached} differs from the primary's, although both are on timeline {data.timeline}"
         )
-    elif seen.copy.pair == "sole" and seen.tail.commits:
-        reason = f"it was running alone, and has acknowledged {seen.tail.words} that the primary lacks"
-    elif seen.tail.unexplained and seen.copy.pair != "other":  # such a copy has acknowledged none of them
+    elif seen.copy.marks is not None:
+        reason = _find_acknowledged(seen.copy.marks, data.timeline, seen.tail)
+    elif seen.tail.unexplained:
         left = seen.diverged or seen.reached
         log = size(max(lsn(seen.reached) - lsn(left), 0))
         reason = f"it {seen.tail.unexplained} the failover, and took {seen.tail.words} ({log} of WAL)"
@@ -530,6 +531,15 @@ def check(seen: Seen, *, force: bool) -> None:
             where=seen.node,
             hint="save its data directory first, then use --force",
         )
+
+
+def _find_acknowledged(marks: Marks, timeline: int, tail: Tail) -> str:
+    """Return why the commits that only this copy of a pair has may have been acknowledged; empty if none was."""
+    if marks.has_waited_on(timeline) or not (tail.commits or tail.cut):
+        return ""
+    if marks.sole:
+        return f"it was running alone, and has acknowledged {tail.words} that the primary lacks"
+    return f"it has {tail.words} that the primary lacks, and that may have been acknowledged"
 
 
 def _discarded(seen: Seen) -> str:
