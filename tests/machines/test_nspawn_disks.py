@@ -9,6 +9,7 @@ import pytest
 
 from tuchanka.errors import DeadlineExceeded, HostError
 from tuchanka.files import File
+from tuchanka.machines.providers import linux
 from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.disks import Disk
 from tuchanka.topology.machines import Limits
@@ -98,3 +99,17 @@ def test_what_is_mounted_is_the_images_folder_and_the_disks_file_of_each_layer(t
         "root": ["/base", *(str(layer / "root.img") for layer in layers)],
         "data": ["/base/var/lib/postgresql", *(str(layer / "data.img") for layer in layers)],
     }
+
+
+def test_a_power_cut_stops_only_the_machines_own_loop_device(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    requests: list[int] = []
+    monkeypatch.setattr(linux.fcntl, "ioctl", lambda _descriptor, request, _flags: requests.append(request))
+    chains = {"data": ["/image", str(tmp_path / "data.img")]}
+    (tmp_path / "data.0").mkdir()
+    with pytest.raises(HostError, match="not the disk of a running machine"):
+        disks.discard_unsynced(chains, tmp_path)
+    device = tmp_path.stat().st_dev
+    monkeypatch.setattr(disks, "device_of", lambda _: f"{os.major(device)}:{os.minor(device) + 1}")
+    with pytest.raises(OSError, match="not on the device"):
+        disks.discard_unsynced(chains, tmp_path)
+    assert requests == []

@@ -21,7 +21,7 @@ from tuchanka.machines.providers.nspawn.supervisor import (
     read_console,
 )
 from tuchanka.machines.providers.paths import MachinePaths
-from tuchanka.waiting import wait_until
+from tuchanka.waiting import truth, wait_until
 
 LONG = "exec sleep 60"
 
@@ -43,6 +43,15 @@ class Bench:
         self.on_ip: Callable[[str], Awaitable[None]] | None = None
         patch.setattr(supervisor, "nspawn_command", lambda *_: ["sh", "-c", self.script])
         patch.setattr(supervisor.linux, "child_with_own_pids", lambda pid: pid)
+        self.boot_delay_s = 0.0
+        self.disk_calls: list[str] = []
+        self.before_exit: dict[int, Callable[[], None]] = {}
+        patch.setattr(supervisor.linux, "intercept_kill", self.before_exit.__setitem__)
+        patch.setattr(supervisor.disks, "discard_unsynced", lambda *_: self.disk_calls.append("discard"))
+        patch.setattr(supervisor.disks, "remount", self.remount)
+
+    async def remount(self, *_: object) -> None:
+        self.disk_calls.append("remount")
 
     def spec(self, watchdog_s: float = 60) -> SupervisorSpec:
         return SupervisorSpec(
@@ -60,6 +69,7 @@ class Bench:
             unlinked=str(self.paths.unlinked),
             watchdog_fails=str(self.paths.watchdog_fails),
             freezable=[str(group) for group in self.groups],
+            boot_delay_s=self.boot_delay_s,
         )
 
     def run(self, work: Callable[[Supervisor], Awaitable[None]], *, watchdog_s: float = 60) -> None:
@@ -118,6 +128,51 @@ def test_a_power_off_takes_the_link_down_before_it_kills_and_ends_the_supervisor
 
     bench.run(work)
     assert bench.ip == ["link del vb-a", "link set vb-a down"]
+    assert bench.disk_calls == ["discard"]
+
+
+def test_a_self_reset_is_held_until_the_link_is_down_and_discards_writes(bench: Bench):
+    async def work(one: Supervisor) -> None:
+        leader = await bench.booted(1)
+        await wait_until(truth(lambda: leader in bench.before_exit), deadline_s=HANGS_S, what="the interception")
+
+        def hold_exit() -> list[str]:
+            bench.before_exit[leader]()
+            return list(bench.ip)
+
+        assert "link set vb-a down" in await asyncio.to_thread(hold_exit)
+        await bench.booted(2)
+        await bench.ask("shut-down")
+
+    bench.run(work)
+    assert bench.disk_calls == ["discard", "remount"]
+
+
+@pytest.mark.parametrize("verb", ["power-off", "shut-down"])
+def test_a_machine_in_its_boot_delay_is_on_and_can_be_switched_off(bench: Bench, verb: str):
+    bench.boot_delay_s = 3600
+
+    async def work(one: Supervisor) -> None:
+        await wait_until(truth(lambda: bool(bench.ip)), deadline_s=HANGS_S, what="the start")
+        await bench.ask("reset")
+        assert (await bench.ask("status")).items() >= {"leader": None, "boots": 0}.items()
+        await bench.ask(verb)
+
+    bench.run(work)
+    assert "booted" not in bench.paths.log.read_text()
+    assert bench.disk_calls == []
+
+
+def test_the_boot_delay_follows_a_reset(bench: Bench):
+    bench.boot_delay_s = 0.2
+
+    async def work(one: Supervisor) -> None:
+        await bench.booted(1)
+        cut_at = (await bench.ask("reset"))["t"]
+        await bench.booted(2)
+        assert (await bench.ask("power-off"))["t"] >= cut_at + bench.boot_delay_s
+
+    bench.run(work)
 
 
 def test_a_reset_boots_it_again_with_the_link_as_it_was_set(bench: Bench):
@@ -155,6 +210,7 @@ def test_a_guest_that_asked_for_a_reboot_boots_again(bench: Bench):
         bench.script = "exit 0"
 
     bench.run(work)
+    assert set(bench.disk_calls) == {"remount"}
 
 
 def test_a_shutdown_asks_systemd_and_stays_off_whatever_the_status(bench: Bench):

@@ -52,6 +52,14 @@ class Limits:
             most=10,
         ),
     ] = 1.0
+    boot_delay_s: Annotated[
+        int | None,
+        Key(
+            "containers only: how long a machine stays silent before each boot, like a server in its self-test",
+            "Duration",
+            called="boot_delay",
+        ),
+    ] = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ As root, from the project's root; `bed` stands for `.venv/bin/python -m tests.re
 bed up NAME[:12]…          make those that are missing (Debian 13, or 12), switch all on, print the ssh_config
 bed up --lived-in NAME…    the same, and each new server runs the scripts in lived-in/, also after a wipe
 bed up --routed NAME…      the same, and each new server is in the second subnet, 10.77.1.0/24
-bed off|on|cycle NAME…     their power: off is a cut, cycle a cut and a boot
+bed off|on|cycle NAME…     their power: off is a cut, which loses unsynced writes; cycle a cut and a boot
 bed freeze|thaw NAME…      a system that hangs; its watchdog goes on
 bed unplug|plug NAME…      its network cable
 bed wipe NAME…             a new installation of its system, on empty disks
@@ -15,6 +15,7 @@ bed status                 power, watchdog and address of each
 bed down                   remove all of it
 
 A server that is switched on with WATCHDOG_FACTOR=2 is reset after twice its watchdog's timeout.
+With BOOT_DELAY=60, it stays silent for 60 s before each boot.
 Another word in $BED makes another bed. What the next one starts from is kept in /var/tmp/tuchanka-servers/kept.
 """
 
@@ -38,7 +39,7 @@ from tuchanka.machines.providers import bridge, cgroups, router
 from tuchanka.machines.providers.bmc import control, daemon
 from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.machine import NspawnMachine, end_processes
-from tuchanka.machines.providers.paths import LabPaths
+from tuchanka.machines.providers.paths import DATA, LabPaths
 from tuchanka.topology.failover import BMC_USER
 from tuchanka.topology.machines import Limits
 
@@ -61,6 +62,7 @@ async def live_in(server: NspawnMachine) -> None:
     if SERVERS[server.name].get("lived_in"):
         for script in sorted(Path(__file__).with_name("lived-in").glob("*.sh")):
             await server.run(["bash", "-ec", script.read_text(), script.name], timeout=900)
+        await server.run(["sync", "--file-system", "/", DATA], timeout=900)
 
 
 def allow_huge_pages() -> None:
@@ -90,6 +92,7 @@ LIMITS = Limits(
     root_disk_bytes=8 << 30,
     data_disk_bytes=4 << 30,
     watchdog_factor=float(os.environ.get("WATCHDOG_FACTOR", "1")),
+    boot_delay_s=int(os.environ.get("BOOT_DELAY", "0")),
 )
 SUITES = {"12": "bookworm", "13": "trixie"}
 NET, ROUTED_NET, GATE = "10.77.0", "10.77.1", "10.77.0.254"

@@ -6,6 +6,7 @@ there are. They are mounted by the machine's supervisor, in its own mount namesp
 takes the mounts and the loop devices away.
 """
 
+import asyncio
 import contextlib
 import os
 import shutil
@@ -115,17 +116,65 @@ def mount(disks: Mapping[str, Sequence[str]], mounts: Path) -> None:
     """
     mounts.mkdir(exist_ok=True)
     linux.mount_tmpfs(mounts)
-    for name, (base, *files) in disks.items():
-        layers = [mounts / f"{name}.{number}" for number in range(len(files))]
-        for file, layer in zip(files, layers, strict=True):
-            layer.mkdir()
-            # What the machine deletes is given back to the host.
-            how = "loop,discard" if file == files[-1] else "loop,ro"
-            _run(["mount", "-t", "ext4", "-o", how, file, str(layer)], MOUNT_S)
-        *frozen, written = layers
-        lower = ":".join((*(f"{layer}/upper" for layer in reversed(frozen)), base))
-        (mounts / name).mkdir()
-        linux.mount_overlay(mounts / name, f"lowerdir={lower},upperdir={written}/upper,workdir={written}/work")
+    for name, chain in disks.items():
+        for number, file in enumerate(chain[1:-1]):
+            _mount_layer(file, mounts / f"{name}.{number}", "ro")
+        _mount_writable(mounts, name, chain)
+
+
+def _mount_layer(file: str, target: Path, option: str) -> None:
+    target.mkdir(exist_ok=True)
+    _run(["mount", "-t", "ext4", "-o", f"loop,{option}", file, str(target)], MOUNT_S)
+
+
+def _mount_writable(mounts: Path, name: str, chain: Sequence[str]) -> None:
+    """Mount a disk's highest layer, and the overlay of all its layers."""
+    base, *frozen, file = chain
+    top = written(mounts, name, chain)
+    _mount_layer(file, top, "discard")  # what the machine deletes is given back to the host
+    lower = ":".join((*(f"{mounts}/{name}.{number}/upper" for number in reversed(range(len(frozen)))), base))
+    (mounts / name).mkdir(exist_ok=True)
+    linux.mount_overlay(mounts / name, f"lowerdir={lower},upperdir={top}/upper,workdir={top}/work")
+
+
+def discard_unsynced(disks: Mapping[str, Sequence[str]], mounts: Path) -> None:
+    """Lose the writes that have not reached the disks, as a power cut does. The disks then need ``remount``.
+
+    Raises:
+        HostError: no loop device holds a disk's file.
+        OSError: something else is mounted in a disk's place, or the kernel refuses.
+    """
+    for name, chain in disks.items():
+        linux.abort_filesystem(written(mounts, name, chain), device_of(Path(chain[-1])))
+
+
+async def remount(disks: Mapping[str, Sequence[str]], mounts: Path) -> None:
+    """Mount the disks again. This writes the cache after a shutdown, and replays the journal after a power cut.
+
+    Raises:
+        DeadlineExceeded: something still uses a disk.
+        HostError: a file can't be mounted.
+    """
+    for name, chain in disks.items():
+        for target in (mounts / name, written(mounts, name, chain)):
+            await asyncio.to_thread(linux.unmount, target)
+    for folder in {Path(chain[-1]).parent for chain in disks.values()}:
+        await released(folder)  # or mount would return the file system that was stopped
+    for name, chain in disks.items():
+        await asyncio.to_thread(_mount_writable, mounts, name, chain)
+
+
+async def replay_journals(layer: Path) -> None:
+    """Recover a layer's file systems from a power cut. A frozen layer is read-only, and could not be recovered.
+
+    Raises:
+        HostError: a file can't be mounted.
+    """
+    script = 'mount -t ext4 -o loop "$2" "$1" && umount "$1"'
+    for file in layer.glob("*.img"):
+        command = ["unshare", "--mount", "sh", "-c", script, "replay", str(layer), str(file)]
+        await asyncio.to_thread(_run, command, MOUNT_S)
+    await released(layer)
 
 
 def written(mounts: Path, name: str, files: Sequence[str]) -> Path:

@@ -70,6 +70,8 @@ async def end_processes(group: str, disk: Path) -> None:
 async def start_supervisor(lab: LabPaths, name: str, base: Path, limits: Limits, watchdog_s: float | None) -> None:
     """Start the supervisor of a machine that is off, and wait until the machine has its first process.
 
+    A machine with a boot delay has none yet when this returns.
+
     ``watchdog_s`` is the timeout of its watchdog, unless the machine itself sets one.
 
     Raises:
@@ -100,6 +102,7 @@ async def start_supervisor(lab: LabPaths, name: str, base: Path, limits: Limits,
         watchdog=str(paths.watchdog),
         watchdog_s=watchdog_s,
         watchdog_factor=limits.watchdog_factor,
+        boot_delay_s=limits.boot_delay_s or 0,
         control=str(paths.control),
         console=str(paths.console),
         log=str(paths.log),
@@ -123,12 +126,12 @@ async def start_supervisor(lab: LabPaths, name: str, base: Path, limits: Limits,
         async with asyncio.timeout(ANSWER_S):
             await starter.wait()
 
-    async def has_leader() -> bool:
+    async def has_started() -> bool:
         status = await ask_supervisor(paths, "status")
-        return bool(status and status["leader"])
+        return bool(status and (status["leader"] or limits.boot_delay_s))
 
     await wait_until(
-        has_leader,
+        has_started,
         deadline_s=START_S,
         interval_s=0.05,
         what=f"the start of {name}",
@@ -190,6 +193,8 @@ class NspawnMachine(LabMachine, Executor):
         """
         status = await ask_supervisor(self.paths, "status")
         self._leader = status["leader"] if status else None
+        if status and self._leader is None:
+            raise MachineError("has not booted yet", where=self.name, hint="try again when the machine has booted")
         if self._leader is None:
             raise self.off()
 
@@ -246,10 +251,11 @@ class NspawnMachine(LabMachine, Executor):
             return await self.reached("basic.target" if self.paths.unlinked.exists() else "multi-user.target")
 
         hint = f"see {self.paths.console}"
-        await wait_until(booted, deadline_s=BOOT_S, interval_s=0.1, what=f"the boot of {self.name}", hint=hint)
+        deadline_s = BOOT_S + (self.limits.boot_delay_s or 0)
+        await wait_until(booted, deadline_s=deadline_s, interval_s=0.1, what=f"the boot of {self.name}", hint=hint)
 
     async def power_off(self, reason: str = "power-off") -> float:
-        """Take the link down, then kill the machine's first process."""
+        """Take the link down, kill the machine's first process, and discard its unsynced writes."""
         answer = await ask_supervisor(self.paths, "power-off", reason=reason)
         await self.wait_off(10)
         return float(answer["t"]) if answer else time.monotonic()
@@ -289,6 +295,7 @@ class NspawnMachine(LabMachine, Executor):
     async def snapshot(self, name: str) -> None:
         """Freeze the upper layer."""
         await self.must_be_off()
+        await disks.replay_journals(layers.upper(self.paths.disk))
         layers.freeze(self.paths.disk, name, partial(disks.make_layer, disks.disks(self.base, self.limits)))
 
     async def rollback(self, name: str | None) -> None:

@@ -14,19 +14,20 @@ import json
 import os
 import signal
 import sys
+import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from tuchanka.errors import DeadlineExceeded
+from tuchanka.errors import DeadlineExceeded, HostError
 from tuchanka.machines.providers import linux, powerlog
 from tuchanka.machines.providers.bridge import PORT, interface
 from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.watchdog import SBD_SETTINGS, Watchdog, WatchdogDevice, WatchdogFifo
 from tuchanka.machines.providers.paths import DATA
-from tuchanka.waiting import wait_until
+from tuchanka.waiting import truth, wait_until
 
 LIMIT_BYTES = 2 << 20
 """How much a file takes; there are two, the current one and the one before it."""
@@ -115,6 +116,7 @@ class Freezer:
 
 NSPAWN_STATE = Path("/run/systemd/nspawn")
 LAST_WORDS_S = 1.0  # for what the console still holds when nspawn has ended
+SILENCE_S = 10.0  # how long a killed PID 1 is held for the link to go down
 ORDERLY_SHUTDOWN = signal.SIGRTMIN + 3  # systemd(1), signals: start halt.target; nspawn passes it on
 
 
@@ -126,7 +128,7 @@ class SupervisorSpec:
     ``watchdog_fails`` the one that keeps the watchdog from firing,
     ``freezable`` the groups that are the whole machine. ``watchdog`` is the FIFO that is the machine's watchdog,
     ``watchdog_s`` its timeout unless sbd's file has one: none for a machine that sets the timeout by ioctl. It
-    fires after ``watchdog_factor`` times its timeout.
+    fires after ``watchdog_factor`` times its timeout. Each boot begins after ``boot_delay_s``.
     """
 
     name: str
@@ -144,6 +146,7 @@ class SupervisorSpec:
     watchdog_fails: str
     freezable: list[str]
     watchdog_factor: float = 1.0
+    boot_delay_s: float = 0.0
 
     def to_json(self) -> str:
         """Return the JSON form."""
@@ -159,7 +162,7 @@ class Supervisor:
         self.nspawn: asyncio.subprocess.Process | None = None
         self.leader: int | None = None
         self.keep_on = True
-        self.cut = False
+        self.cut = threading.Event()  # this boot has lost its power, and its link is down
         self.boots = 0
         self.resetting: asyncio.Task[float] | None = None
         self.freezer = Freezer([Path(group) for group in spec.freezable])
@@ -193,12 +196,25 @@ class Supervisor:
         server = await asyncio.start_unix_server(self.serve, self.spec.control)
         try:
             while self.keep_on:
-                status = await self.boot()
-                self.record("ended", status=status)
+                await self.prepare_boot()
+                if self.keep_on:
+                    self.record("ended", status=await self.boot())
         finally:
             server.close()
             self.watchdog.close()
             Path(self.spec.control).unlink(missing_ok=True)
+
+    async def prepare_boot(self) -> None:
+        """Clear what the last boot has left, and wait until the boot delay ends or the machine is switched off."""
+        boot_at = time.monotonic() + self.spec.boot_delay_s
+        self.watchdog.drain()
+        await self.ip("link", "del", self.interface)  # the kernel takes a dead machine's away only a moment later
+        self.freezer.thaw()
+        self.release_disk()
+        if self.boots:
+            await disks.remount(self.spec.disks, Path(self.spec.mounts))
+        is_over = truth(lambda: not self.keep_on or time.monotonic() >= boot_at)
+        await wait_until(is_over, deadline_s=self.spec.boot_delay_s + 60, interval_s=0.1, what="the boot delay")
 
     async def boot(self) -> int:
         """Run nspawn once, until the machine stops, and return its status.
@@ -206,11 +222,7 @@ class Supervisor:
         The machine stays off after a status of 0 (the guest powered off) and where it never got a first process by
         itself; after a reboot, a crash and a power cycle it boots again.
         """
-        await self.ip("link", "del", self.interface)  # the kernel takes a dead machine's away only a moment later
-        self.watchdog.drain()
-        self.freezer.thaw()
-        self.release_disk()
-        self.cut = False
+        self.cut.clear()
         self.boots += 1
         self.nspawn = await asyncio.create_subprocess_exec(
             *nspawn_command(self.spec, self.watchdog.path),
@@ -226,14 +238,35 @@ class Supervisor:
             self.leader = linux.child_with_own_pids(self.nspawn.pid)
             await asyncio.sleep(0.02)
         self.record("booted", boots=self.boots, leader=self.leader)
+        if self.leader:
+            arguments = (self.leader, asyncio.get_running_loop())
+            threading.Thread(target=self.intercept_self_reset, args=arguments, daemon=True).start()
         if not self.link_up:
             await self.ip("link", "set", self.interface, "down")
         status = await waiting
         await asyncio.wait({listening}, timeout=LAST_WORDS_S)
         listening.cancel()
-        self.keep_on = self.keep_on and status != 0 and (self.leader is not None or self.cut)
+        self.keep_on = self.keep_on and status != 0 and (self.leader is not None or self.cut.is_set())
         self.leader = self.nspawn = None
         return status
+
+    def intercept_self_reset(self, leader: int, loop: asyncio.AbstractEventLoop) -> None:
+        """Turn a reset from inside the machine, such as sbd's, into a power cut. Runs in a thread for one boot.
+
+        In a container, reboot(2) kills PID 1. The exit of PID 1 kills all other processes and so closes their
+        connections, which hardware does not do. That exit therefore has to wait until the link is down. After an
+        orderly shutdown, PID 1 exits by itself, and nothing is cut.
+        """
+
+        def cut_first() -> None:
+            if not self.cut.is_set():
+                asyncio.run_coroutine_threadsafe(self.cut_power("ended"), loop)
+                self.cut.wait(SILENCE_S)
+
+        try:
+            linux.intercept_kill(leader, cut_first)
+        except OSError as error:
+            self.record("self-resets are not intercepted", error=str(error))
 
     async def listen(self, nspawn: asyncio.subprocess.Process) -> None:
         """Copy the console to its log."""
@@ -254,12 +287,12 @@ class Supervisor:
         return await process.wait()
 
     async def cut_power(self, reason: str) -> float:
-        """Take the link down, then kill the machine's PID 1 (before that nspawn); return when the link went."""
+        """Take the link down, kill the machine, and discard its unsynced writes; return when the link went."""
         await self.ip("link", "set", self.interface, "down")
         moment = time.monotonic()
         self.watchdog.disarm()
         self.record("power cut", reason=reason)
-        self.cut = True
+        self.cut.set()
         with contextlib.suppress(ProcessLookupError):  # it has just ended by itself
             if self.leader:
                 os.kill(self.leader, signal.SIGKILL)
@@ -268,6 +301,11 @@ class Supervisor:
         self.release_disk()  # what waits for it can't end before
         # Nor can PID 1, while a command from outside has a frozen parent. The link is down: no peer notices.
         self.freezer.thaw()
+        if self.leader:  # between two boots, the cache may still hold the writes of an orderly shutdown
+            try:
+                disks.discard_unsynced(self.spec.disks, Path(self.spec.mounts))
+            except (HostError, OSError) as error:
+                self.record("unsynced writes are kept", error=str(error))
         return moment
 
     def watchdog_expired(self, silence_s: float) -> None:
