@@ -199,6 +199,10 @@ async def take_steps(
             await reshaping.STEPS[step.action](transition, step, change, progress)
         elif step.action in updating.STEPS:
             await updating.STEPS[step.action](transition, step, progress)
+            if step.action == "update" and lasting.topology.is_node(step.where):
+                cluster = lasting.topology.cluster_of(step.where)
+                if cluster.name not in plan.alone:
+                    await up.wait_healthy(lasting, cluster, progress)
         elif step.action == "renew":
             renewal.renew(deployment, renewal.Renewable(step.subjects[0]))
             for cluster in map(deployment.topology.cluster, work.serving):

@@ -84,6 +84,7 @@ class Plan:
     outdated files of each machine that an interrupted ``apply`` may not have put in force. ``warnings`` are risks
     that ``apply`` neither removes nor refuses. ``sizings`` are the settings that follow from memory and disks.
     ``inheritance`` is what ``apply`` records for the instances with ``data_from``; it may contain secrets.
+    In the clusters that are ``alone``, a synchronous pair is running alone.
     """
 
     keys: tuple[str, ...] = ()
@@ -101,6 +102,7 @@ class Plan:
     unfinished: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     warnings: tuple[Obstacle, ...] = ()
     sizings: tuple[Sizing, ...] = ()
+    alone: tuple[str, ...] = ()
     takeovers: tuple[Takeover, ...] = ()
     inheritance: Mapping[str, Inheritance] = field(default_factory=dict, repr=False)
 

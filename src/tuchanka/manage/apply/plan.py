@@ -71,6 +71,9 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
         history = changes.read_changes(deployment.path)
         warnings += find_reverts(history, partial(changes.parse_topology, deployment), deployment.topology, topology)
     migrations, unknown = await _find_migrations(deployment, seen, skipped={*new, *idle})
+    alone = await _find_alone(deployment, found.primaries)
+    what = "is running alone, so apply only updates the programs on the machines that it can reach"
+    warnings += (Obstacle(name, what, f"run 'tuchanka restore {name}', and then apply again") for name in alone)
     return replace(
         found,
         keys=differences(deployment.topology, topology),
@@ -82,9 +85,22 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
         obstacles=in_the_way,
         stamps={name: shown.stamp for name, shown in seen.items()},
         migrations=migrations,
+        alone=alone,
         warnings=tuple(warnings),
         unfinished={name: paths for name, paths in read_pending(deployment.path).items() if name in seen},
     )
+
+
+async def _find_alone(deployment: Deployment, primaries: Collection[str]) -> tuple[str, ...]:
+    """Return the clusters in which every instance has a primary, and a synchronous pair is running alone."""
+    alone = []
+    for cluster in deployment.topology.clusters:
+        has_pairs = any(instance.is_pair for instance in cluster.instances)
+        if has_pairs and all(instance.name in primaries for instance in cluster.instances):
+            state = await deployment.stack_of(cluster).observe(deployment, cluster)
+            if any(instance.pair and instance.primary in instance.pair.sole for instance in state.instances):
+                alone.append(cluster.name)
+    return tuple(alone)
 
 
 async def _find_migrations(

@@ -10,7 +10,7 @@ Source: PostgreSQL, "Hot Standby", Administrator's Overview.
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 from tuchanka.cluster.contract.configuration import PARTS, ChangeImpact, Part, configuration_of
@@ -143,6 +143,8 @@ def decide_steps(
     regroups = any(find_member_changes(cluster, earlier).regroups for cluster in running)
     files = _select_asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
     alone, joint = updates.split_paths(now, updates.find_outdated_paths(plan, taken))
+    if plan.alone and not (keys or plan.bare):
+        return _plan_lone_update(plan, now, taken, alone)
     files = {name: {**joint.get(name, {}), **files.get(name, {})} for name in {**files, **joint}}
     steps = [
         *_plan_updates(plan, now, taken, left, alone),
@@ -203,6 +205,22 @@ def _plan_updates(
         if not staying & {node.name for node in now.cluster(cluster).nodes}:
             yield Step("migrate", cluster, subjects=(migration.title,))
     yield from (Step("update", machine, subjects=files[machine]) for machine in machines if files.get(machine))
+
+
+def _plan_lone_update(
+    plan: Plan, now: Topology, taken: Sequence[Difference], files: Mapping[str, tuple[str, ...]]
+) -> Work:
+    """Return the work while a pair is running alone: the files that each machine gets by itself, while it serves."""
+    steps = [step for step in _plan_updates(plan, now, taken, (), files) if step.action != "migrate"]
+    written = {(step.where, path) for step in steps for path in step.subjects}
+    ended = [
+        difference
+        for difference in taken
+        if all((difference.where, path) in written for path in difference.paths or [difference.subject])
+    ]
+    left = [difference for difference in plan.differences if difference not in ended]
+    work = _assemble_work(replace(plan, unseen=()), now, steps, ended, left)
+    return replace(work, serving=tuple(name for name in work.serving if name not in plan.alone))
 
 
 def _plan_renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[Renewable]) -> Work:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import replace
 
 from tuchanka.cluster.contract.configuration import configuration_of
-from tuchanka.cluster.contract.stack import machine_files, stack_of
+from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.record import RECORD, with_record
@@ -59,7 +59,7 @@ async def _migrate(transition: Transition, step: Step, progress: Progress) -> No
 async def _update(transition: Transition, step: Step, progress: Progress) -> None:
     deployment, name = _find_applied_deployment(transition, step.where), step.where
     topology, machine = deployment.topology, deployment.machine(name)
-    with progress.step("update", name) as note:
+    with progress.step("update", name):
         if topology.on_servers:
             await SYSTEM.installer.install(
                 machine, await SYSTEM.installer.find_missing(machine, needs_of(topology, name).packages)
@@ -70,9 +70,6 @@ async def _update(transition: Transition, step: Step, progress: Progress) -> Non
             configures = any(not path.startswith(PROGRAMS) for path in step.subjects)
             await _refresh_services(deployment, name, restart=configures)
         pending.mark_done(deployment.path, name, step.subjects)
-        if transition.lasting.topology.is_node(name):
-            cluster = transition.lasting.topology.cluster_of(name)
-            await stack_of(cluster).wait_healthy(transition.lasting, cluster, note)
 
 
 async def _refresh_services(deployment: Deployment, name: str, *, restart: bool) -> None:

@@ -120,6 +120,10 @@ class _ApplyOutput(Output):
                 if is_taken(difference, take_over=True)
                 else "apply can't change it"
             )
+            if done.proposal.plan.alone and is_taken(difference, take_over=False):
+                how = "needs both nodes; run apply again when the pair is synchronous"
             show(Text(f"left as it is: {difference.where}: {difference.subject} ({how})"))
-        if outcome and not left:
+        if outcome and outcome.plan.silent:
+            show(f"applied, except on {', '.join(outcome.plan.silent)}: run apply again when all machines answer")
+        elif outcome and not left:
             show("applied: the deployment now matches the topology")

@@ -82,7 +82,7 @@ class Election:
         )
 
     def is_outdated(self) -> bool:
-        """Say whether the peer has shown that this copy's mark is from an earlier epoch, even if it has left since."""
+        """Say whether the peer has shown that this copy's mark is of an earlier epoch; it may have left since."""
         peer = self._peer
         if peer is None or not self.copy.is_sole():
             return False

@@ -47,7 +47,7 @@ class Fallback:
     def enforce(self, look: Look | None) -> None:
         """Cancel the waits that the reload has not ended, and repeat the reload. Only the sole copy may call this.
 
-        A commit whose wait is cancelled succeeds with a warning. A wait that a replica may end is left alone at first,
+        A commit whose wait is cancelled succeeds with a warning. A wait that a replica may end gets more time,
         because the signal could hit the session's next statement.
         """
         now = self._looked_at

@@ -1,4 +1,4 @@
-"""The program pair-keeper: ``INSTANCE`` runs the keeper; ``INSTANCE VERB`` reads or sets the marks without Corosync.
+"""The program pair-keeper: ``INSTANCE`` runs the keeper; ``INSTANCE VERB`` restarts it, or handles the marks.
 
 This module and all that it imports are installed on the nodes, and run there with the standard library alone.
 If the keeper hangs or ends, its node neither becomes sole nor stops being sole: commits wait, and none is lost.
@@ -11,6 +11,7 @@ import os
 import select
 import socket
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
@@ -32,6 +33,7 @@ CANCEL_TICK_S = 0.02
 REQUEST_S = 1.0
 PROMOTE_S = 4.0
 NFT_S = 2.0
+RESTART_S = 30.0
 FOLLOWS_S = 30.0
 """A primary that was to be fenced has been reset by then, and a promotion that was allowed has begun."""
 SHUT_OUT = """\
@@ -223,8 +225,23 @@ def run_keeper(settings: Settings, copy: LocalCopy) -> None:
         keeper.run(requests)
 
 
+def restart_keeper(settings: Settings, copy: LocalCopy, corosync: Corosync) -> None:
+    """Restart the keeper's unit, and cast the node's own vote meanwhile: a vote that expires resets the node."""
+    host, unit = copy.host, f"pair-keeper@{settings.instance}.service"
+    end = host.read_clock() + RESTART_S
+    with ThreadPoolExecutor(1) as pool:
+        failure = pool.submit(host.run_command, ["systemctl", "restart", unit], RESTART_S)
+        while not (failure.done() and host.exists(copy.files.report)) and host.read_clock() < end:
+            corosync.receive()
+            if corosync.coming_members == 1 and host.exists(copy.files.own_vote):
+                corosync.cast_vote(vote=True)
+            host.wait_for_input(corosync.descriptors, TICK_S / 4)
+    if failure.result() or not host.exists(copy.files.report):
+        raise OSError(f"{unit} has not restarted; see 'journalctl -t pair-keeper'")
+
+
 def change_marks(copy: LocalCopy, verb: str, epoch: int = 0) -> Marks:
-    """Carry out a verb, and return the marks. Even ``show`` records a run by hand, which the next start would hide."""
+    """Carry out a verb, and return the marks. Even ``show`` records a run by hand, which a start would hide."""
     if verb == "show":
         copy.note_unwatched_run()
     elif verb == "declare":
@@ -241,7 +258,7 @@ def main() -> int:
     """Run the program, and return its exit status."""
     parser = argparse.ArgumentParser(prog="pair-keeper", description="Keeps one copy of a synchronous pair.")
     parser.add_argument("instance")
-    parser.add_argument("verb", nargs="?", choices=("show", "declare", "resign"))
+    parser.add_argument("verb", nargs="?", choices=("show", "declare", "resign", "restart"))
     parser.add_argument("epoch", nargs="?", type=int, default=0, help="the epoch that declare records")
     arguments = parser.parse_args()
     logging.basicConfig(level=logging.INFO, format=f"{arguments.instance}: %(message)s")
@@ -249,7 +266,9 @@ def main() -> int:
     try:
         settings = read_settings(Path(find_settings_file(arguments.instance)).read_text(encoding="utf-8"))
         copy = LocalCopy(settings.data, PairFiles(settings.instance))
-        if arguments.verb:
+        if arguments.verb == "restart":
+            restart_keeper(settings, copy, Corosync(f"restart-{settings.instance}"))
+        elif arguments.verb:
             marks = change_marks(copy, arguments.verb, arguments.epoch)
             sys.stdout.write(json.dumps(asdict(marks)) + "\n")
         else:

@@ -10,8 +10,8 @@ EPOCH_LEAP = 1000
 class Marks:
     """The marks of one copy; ``LocalCopy`` defines ``sole``, ``complete`` and ``known``.
 
-    ``epoch`` dates the mark of the sole copy. A sole copy begins a new epoch before it gives the mark up, and the other
-    node records that epoch, so a mark that returns from a snapshot is older than the peer's epoch.
+    ``epoch`` dates the mark of the sole copy. A sole copy begins a new epoch before it gives the mark up, and the
+    peer records that epoch, so a mark that returns from a snapshot is older than the peer's epoch.
     ``watched_timeline`` is the timeline that this copy has written as a primary under its keeper, or 0.
     Both are ``None`` for a keeper of a release that does not record them.
     """

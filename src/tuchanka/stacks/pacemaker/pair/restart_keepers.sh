@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # Puts changed files of the pairs in force. An instance that is no longer a pair loses its keeper and its marks:
 # they would be out of date when it becomes a pair again.
-# Variables: settings, run and kept are the keepers' directories.
+# Variables: program, settings, run and kept are the keepers' directories.
 # shellcheck disable=SC2154
 set -e
 for mark in "$run"/*.preferred "$run"/*.conf "$run"/*/report "$kept"/*.data "$kept"/*.sole "$kept"/*.epoch "$kept"/*.watched; do
@@ -18,6 +18,6 @@ systemctl daemon-reload
 for file in "$settings"/*.json; do
     name=${file##*/}
     if [ -e "$file" ] && systemctl is-active --quiet corosync; then
-        systemctl restart "pair-keeper@${name%.json}.service"
+        python3 -IB "$program" "${name%.json}" restart
     fi
 done

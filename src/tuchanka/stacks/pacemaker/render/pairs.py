@@ -47,7 +47,7 @@ def _read(name: str) -> str:
     return resources.files(PACKAGE).joinpath(name).read_text(encoding="utf-8")
 
 
-RESTART_KEEPERS = with_variables(_read("restart_keepers.sh"), settings=SETTINGS, run=RUN, kept=KEPT)
+RESTART_KEEPERS = with_variables(_read("restart_keepers.sh"), program=PROGRAM, settings=SETTINGS, run=RUN, kept=KEPT)
 
 
 def render_pair_files(cluster: Cluster, node: str, timing: Timing) -> dict[str, File]:

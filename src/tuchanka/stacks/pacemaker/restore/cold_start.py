@@ -224,7 +224,7 @@ def _best(instance: Instance, found: Mapping[tuple[str, str], Found]) -> str:
     """Return the node with the most advanced copy; of equal ones the instance's home, else the first.
 
     One that pg_resetwal moved past another goes after it, and one that was promoted by hand comes last. The sole copy
-    of a synchronous pair comes first, unless the other copy contradicts its mark; of two sole copies, the later epoch.
+    of a synchronous pair comes first, unless the other copy contradicts its mark; then the later epoch does.
     """
     disputes = _find_disputes(instance, found)
     return max(
