@@ -198,11 +198,7 @@ async def take_steps(
         if step.action in reshaping.STEPS:
             await reshaping.STEPS[step.action](transition, step, change, progress)
         elif step.action in updating.STEPS:
-            await updating.STEPS[step.action](transition, step, progress)
-            if step.action == "update" and lasting.topology.is_node(step.where):
-                cluster = lasting.topology.cluster_of(step.where)
-                if cluster.name not in plan.alone:
-                    await up.wait_healthy(lasting, cluster, progress)
+            await _take_update_step(transition, plan, step, progress)
         elif step.action == "renew":
             renewal.renew(deployment, renewal.Renewable(step.subjects[0]))
             for cluster in map(deployment.topology.cluster, work.serving):
@@ -223,6 +219,16 @@ async def take_steps(
         renewal.renew(deployment, renewal.Renewable.CERTIFICATES)
         for cluster in map(deployment.topology.cluster, work.serving):
             await renewal.complete(deployment, cluster, progress)
+
+
+async def _take_update_step(transition: Transition, plan: Plan, step: Step, progress: Progress) -> None:
+    """Take a step towards this version; after a node's update, wait for a cluster that was healthy before."""
+    await updating.STEPS[step.action](transition, step, progress)
+    lasting = transition.lasting
+    if step.action == "update" and lasting.topology.is_node(step.where):
+        cluster = lasting.topology.cluster_of(step.where)
+        if cluster.name not in plan.alone:
+            await up.wait_healthy(lasting, cluster, progress)
 
 
 def _collect_vips(topology: Topology) -> set[Vip | ServiceMachine]:

@@ -164,16 +164,20 @@ def decide_steps(
         if reshape:
             steps += _plan_member_changes(cluster, reshape, parts)
         else:
-            order = (
-                configuration_of(cluster).order_parts(cluster.name, was, begun, now) if cluster in running else PARTS
-            )
-            if moved := _list_vip_changes(cluster, earlier):  # the standbys follow a VIP only while it exists
-                order = ("shared", "nodes", "quorum") if moved[0].has_vip else PARTS
+            order = _order_parts(cluster, earlier, now, is_running=cluster in running)
             steps += (step for part in order for step in parts[part])
     steps += (Step("found", name) for name in plan.new)
     witnesses = {other.witness.name for other in earlier if other.witness and not now.witness}
     steps += (Step("retire", name) for name in sorted(witnesses))
     return _assemble_work(plan, now, steps, taken, left)
+
+
+def _order_parts(cluster: Cluster, earlier: Sequence[Topology], now: Topology, *, is_running: bool) -> Sequence[Part]:
+    was, *begun = earlier
+    order = configuration_of(cluster).order_parts(cluster.name, was, begun, now) if is_running else PARTS
+    if moved := _list_vip_changes(cluster, earlier):  # the standbys follow a VIP only while it exists
+        return ("shared", "nodes", "quorum") if moved[0].has_vip else PARTS
+    return order
 
 
 def _list_vip_changes(cluster: Cluster, earlier: Sequence[Topology]) -> list[Instance]:

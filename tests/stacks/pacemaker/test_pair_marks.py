@@ -1,0 +1,98 @@
+"""Where a pair's marks and data disagree, nothing is started or discarded without --force."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.stacks.pacemaker.test_restore_plan import LOST
+from tuchanka.errors import RestoreRefused
+from tuchanka.postgres.controldata import ControlData
+from tuchanka.postgres.wal import NO_LOG
+from tuchanka.postgres.written import Tail
+from tuchanka.stacks.pacemaker.pair.marks import Marks
+from tuchanka.stacks.pacemaker.restore.cold_start import Found, make_cold_plan
+from tuchanka.stacks.pacemaker.restore.pair_marks import choose_epoch, parse_marks
+from tuchanka.stacks.pacemaker.restore.plan import check
+from tuchanka.topology.load import parse
+
+(CLUSTER,) = parse((ROOT / "examples/pair.toml").read_text(), "pair.toml").clusters
+A, B = "tuchanka2a", "tuchanka2b"
+STANDBY = Marks(complete=True, known=True, epoch=4, watched_timeline=0)
+PRIMARY = replace(STANDBY, watched_timeline=1)
+ALONE, CLAIMED = replace(PRIMARY, sole=True), replace(STANDBY, sole=True)
+UNDATED = parse_marks('{"sole": false, "complete": true, "known": true}')
+
+
+def at(last, marks, *, timeline=1, position="0/1", system="7", **more):
+    return Found(
+        ControlData("shut down", timeline, position, system), replace(NO_LOG, last=last), marks=marks, **more
+    )
+
+
+DISPUTES = {
+    "reverted machine": (at("0/5", ALONE), at("0/5", replace(STANDBY, epoch=5)), "epoch 5, against 4"),
+    "reverted to an earlier release": (at("0/9", replace(UNDATED, sole=True)), at("0/5", STANDBY), "against 0"),
+    "reverted data disk": (at("0/5", ALONE), at("0/9", STANDBY), "timeline 1 up to 0/9"),
+    "promoted by hand": (at("0/9", ALONE), at("0/5", STANDBY, timeline=2), "timeline 2 up to 0/5"),
+    "promoted to the same timeline": (at("0/9", ALONE, common="a"), at("0/5", STANDBY, common="b"), "no failover"),
+    "both wrote the timeline": (at("0/5", ALONE), at("0/9", PRIMARY), "no failover"),
+    "both undated": (at("0/5", replace(UNDATED, sole=True)), at("0/9", UNDATED), "no failover"),
+    "both sole": (at("0/9", ALONE), at("0/5", ALONE, timeline=2), "running alone, too"),
+    "both sole, one by force": (at("0/9", ALONE), at("0/5", replace(ALONE, epoch=1004)), "epoch 1004"),
+}
+AGREEMENTS = {
+    "the standby is behind": (at("0/9", ALONE), at("0/5", STANDBY)),
+    "the standby has replayed the last record": (at("0/5", ALONE), at("0/5", STANDBY, position="0/9")),
+    "the same WAL": (at("0/5", ALONE, common="a"), at("0/5", STANDBY, common="a")),
+    "the end of the WAL is unknown": (at(None, ALONE, common="a"), at("0/5", STANDBY)),
+    "before the promotion": (at("0/5", CLAIMED), at("0/9", PRIMARY)),
+    "after the promotion": (at("0/5", replace(ALONE, watched_timeline=2), timeline=2), at("0/9", PRIMARY)),
+    "the later epoch's data was replaced": (at("0/9", ALONE), at("0/5", replace(STANDBY, epoch=5, complete=False))),
+    "the standby has no data": (at("0/5", ALONE), Found(marks=replace(STANDBY, epoch=5, complete=False))),
+    "another database": (at("0/5", ALONE), at("0/9", replace(STANDBY, complete=False), system="8")),
+    "promoted beside the primary": (at("0/5", ALONE), at("0/9", STANDBY, timeline=2, stray=True)),
+}
+
+
+@pytest.mark.parametrize(("sole", "other"), [(A, B), (B, A)])
+@pytest.mark.parametrize("case", DISPUTES)
+def test_a_contradicted_mark_is_refused_and_force_promotes_the_other_copy(case, sole, other):
+    marked, newer, words = DISPUTES[case]
+    cold = make_cold_plan(CLUSTER, {("krogan2", sole): marked, ("krogan2", other): newer})
+    assert (cold.best, cold.disputed) == ({"krogan2": other}, ("krogan2",))
+    assert "every acknowledged commit" not in cold.why["krogan2"]
+    with pytest.raises(RestoreRefused, match=f"{sole} was running alone, but {other} .*{words}.*compare.*--force"):
+        cold.refuse_losses(CLUSTER.name)
+
+
+@pytest.mark.parametrize("case", AGREEMENTS)
+def test_a_mark_that_fits_the_data_needs_no_question(case):
+    marked, other = AGREEMENTS[case]
+    cold = make_cold_plan(CLUSTER, {("krogan2", B): marked, ("krogan2", A): other})
+    assert (cold.best, cold.losses, cold.disputed) == ({"krogan2": B}, {}, ())
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "is_forced", "epoch"),
+    [(4, 5, False, 5), (5, 4, True, 1005), (None, 5, True, 0), (0, None, True, 0)],
+)
+def test_a_declared_mark_is_not_older_than_any_other(own, other, is_forced, epoch):
+    assert choose_epoch({A: Marks(epoch=own), B: Marks(epoch=other)}, A, is_forced=is_forced) == epoch
+
+
+def with_tail(marks, tail):
+    return replace(LOST, copy=replace(LOST.copy, marks=marks), tail=tail)
+
+
+@pytest.mark.parametrize("tail", [Tail(commits=1), Tail(cut=True)])
+@pytest.mark.parametrize("marks", [ALONE, STANDBY, replace(UNDATED, sole=True), Marks()])
+def test_only_force_discards_commits_that_may_have_been_acknowledged(marks, tail):
+    with pytest.raises(RestoreRefused, match="was running alone" if marks.sole else "may have been acknowledged"):
+        check(with_tail(marks, tail), force=False)
+    check(with_tail(marks, tail), force=True)
+
+
+@pytest.mark.parametrize(("marks", "tail"), [(PRIMARY, Tail(3, again=1)), (UNDATED, Tail(3)), (ALONE, Tail())])
+def test_wal_without_acknowledged_commits_is_discarded(marks, tail):
+    assert check(with_tail(marks, tail), force=False) is None
