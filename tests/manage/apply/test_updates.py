@@ -128,3 +128,10 @@ def test_the_record_tells_an_older_value_in_the_cib_from_an_administrators(live:
         "prod", wanted, [wanted], {"key": live}, lambda _: ChangeImpact("nothing"), "hand", {"key": "old"}
     )
     assert (found.origin, found.outdated) == (origin, origin == "version")
+
+
+def test_a_pair_that_is_running_alone_gets_its_programs_and_restarts_nothing():
+    plan = plan_for(AGENT, SBD, COROSYNC, alone=("prod",), unseen=(("prod", "the settings on pg2"),))
+    work = decide_steps(plan, PROD, PROD)
+    assert (steps(work), work.clusters, work.serving) == (["update pg2", "update pg1"], ("prod",), ())
+    assert {difference.subject for difference in work.left} == {SBD, COROSYNC}

@@ -24,7 +24,9 @@ ALONE, CLAIMED = replace(PRIMARY, sole=True), replace(STANDBY, sole=True)
 UNDATED = parse_marks('{"sole": false, "complete": true, "known": true}')
 
 
-def at(last, marks, *, timeline=1, position="0/1", system="7", **more):
+def at(
+    last: str | None, marks: Marks, *, timeline: int = 1, position: str = "0/1", system: str = "7", **more: object
+):
     return Found(
         ControlData("shut down", timeline, position, system), replace(NO_LOG, last=last), marks=marks, **more
     )
@@ -57,7 +59,7 @@ AGREEMENTS = {
 
 @pytest.mark.parametrize(("sole", "other"), [(A, B), (B, A)])
 @pytest.mark.parametrize("case", DISPUTES)
-def test_a_contradicted_mark_is_refused_and_force_promotes_the_other_copy(case, sole, other):
+def test_a_contradicted_mark_is_refused_and_force_promotes_the_other_copy(case: str, sole: str, other: str):
     marked, newer, words = DISPUTES[case]
     cold = make_cold_plan(CLUSTER, {("krogan2", sole): marked, ("krogan2", other): newer})
     assert (cold.best, cold.disputed) == ({"krogan2": other}, ("krogan2",))
@@ -67,7 +69,7 @@ def test_a_contradicted_mark_is_refused_and_force_promotes_the_other_copy(case, 
 
 
 @pytest.mark.parametrize("case", AGREEMENTS)
-def test_a_mark_that_fits_the_data_needs_no_question(case):
+def test_a_mark_that_fits_the_data_needs_no_question(case: str):
     marked, other = AGREEMENTS[case]
     cold = make_cold_plan(CLUSTER, {("krogan2", B): marked, ("krogan2", A): other})
     assert (cold.best, cold.losses, cold.disputed) == ({"krogan2": B}, {}, ())
@@ -77,22 +79,24 @@ def test_a_mark_that_fits_the_data_needs_no_question(case):
     ("own", "other", "is_forced", "epoch"),
     [(4, 5, False, 5), (5, 4, True, 1005), (None, 5, True, 0), (0, None, True, 0)],
 )
-def test_a_declared_mark_is_not_older_than_any_other(own, other, is_forced, epoch):
+def test_a_declared_mark_is_not_older_than_any_other(
+    own: int | None, other: int | None, *, is_forced: bool, epoch: int
+):
     assert choose_epoch({A: Marks(epoch=own), B: Marks(epoch=other)}, A, is_forced=is_forced) == epoch
 
 
-def with_tail(marks, tail):
+def with_tail(marks: Marks, tail: Tail):
     return replace(LOST, copy=replace(LOST.copy, marks=marks), tail=tail)
 
 
 @pytest.mark.parametrize("tail", [Tail(commits=1), Tail(cut=True)])
 @pytest.mark.parametrize("marks", [ALONE, STANDBY, replace(UNDATED, sole=True), Marks()])
-def test_only_force_discards_commits_that_may_have_been_acknowledged(marks, tail):
+def test_only_force_discards_commits_that_may_have_been_acknowledged(marks: Marks, tail: Tail):
     with pytest.raises(RestoreRefused, match="was running alone" if marks.sole else "may have been acknowledged"):
         check(with_tail(marks, tail), force=False)
     check(with_tail(marks, tail), force=True)
 
 
 @pytest.mark.parametrize(("marks", "tail"), [(PRIMARY, Tail(3, again=1)), (UNDATED, Tail(3)), (ALONE, Tail())])
-def test_wal_without_acknowledged_commits_is_discarded(marks, tail):
+def test_wal_without_acknowledged_commits_is_discarded(marks: Marks, tail: Tail):
     assert check(with_tail(marks, tail), force=False) is None
