@@ -36,6 +36,7 @@ DISPUTES = {
     "reverted machine": (at("0/5", ALONE), at("0/5", replace(STANDBY, epoch=5)), "epoch 5, against 4"),
     "reverted to an earlier release": (at("0/9", replace(UNDATED, sole=True)), at("0/5", STANDBY), "against 0"),
     "reverted data disk": (at("0/5", ALONE), at("0/9", STANDBY), "timeline 1 up to 0/9"),
+    "reverted by one record": (at("0/3", CLAIMED, position="0/5"), at("0/5", STANDBY), "no failover"),
     "promoted by hand": (at("0/9", ALONE), at("0/5", STANDBY, timeline=2), "timeline 2 up to 0/5"),
     "promoted to the same timeline": (at("0/9", ALONE, common="a"), at("0/5", STANDBY, common="b"), "no failover"),
     "both wrote the timeline": (at("0/5", ALONE), at("0/9", PRIMARY), "no failover"),
@@ -83,6 +84,17 @@ def test_a_declared_mark_is_not_older_than_any_other(
     own: int | None, other: int | None, *, is_forced: bool, epoch: int
 ):
     assert choose_epoch({A: Marks(epoch=own), B: Marks(epoch=other)}, A, is_forced=is_forced) == epoch
+
+
+def test_a_copy_with_one_more_record_is_not_level():
+    found = {("krogan2", A): at("0/3", STANDBY, position="0/5"), ("krogan2", B): at("0/5", PRIMARY)}
+    assert make_cold_plan(CLUSTER, found).best == {"krogan2": B}
+
+
+@pytest.mark.parametrize(("timeline", "losses"), [(1, []), (2, ["krogan2"])])
+def test_a_copy_that_never_caught_up_leads_only_with_all_wal(timeline: int, losses: list[str]):
+    new = at("0/9", replace(STANDBY, complete=False), timeline=timeline)
+    assert [*make_cold_plan(CLUSTER, {("krogan2", A): new, ("krogan2", B): at("0/5", PRIMARY)}).losses] == losses
 
 
 def with_tail(marks: Marks, tail: Tail):

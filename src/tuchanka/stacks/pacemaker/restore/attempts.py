@@ -147,6 +147,7 @@ async def change_data(machine: Runner, paths: InstancePaths, step: RestoreStep, 
             # Half copies of killed restores go; and a server that is started by hand is a standby, never a primary.
             await handle(machine, paths, "drop-copies")
             await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")
+            await machine.run(["sync", paths.data], user="postgres")
         case "recover":
             await recover(machine, paths)
         case "keep-copy" | "drop-old":

@@ -24,6 +24,8 @@ from tuchanka.stacks.pacemaker.restore.scores import keep_scores
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together
 
+ONLY_THERE = "any commit that only {} has is lost if {} is promoted"
+
 
 @dataclass(frozen=True, slots=True)
 class Found:
@@ -50,6 +52,11 @@ class Found:
         return (self.data.timeline, max(lsn(self.data.position), lsn(self.log.last or "0/0")))
 
     @property
+    def rank(self) -> tuple[int, int, int]:
+        """Orders copies by their WAL: a standby's last record ends where its primary's next record begins."""
+        return (*self.reached, lsn(self.log.last or "0/0"))
+
+    @property
     def crashed(self) -> bool:
         """Whether it has to recover before PAF may see it."""
         return self.data is not None and self.data.crashed
@@ -66,7 +73,7 @@ class Found:
 
     def can_follow(self, first: "Found") -> bool:
         """Whether this copy needs no rewind after ``first`` is promoted: a pair's sole copy may have less WAL."""
-        return self.is_of(first) and self.reached <= first.reached
+        return self.is_of(first) and self.rank <= first.rank
 
     def has_wal_beyond(self, other: "Found") -> bool:
         """Whether this copy has a later timeline than the other copy, or more or other WAL of the same timeline."""
@@ -75,7 +82,7 @@ class Found:
         if self.common and other.common and self.common != other.common:
             return True
         # A standby's control file may name the end of the record of which the primary's WAL shows the beginning.
-        return bool(other.log.last) and lsn(self.log.last or "0/0") > other.reached[1]
+        return bool(other.log.last) and self.rank > other.rank and self.rank[2] > other.rank[2]
 
     def contradict(self, sole: "Found") -> str:
         """Return how this copy disproves that a pair's ``sole`` copy has every commit; empty if it does not."""
@@ -188,7 +195,10 @@ def _describe_loss(instance: Instance, best: str, found: Mapping[tuple[str, str]
     copies = {node: found[instance.name, node] for node in instance.nodes}
     for node, dispute in _find_disputes(instance, found).items():
         if node != best:
-            return f"{instance.name}: {dispute}; any commit that only {node} has is lost if {best} is promoted"
+            return f"{instance.name}: {dispute}; {ONLY_THERE.format(node, best)}"
+    for node, copy in copies.items():
+        if copy.marks.complete and not copies[best].marks.complete and not copy.can_follow(copies[best]):
+            return f"{instance.name}: {best} has never caught up; {ONLY_THERE.format(node, best)}"
     lost = find_lost_copy({node: None if copy.away else copy.marks for node, copy in copies.items()}, best)
     if not lost:
         return ""
@@ -236,7 +246,7 @@ def _best(instance: Instance, found: Mapping[tuple[str, str], Found]) -> str:
             bool(disputes) and (found[instance.name, node].marks.epoch or 0),
             not found[instance.name, node].stray,
             not _jumped(instance, found, node),
-            found[instance.name, node].reached,
+            found[instance.name, node].rank,
             node == instance.home,
         ),
     )
