@@ -112,7 +112,7 @@ def test_paf_is_checked_where_it_is_corrected_and_stock_nodes_have_nothing_of_ou
 ):
     lab, provider = new_lab(folder, replace(TOPOLOGY, helpers=helpers))
     run(pipeline.install, lab)
-    assert (f"{AGENT} check" in provider.commands(NODES[0])) is helpers.paf_order
+    assert (f"{AGENT} install" in provider.commands(NODES[0])) is helpers.paf_order
     assert (AGENT in provider.machine(NODES[0]).files) is helpers.paf_order
 
 

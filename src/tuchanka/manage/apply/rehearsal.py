@@ -1,8 +1,10 @@
 """Checks a change as far as that is possible before anything is changed."""
 
+from collections.abc import Collection
+
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import stack_of
-from tuchanka.cluster.deployment.model import needed_by
+from tuchanka.cluster.deployment.model import Deployment, needed_by
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.errors import DeploymentError
 from tuchanka.machines.systems import SYSTEM
@@ -39,6 +41,7 @@ async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress
             raise DeploymentError(wrong[0], where=name, hint=hint)
     for step in work.steps:
         await _refuse_data(transition, plan, step)
+        await _refuse_unusable_files(transition, step)
     await _refuse_other_passphrase(transition, plan, work)
     if transition.deployment.topology.on_servers:
         await _try_servers(transition, plan, work, progress)
@@ -77,6 +80,31 @@ async def try_step(transition: Transition, step: Step) -> None:
         cluster = lasting.topology.cluster(step.where)
         for node in cluster.nodes:
             await stack_of(cluster).plan_absence(lasting, cluster, node.name)
+
+
+async def _refuse_unusable_files(transition: Transition, step: Step) -> None:
+    """Refuse a step that would give a machine a file which it cannot use. A lab's bare machines don't exist yet."""
+    deployment = transition.deployment
+    if step.action == "update":
+        await check_preconditions(transition.find_last_with(step.where)[1], step.where, step.subjects)
+    elif step.action in {"write", "equip"}:
+        await check_preconditions(deployment, step.where, step.subjects)
+    elif step.action == "make" and deployment.topology.on_servers:
+        await together(*(check_preconditions(deployment, name) for name in step.subjects))
+
+
+async def check_preconditions(deployment: Deployment, name: str, paths: Collection[str] | None = None) -> None:
+    """Run the preconditions of these files of a machine, or of all its files. A file that is removed has none.
+
+    Raises:
+        DeploymentError: a precondition has failed.
+    """
+    for path, impact in render_wanted(name, deployment.topology, (), {}).usages.items():
+        if impact.precondition and (paths is None or path in paths):
+            done = await deployment.machine(name).run(["sh"], stdin=impact.precondition.encode(), check=False)
+            if done.status:
+                what, _, hint = done.stderr.strip().rpartition(": ")
+                raise DeploymentError(what or f"cannot use {path}", where=name, hint=hint)
 
 
 async def _refuse_data(transition: Transition, plan: Plan, step: Step) -> None:

@@ -4,7 +4,7 @@ import hashlib
 import re
 import shlex
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import MappingProxyType
 
@@ -59,8 +59,9 @@ WITHOUT_MONITORS = f"if systemctl is-active --quiet pacemaker; then\n{IN_MAINTEN
 """A monitor that read one half of the agent before an update and the other half after it could fail."""
 OF_HELPERS = (
     *(helpers.SETTINGS, helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES, helpers.INSTANCE_UNIT),
-    *(f"{helpers.UNITS}/{name}" for name in (*helpers.SERVICES, "pacemaker.service.d/")),
+    *(f"{helpers.UNITS}/{name}" for name in (*helpers.SERVICES, helpers.PATCH_UNIT, "pacemaker.service.d/")),
 )
+RELOAD_HELPERS = ChangeImpact("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)
 RESTART_QNETD = ChangeImpact("qdevice", activation="systemctl daemon-reload; systemctl try-restart corosync-qnetd")
 RESTART_QDEVICE = ChangeImpact(
     "qdevice", activation="systemctl daemon-reload; systemctl try-restart corosync-qdevice"
@@ -80,7 +81,8 @@ USAGES = {
     f"{helpers.UNITS}/corosync.service.d/": ChangeImpact("stack"),
     **dict.fromkeys(ROLE_CHECK_PATHS, ChangeImpact("service", activation=RESTART_ROLE_CHECKS)),
     **dict.fromkeys(PAIR_PATHS, ChangeImpact("service", activation=RESTART_KEEPERS)),
-    **dict.fromkeys(OF_HELPERS, ChangeImpact("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)),
+    helpers.PATCH_PAF: replace(RELOAD_HELPERS, precondition=helpers.render_paf_check()),
+    **dict.fromkeys(OF_HELPERS, RELOAD_HELPERS),
     NONLOCAL_BIND: ChangeImpact("nothing", activation=APPLY_NONLOCAL_BIND),
     node_command.SETTINGS: ChangeImpact("nothing", activation=""),
 }

@@ -23,7 +23,7 @@ from tuchanka.machines.systems import SYSTEM
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.prediction import Prediction, Reaction
 from tuchanka.services.archive.service import archived_here
-from tuchanka.stacks.pacemaker.helpers.files import AGENT
+from tuchanka.stacks.pacemaker.helpers.files import AGENT, wrapped
 from tuchanka.stacks.pacemaker.observe.journal import EVIDENCE, RULES
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
@@ -78,8 +78,8 @@ class Pacemaker:
             and deployment.topology.cluster_of(machine.name).stack == "pacemaker"
         ):
             await machine.put({files.COROSYNC_KEY: File(deployment.secrets().corosync_key, mode=0o400)})
-            if deployment.topology.helpers.paf_order:
-                await machine.run([AGENT, "check"])
+            if wrapped(deployment.topology.helpers):
+                await machine.run([AGENT, "install"])
             if deployment.topology.archive and archived_here(
                 deployment.topology.cluster_of(machine.name), machine.name
             ):
@@ -172,7 +172,7 @@ class Pacemaker:
     async def is_lost(self, deployment: Deployment, cluster: Cluster, node: str) -> bool:
         """Say whether Pacemaker has given the node up, and is sure that it is fenced."""
         state = await observe(deployment, cluster)
-        return not state.node(node).online and not state.node(node).unclean and state.quorum.quorate
+        return state.known and state.quorum.quorate and not state.node(node).online and not state.node(node).unclean
 
     async def plan_cold_start(
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress

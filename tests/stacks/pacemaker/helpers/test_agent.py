@@ -1,4 +1,4 @@
-"""The resource agent: it corrects PAF's order of standbys, and runs an agent that it doesn't know as it is."""
+"""The resource agent around an imitated PAF: the order of standbys, notifications, and a start alone."""
 
 import os
 import shutil
@@ -11,71 +11,32 @@ from types import MappingProxyType
 import pytest
 
 from tests.patience import HANGS_S
+from tests.stacks.pacemaker.helpers.paf import install_imitation
 from tuchanka.stacks.pacemaker.helpers.files import text
 
 FORGET = "ip neigh flush to 192.168.89.105\n"
 WRONG = "ORDER BY location ASC, application_name ASC"
 RIGHT = "ORDER BY location DESC NULLS LAST, application_name ASC"
-# What PAF's agent does to find its modules, and something to see which text was run.
 PAF = """#!/usr/bin/perl
 use strict;
 use warnings;
-use FindBin;
 {subs}
 my $query = qq{
   {query}
 };
-sub show { print "$query$0|$FindBin::RealBin|@ARGV|" . __FILE__ . ":" . __LINE__ . "\\n" }
+sub show { print "$query$0|@ARGV|" . __FILE__ . "\\n" }
 show();
 exit 7;
 __END__
 =head1 NAME
 """
 
-# How PAF 2.3.0 chooses among its notifications, and sees whether one concerns its node.
-NOTIFICATIONS = """my ( $nodename, %OCF_NOTIFY_ENV, $OCF_SUCCESS );
-sub pgsql_notify_pre_stop {
-    my $rc;
-
-    # do nothing if the local node will not be stopped
-    return $OCF_SUCCESS unless scalar
-        grep { $_->{'uname'} eq $nodename } @{ $OCF_NOTIFY_ENV{'stop'} };
-
-    $rc = _controldata_to_ocf();
-
-    # do nothing if this is not a slave recovery
-    return $OCF_SUCCESS unless _is_slave_recover( $nodename )
-                           and $rc == 8;
-}
-sub pgsql_notify_pre_demote {
-    my $rc;
-    my %cdata;
-
-    # do nothing if the local node will not be demoted
-    return $OCF_SUCCESS unless scalar
-        grep { $_->{'uname'} eq $nodename } @{ $OCF_NOTIFY_ENV{'demote'} };
-
-    $rc = pgsql_monitor();
-
-    # do nothing if this is not a master recovery
-    return $OCF_SUCCESS unless _is_master_recover( $nodename )
-                           and $rc == 9;
-}
-sub pgsql_notify {
-    for ( shift ) {
-        if    ( /^pre-promote$/  ) { return 1 }
-        elsif ( /^pre-demote$/   ) { return 2 }
-        elsif ( /^post-demote$/  ) { return 3 }
-        elsif ( /^pre-stop$/     ) { return pgsql_notify_pre_stop() }
-    }
-}"""
-
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")]
 
 
 def agent(
     folder: Path,
-    query: str | None,
+    query: str,
     *arguments: str,
     subs: str = "",
     meta: Mapping[str, str] = MappingProxyType({}),
@@ -91,9 +52,7 @@ def agent(
         (folder / "tuchanka" / name).write_text(text(name))
     conf = folder / "helpers.conf"
     conf.write_text(f"# a comment\nPRIMARY_ADDRESS_krogan4=192.168.89.105\n{settings}\n")
-    if query is not None:
-        (folder / "heartbeat").mkdir()
-        (folder / "heartbeat" / "pgsqlms").write_text(PAF.replace("{query}", query).replace("{subs}", subs))
+    install_imitation(own.parent, PAF.replace("{query}", query).replace("{subs}", subs))
     command = ["perl", str(own), *arguments]
     programs = folder / "bin"
     programs.mkdir()
@@ -117,51 +76,21 @@ def test_the_order_is_put_right_and_everything_else_runs_as_it_is(tmp_path: Path
     done = agent(tmp_path, WRONG, "monitor")
     query, where = done.stdout.splitlines()[1:]
     assert query.strip() == RIGHT
-    name, folder, action, line = where.split("|")
-    assert (Path(name).name, folder, action) == ("pgsqlms", str(tmp_path / "tuchanka"), "monitor")
-    # Messages point into PAF's own file.
-    assert line == f"{tmp_path}/tuchanka/../heartbeat/pgsqlms:9"
+    assert where == f"{tmp_path}/tuchanka/pgsqlms|monitor|{tmp_path}/tuchanka/paf.pl"
     assert (done.returncode, done.stderr) == (7, "")
-
-
-@pytest.mark.parametrize("query", [RIGHT, "ORDER BY location DESC, application_name ASC"])
-def test_a_release_that_is_corrected_is_run_as_it_is(tmp_path: Path, query: str):
-    done = agent(tmp_path, query, "promote")
-    assert query in done.stdout
-    assert (done.returncode, done.stderr) == (7, "")
-
-
-@pytest.mark.parametrize("query", ["ORDER BY position", f"{WRONG}\n{WRONG}"])
-def test_an_agent_that_is_not_known_fails_the_check_and_warns_when_it_starts_and_promotes(tmp_path: Path, query: str):
-    check = agent(tmp_path, query, "check")
-    assert check.returncode == 5
-    assert "isn't the one that is known" in check.stderr
-    for action, warns in (("start", True), ("promote", True), ("monitor", False)):
-        folder = tmp_path / action
-        folder.mkdir()
-        done = agent(folder, query, action)
-        assert ("WARNING" in done.stderr) is warns
-        assert done.returncode == 7
-
-
-@pytest.mark.parametrize(("query", "status"), [(WRONG, 0), (RIGHT, 0), (None, 5)])
-def test_the_check_runs_nothing(tmp_path: Path, query: str | None, status: int):
-    done = agent(tmp_path, query, "check")
-    assert (done.returncode, done.stdout) == (status, "")
-    assert ("cannot read PAF's resource agent" in done.stderr) is (query is None)
 
 
 def test_an_agent_that_does_not_compile_says_so(tmp_path: Path):
     done = agent(tmp_path, "}; sub (", "monitor")
     assert done.returncode != 0
-    assert "heartbeat/pgsqlms line" in done.stderr
+    assert "paf.pl line" in done.stderr
 
 
 @pytest.mark.parametrize(
     ("kind", "here", "asked"),
     [
         pytest.param("pre-promote", "a", True, id="one that PAF names"),
-        pytest.param("post-promote", "a", False, id="one that PAF doesn't name"),
+        pytest.param("post-start", "a", False, id="one that PAF doesn't name"),
         pytest.param("post-stop", "a", False, id="after a stop"),
         pytest.param("pre-stop", "a", True, id="a stop of this node, which is started again: a recovery"),
         pytest.param("pre-stop", "c", False, id="a stop of this node, and another is started"),
@@ -169,22 +98,17 @@ def test_an_agent_that_does_not_compile_says_so(tmp_path: Path):
         pytest.param("pre-stop", "", True, id="a stop, and no word where this is"),
         pytest.param("pre-demote", "a", True, id="a demotion of this node, which is promoted again: a recovery"),
         pytest.param("pre-demote", "b", False, id="a demotion, and another node is promoted"),
-        pytest.param("post-demote", "a", True, id="one about which PAF asks nothing of the kind"),
+        pytest.param("post-demote", "a", False, id="after a demotion"),
     ],
 )
 def test_paf_is_asked_only_about_notifications_that_matter_to_it(tmp_path: Path, kind: str, here: str, asked: bool):
     kind_type, operation = kind.split("-")
     meta = {"notify_type": kind_type, "notify_operation": operation, "on_node": here, "notify_stop_uname": "a c"}
     meta |= {"notify_promote_uname": "a", "notify_start_uname": "a"}
-    done = agent(tmp_path, WRONG, "notify", subs=NOTIFICATIONS, meta=meta)
+    done = agent(tmp_path, WRONG, "notify", meta=meta)
     assert (done.returncode, bool(done.stdout)) == ((7, True) if asked else (0, False))
     # Around a promotion the node forgets where the primary's address was, whatever PAF thinks of it.
     assert done.stderr == (FORGET if operation == "promote" else "")
-
-
-def test_a_release_that_tells_its_notifications_in_another_way_is_asked_about_all(tmp_path: Path):
-    meta = {"notify_type": "post", "notify_operation": "stop", "on_node": "b", "notify_stop_uname": "a"}
-    assert agent(tmp_path, WRONG, "notify", meta=meta).returncode == 7
 
 
 def test_each_part_can_be_switched_off(tmp_path: Path):
@@ -193,21 +117,16 @@ def test_each_part_can_be_switched_off(tmp_path: Path):
     for part, (status, said) in parts.items():
         folder = tmp_path / part
         folder.mkdir()
-        done = agent(folder, WRONG, "notify", subs=NOTIFICATIONS, meta=meta, settings=f"{part}=no")
+        done = agent(folder, WRONG, "notify", meta=meta, settings=f"{part}=no")
         assert (done.returncode, done.stderr) == (status, said), part
         if part == "PAF_SHORTCUTS":
             assert RIGHT in done.stdout
 
 
-def test_without_its_order_corrected_paf_is_run_as_it_is_and_any_release_passes_the_check(tmp_path: Path):
-    for number, (action, query, status) in enumerate(
-        [("promote", WRONG, 7), ("promote", "ORDER BY position", 7), ("check", "ORDER BY position", 0)]
-    ):
-        folder = tmp_path / str(number)
-        folder.mkdir()
-        done = agent(folder, query, action, settings="PAF_ORDER=no")
-        assert (done.returncode, done.stderr) == (status, "")
-        assert query in done.stdout or action == "check"
+def test_the_order_can_be_left_as_paf_has_it(tmp_path: Path):
+    done = agent(tmp_path, WRONG, "promote", settings="PAF_ORDER=no")
+    assert (done.returncode, done.stderr) == (7, "")
+    assert WRONG in done.stdout
 
 
 def test_without_a_settings_file_everything_has_its_default(tmp_path: Path):
@@ -275,23 +194,6 @@ print ' after: ', join( ',', grep { m{Temp|Dumper} } sort keys %INC ), ' '"""
         assert done.stdout.startswith(begin), done.stderr
 
 
-@pytest.mark.parametrize(
-    ("has", "settings", "status"),
-    [
-        pytest.param("pg_last_wal_receive_lsn()", "", 0, id="the text that is known"),
-        pytest.param("pg_last_wal_flush_lsn()", "", 5, id="another text"),
-        pytest.param("pg_last_wal_receive_lsn()", "PAF_ORDER=no", 5, id="left as it is"),
-        pytest.param("greatest( a, pg_last_wal_replay_lsn() )", "", 0, id="a corrected release"),
-    ],
-)
-def test_an_archive_is_used_only_where_the_election_counts_what_it_gives(
-    tmp_path: Path, has: str, settings: str, status: int
-):
-    done = agent(tmp_path, RIGHT, "check-positions", subs=f"my $has = '{has}';", settings=settings)
-    assert (done.returncode, done.stdout) == (status, "")
-    assert ("isn't what is known" in done.stderr) is (status == 5)
-
-
 def corosync(folder: Path, *seen: int, score: str = "") -> dict[str, str]:
     """Make programs that know these nodes, and a score; return the environment that finds them."""
     programs = folder / "cluster"
@@ -313,7 +215,6 @@ COPIES = "COPIES_krogan4=1:a,2:b"
 def scored(folder: Path, action: str, around: Mapping[str, str]) -> str:
     """Run the agent, and return what it did to its node's score."""
     shutil.rmtree(folder / "tuchanka", ignore_errors=True)
-    shutil.rmtree(folder / "heartbeat", ignore_errors=True)
     shutil.rmtree(folder / "bin", ignore_errors=True)
     meta = {"on_node": "a", "interval": "16000" if action == "monitor" else "0"}
     done = agent(folder, RIGHT, action, subs=STARTS, meta=meta, settings=COPIES, around=around)

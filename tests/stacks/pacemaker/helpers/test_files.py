@@ -23,6 +23,7 @@ from tuchanka.stacks.pacemaker.helpers.files import (
     INSTANCE_UNIT,
     LAST_RECORD,
     OWN_UNIT,
+    PATCH_PAF,
     POSTGRES_WATCH,
     RULES,
     SERVER,
@@ -42,6 +43,10 @@ from tuchanka.topology.failover import ALL, STOCK, Helpers
 NAMES = [field.name for field in fields(Helpers)]
 PARTS = {"first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address"}
 WRAPPED = {"first_aid", "paf_order", "paf_shortcuts", "forget_address"}
+OF_AGENT = {
+    *(PATCH_PAF, IDENTITY, OWN_UNIT, INSTANCE_UNIT),
+    *("/etc/systemd/system/patch-paf.service", "/etc/systemd/system/pacemaker.service.d/patch-paf.conf"),
+}
 OWN = {
     "first_aid": {AGENT, SERVER, FIRST_AID, STORAGE_PROGRESS, LAST_RECORD, WAL_SLOTS, FOLLOW_PRIMARY},
     "postgres_watch": {
@@ -97,9 +102,7 @@ def test_there_is_exactly_what_the_helpers_that_are_on_need(chosen: set[str]):
     files = files_of(helpers)
     # A watch that only calls first aid is nothing without it.
     effective = chosen if "first_aid" in chosen else chosen - {"postgres_watch"}
-    expected = set().union(
-        *(OWN[name] for name in effective), [IDENTITY, OWN_UNIT, INSTANCE_UNIT] if chosen & WRAPPED else []
-    )
+    expected = set().union(*(OWN[name] for name in effective), OF_AGENT if chosen & WRAPPED else [])
     assert set(files) - {SETTINGS} == expected
     # The agents that wait for a copy, or fence, are told by Pacemaker, not by the settings.
     assert (SETTINGS in files) is bool(effective - {"caught_up", "fencing_at_once"})

@@ -19,6 +19,7 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.clock import own_clock
+from tests.stacks.pacemaker.helpers.paf import install_imitation
 from tuchanka.stacks.pacemaker.helpers.files import text
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")]
@@ -394,9 +395,7 @@ exit 8;
 
 def test_a_server_that_begins_to_hang_while_paf_looks_makes_the_monitor_begin_anew_once(tmp_path: Path):
     server = Server(tmp_path)
-    for name in ("tuchanka", "heartbeat"):
-        (tmp_path / name).mkdir()
-    (tmp_path / "heartbeat" / "pgsqlms").write_text(PAF.replace("{home}", str(tmp_path)))
+    install_imitation(tmp_path / "tuchanka", PAF.replace("{home}", str(tmp_path)))
     (tmp_path / "aid.pl").rename(tmp_path / "tuchanka" / "first_aid.pl")
     (tmp_path / "tuchanka" / "server.pl").write_text(text("server.pl"))
     agent = tmp_path / "tuchanka" / "pgsqlms"

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S, until
+from tests.stacks.pacemaker.helpers.paf import install_imitation
 from tests.stacks.pacemaker.helpers.test_files import files_of
 from tests.stacks.pacemaker.helpers.test_first_aid import SETTINGS, Server
 from tuchanka.stacks.pacemaker.helpers.files import POSTGRES_WATCH, text
@@ -208,10 +209,8 @@ exit(-s '{home}/calls' < 10 ? {first} : {later});
 
 def agent(server: Watched, action: str, first: int, later: int, **changed: str) -> tuple[int, str]:
     """Run the agent with a PAF that ends like this; returns its exit status, and what PAF was asked."""
-    for name in ("tuchanka", "heartbeat"):
-        (server.home / name).mkdir(exist_ok=True)
     paf = PAF.replace("{home}", str(server.home)).replace("{first}", str(first)).replace("{later}", str(later))
-    (server.home / "heartbeat" / "pgsqlms").write_text(paf)
+    install_imitation(server.home / "tuchanka", paf)
     for name in ("server.pl", "first_aid.pl"):
         (server.home / "tuchanka" / name).write_text(text(name))
     (server.home / "tuchanka" / "pgsqlms").write_text(text("pgsqlms.pl"))

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S
+from tests.stacks.pacemaker.helpers.paf import install_imitation
 from tuchanka.stacks.pacemaker.helpers.files import text
 
 pytestmark = pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")
@@ -32,7 +33,6 @@ my @rows;
 my $answer = _query( 'SELECT 1', \@rows );
 print join( ';', $answer, map { join ',', @{$_} } @rows ), "\n";
 exit 0;
-# ORDER BY location DESC
 """
 
 
@@ -70,9 +70,7 @@ class Server(threading.Thread):
 
 
 def ask(home: Path, user: str = USER, ready: str = "") -> str:
-    for name in ("tuchanka", "heartbeat"):
-        (home / name).mkdir()
-    (home / "heartbeat" / "pgsqlms").write_text(PAF)
+    install_imitation(home / "tuchanka", PAF)
     (home / "tuchanka" / "pgsqlms").write_text(text("pgsqlms.pl"))
     for name in ("server.pl", "paf_shortcuts.pl"):
         (home / "tuchanka" / name).write_text(text(name))

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S
+from tests.stacks.pacemaker.helpers.paf import install_imitation
 from tuchanka.stacks.pacemaker.helpers.files import text
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")]
@@ -23,6 +24,7 @@ my $__OCF_ACTION = $ARGV[0];
 my ( $OCF_SUCCESS, $OCF_NOT_RUNNING ) = ( 0, 7 );
 my $datadir = $ENV{OCF_RESKEY_datadir};
 my %attributes = ( lsn_location => '1#2' );
+my ( $pghost, $pgport, $system_user ) = ( $datadir, 5432, 'nobody' );
 sub say { print "@_\n"; open my $log, '>>', "$datadir/said"; print {$log} "@_\n" }
 sub ocf_log { }
 sub pgsql_monitor { say('monitor'); return $OCF_NOT_RUNNING }
@@ -38,6 +40,8 @@ sub _set_priv_attr {
     return;
 }
 sub wait_at_gate { select( undef, undef, undef, 0.02 ) while -e "$datadir/gate" }
+use subs 'select';
+sub select { say( 'nap ' . ( $_[3] == 0.01 ? 'short' : 'long' ) ) }
 sub nap {
         select( undef, undef, undef, 0.1 );
 }
@@ -85,7 +89,6 @@ sub pgsql_notify_post_promote {
     # Environment cleanup!
     _delete_priv_attr( 'lsn_location'      );
     _delete_priv_attr( 'nodes'             );
-{more}
     return $OCF_SUCCESS;
 }
 sub _query { say("query $_[0]"); return 0 }
@@ -97,9 +100,7 @@ sub pgsql_notify_pre_promote {
     $node_lsn = _get_last_received_lsn( 'in decimal' );
     say("has $node_lsn");
 }
-sub pgsql_notify { for ( '' ) { if ( /^post-promote$/ ) { return } if ( /^pre-promote$/ ) { return } } }
-require B::Deparse;
-say( 'nap ' . ( B::Deparse->new->coderef2text( \&nap ) =~ /0\.01\b/ ? 'short' : 'long' ) );
+nap();
 pgsql_demote() if $__OCF_ACTION eq 'demote';
 pgsql_start() if $__OCF_ACTION eq 'start';
 _set_priv_attr( split /=/, $ENV{SET} ) if $ENV{SET};
@@ -116,7 +117,6 @@ my @config = $ENV{CONFIG} ? ( '--pgdata', $ENV{CONFIG} ) : ();
 exit _runas( '/bin/pg_ctl', @config, '-w', '--timeout', $ENV{WITHIN_S} // 1, $ENV{VERB} ) if $ENV{VERB};
 exit _pg_ctl_start() if $ENV{START};
 exit 0;
-# ORDER BY location DESC
 """
 
 
@@ -130,15 +130,11 @@ class Agent:
         # Behind it PAF waits with what may be done beside Pacemaker.
         self.gate = self.data / "gate"
         (self.data / "global").mkdir(parents=True)
-        for name in ("tuchanka", "heartbeat"):
-            (home / name).mkdir()
+        (home / "tuchanka").mkdir()
         (home / "tuchanka" / "pgsqlms").write_text(text("pgsqlms.pl"))
         for name in ("server.pl", "paf_shortcuts.pl"):
             (home / "tuchanka" / name).write_text(text(name))
-        self.paf()
-
-    def paf(self, more: str = "") -> None:
-        (self.home / "heartbeat" / "pgsqlms").write_text(PAF.replace("{more}", more))
+        install_imitation(home / "tuchanka", PAF)
 
     def run(self, action: str, settings: str = "", **meta: str) -> tuple[int, list[str]]:
         (self.home / "helpers.conf").write_text(settings)
@@ -227,14 +223,6 @@ def test_only_attributes_that_are_set_are_deleted_and_pacemaker_need_not_wait(pa
     assert (paf.data / "cleared").exists()
 
 
-def test_a_notification_that_does_more_than_to_clear_is_waited_for(paf: Agent):
-    paf.paf("    say('something else');")
-    meta = {"notify_type": "post", "notify_operation": "promote", "on_node": "a"}
-    _, said = paf.run("notify", **meta)
-    assert said[1:] == ["get lsn_location", "delete lsn_location", "get nodes", "something else"]
-    assert (paf.data / "cleared").exists()
-
-
 def test_a_stop_is_waited_for_until_the_server_is_gone_or_the_time_is_up(paf: Agent):
     ran = ["nap short", "run /bin/pg_ctl -W --timeout 1 stop"]
     assert paf.run("monitor", VERB="stop") == (0, ran)
@@ -264,16 +252,20 @@ def test_a_promotion_is_waited_for_until_the_control_file_says_so_or_the_server_
 
 
 def test_what_this_node_has_set_or_deleted_is_not_asked_for(paf: Agent):
-    paf.paf("    say('something else');")
-    meta = {"notify_type": "post", "notify_operation": "promote", "on_node": "a"}
-    assert paf.run("notify", **meta)[1][2:4] == ["delete lsn_location", "get nodes"]
-    assert paf.run("notify", **meta)[1] == ["nap short", "something else"]
+    def clear() -> list[str]:
+        paf.said.unlink(missing_ok=True)
+        paf.run("notify", "PAF_ASIDE_S=0", notify_type="post", notify_operation="promote", on_node="a")
+        paf.run("promote", PATIENT)  # waits for the notification's background process
+        return paf.said.read_text().splitlines()[1:-1]
+
+    assert clear() == ["get lsn_location", "delete lsn_location", "get nodes"]
+    assert clear() == []
     assert paf.run("promote", GET="lsn_location")[1] == ["nap short", "is "]
     assert paf.run("promote", SET="nodes=a b")[1] == ["nap short", "set nodes a b"]
     assert paf.run("promote", GET="nodes")[1] == ["nap short", "is a b"]
     assert paf.run("promote", GET="nodes@b")[1] == ["nap short", "get nodes", "is "]
     # It is deleted when it was set.
-    assert paf.run("notify", **meta)[1] == ["nap short", "get nodes", "something else"]
+    assert clear() == ["get nodes"]
 
 
 @pytest.mark.parametrize("action", ["start", "stop", "monitor", "demote"])
@@ -281,13 +273,6 @@ def test_what_was_set_before_anything_else_happened_is_asked_for(paf: Agent, act
     paf.run("promote", SET="lsn_location=1#2")
     paf.run(action)
     assert paf.run("promote", GET="lsn_location")[1] == ["nap short", "get lsn_location", "is 1#2"]
-
-
-def test_attributes_that_are_not_kept_as_paf_keeps_them_are_left_to_it(paf: Agent):
-    file = paf.home / "heartbeat" / "pgsqlms"
-    file.write_text(file.read_text().replace("sub _delete_priv_attr {", "sub _delete_priv_attr\n{"))
-    paf.run("promote", SET="nodes=a b")
-    assert paf.run("promote", GET="nodes")[1] == ["nap short", "get nodes", "is "]
 
 
 @pytest.mark.parametrize(

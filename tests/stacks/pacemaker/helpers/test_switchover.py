@@ -13,6 +13,7 @@ import pytest
 
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import HANGS_S, until
+from tests.stacks.pacemaker.helpers.paf import install_imitation
 from tuchanka.stacks.pacemaker.helpers.files import text
 
 PROGRAMS = binaries()
@@ -25,7 +26,6 @@ PAF = r"""
 open my $log, '>>', "$ENV{HOME}/paf"; print {$log} "$ENV{OCF_RESKEY_CRM_meta_on_node} $ARGV[0]\n"; close $log;
 if ( $ARGV[0] eq 'demote' ) { kill 'INT', $ENV{POSTMASTER}; select undef, undef, undef, 0.01 while -e $ENV{PID_FILE} }
 exit 0;
-# ORDER BY location DESC /^pre-promote$/ /^post-promote$/
 """
 ATTRD_UPDATER = """#!/bin/sh
 file=$HOME/told-${3#--node=}
@@ -80,7 +80,8 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
     assert PROGRAMS is not None
     parts = ("pgsqlms", "server", "paf_shortcuts", "first_aid", "last_record", "switchover")
     files = {f"tuchanka/{part}.pl": text(f"{part}.pl") for part in parts}
-    files |= {"heartbeat/pgsqlms": PAF, "helpers.conf": "COPIES_db=1:a,2:b,3:c\n", "paf": ""}
+    install_imitation(tmp_path / "tuchanka", PAF)
+    files |= {"helpers.conf": "COPIES_db=1:a,2:b,3:c\n", "paf": ""}
     for name, content in (files | {"attrd_updater": ATTRD_UPDATER, "crm_attribute": "#!/bin/sh\n"}).items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(content)

@@ -12,8 +12,15 @@ from tuchanka.files import File
 from tuchanka.topology.failover import Helpers
 from tuchanka.topology.types import Instance
 
-FOLDER = "/usr/lib/ocf/resource.d/tuchanka"
+OCF_ROOT = "/usr/lib/ocf"
+FOLDER = f"{OCF_ROOT}/resource.d/tuchanka"
 AGENT = f"{FOLDER}/pgsqlms"
+PATCH_PAF = f"{FOLDER}/patch_paf.pl"
+PATCHED_PAF = f"{FOLDER}/paf.pl"
+"""The file that the node generates from the packaged PAF, and that the agent runs."""
+PATCH_UNIT = "patch-paf.service"
+UNKNOWN_PAF = 5
+"""The exit status with which patch_paf.pl refuses the packaged PAF."""
 IDENTITY = f"{FOLDER}/identity.pl"
 OWN_UNIT = f"{FOLDER}/own_unit.pl"
 STORAGE_PROGRESS = f"{FOLDER}/storage_progress.pl"
@@ -46,8 +53,12 @@ test -e {RULES} || nft 'table inet vips-elsewhere; delete table inet vips-elsewh
 systemctl daemon-reload
 for unit in {" ".join(SERVICES)}; do
     test ! -e {UNITS}/$unit || ! systemctl is-active --quiet pacemaker || systemctl reload-or-restart $unit
-done"""
-"""The script that puts changed files of the helpers in force while Pacemaker runs."""
+done
+if test -e {PATCH_PAF}; then {AGENT} install || test $? = {UNKNOWN_PAF}; else rm -f {PATCHED_PAF}; fi"""
+"""The script that puts changed files of the helpers in force while Pacemaker runs.
+
+An unknown PAF does not keep the settings from changing: the agent goes on with the file that it has.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +126,8 @@ def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
     files: dict[str, File] = {}
     if wrapped(helpers):
         files[AGENT] = _program("pgsqlms.pl")
-        files |= _as_they_are(IDENTITY, OWN_UNIT, INSTANCE_UNIT)
+        files |= _as_they_are(PATCH_PAF, IDENTITY, OWN_UNIT, INSTANCE_UNIT)
+        files |= _unit(PATCH_UNIT, drop_in="patch-paf.conf")
     if helpers.paf_shortcuts or helpers.first_aid:
         files[SERVER] = File(text("server.pl"))
     if helpers.paf_shortcuts:
@@ -177,6 +189,12 @@ def settings_lines(helpers: Helpers, settings: Settings) -> list[str]:
         "# Settings of the helpers on this node, NAME=value: see docs/reference/failover.md of tuchanka.",
         *lines,
     ]
+
+
+def render_paf_check(root: str = OCF_ROOT) -> str:
+    """Return the script that fails if a node has a PAF that this version does not know; it needs no helper there."""
+    check = f"perl - check {root} <<'END_OF_PROGRAM'\n{text('patch_paf.pl')}END_OF_PROGRAM\n"
+    return f"test ! -e {root}/resource.d/heartbeat/pgsqlms || {check}"
 
 
 def text(name: str) -> str:

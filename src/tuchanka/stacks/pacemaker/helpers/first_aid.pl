@@ -301,7 +301,7 @@ sub start_again {
     my $pid = fork // return $OK;
     if ( !$pid ) {
         my $left_s = int( $limit_s - passed() );
-        exec "$programs/pg_ctl", '--silent', '--wait', "--timeout=$left_s", '--pgdata', $config, 'start' or _exit(1);
+        exec "$programs/pg_ctl", '--silent', '--wait', "--timeout=$left_s", '--pgdata', $config, list_start_options(), 'start' or _exit(1);
     }
     note( ( $crash ? "$crash and " : '' ) . 'is started again as it was' );
     my $end = passed() + $HANG_S;
@@ -312,6 +312,12 @@ sub start_again {
         sleep 0.02;
     }
     return $OK;
+}
+
+# By this option in postmaster.opts, the keeper of a pair tells first aid from a start by hand.
+sub list_start_options {
+    my $settings = ( $ENV{TUCHANKA_PAIR_SETTINGS} // '/etc/tuchanka/pair' ) . '/' . $instance =~ s/:.*//r . '.json';
+    return -e $settings ? ( '-o', '-c tuchanka.first_aid=on' ) : ();
 }
 
 sub passed { return clock_gettime(CLOCK_MONOTONIC) - $began }

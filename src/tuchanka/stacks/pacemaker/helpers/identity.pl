@@ -110,6 +110,8 @@ sub record {
     mkdir $_ for $RECORDS =~ s{/[^/]*$}{}r, $RECORDS;
     open my $file, '>', "$RECORDS/$instance" or return;
     print {$file} "$identifier\n$data\n";
+    require IO::Handle;
+    $file->flush and $file->sync;
     return;
 }
 

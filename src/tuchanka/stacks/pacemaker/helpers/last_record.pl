@@ -63,8 +63,7 @@ sub refusal {
         unlink $note;
         return;
     }
-    mkdir $_ for $NOTES =~ s{/[^/]*$}{}r, $NOTES;
-    if ( open my $file, '>', $note ) { print {$file} "$lacking\n" }
+    write_note( $note, $lacking );
     set_score( $here, -1 );
     return 'it lacks the last WAL of the primary, which was stopped cleanly at ' . position_text( ( split /-/, $lacking )[2] );
 }
@@ -88,6 +87,17 @@ sub find_newest_timeline {
     opendir my $files, "$server{data}/pg_wal" or return 0;
     my ($newest) = sort { $b <=> $a } map { /^([0-9A-F]{8})[0-9A-F]{16}$/ ? hex $1 : () } readdir $files;
     return $newest // 0;
+}
+
+# A power loss leaves the earlier note or the new note. Without space for its text, the note still marks the refusal.
+sub write_note {
+    my ( $note, $record ) = @_;
+    my @directories = ( $NOTES =~ s{/[^/]*$}{}r, $NOTES );
+    mkdir $_ for @directories;
+    open my $file, '>', "$note.new" or return;
+    print {$file} "$record\n";
+    return if !main::tuchanka_sync($file) && -e $note;
+    return rename( "$note.new", $note ) && main::tuchanka_sync( $file, @directories );
 }
 
 sub read_note {

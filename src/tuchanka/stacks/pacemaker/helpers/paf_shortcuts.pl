@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: MIT
 # Copyright (c) 2026 The tuchanka authors
 #
-# What ocf:tuchanka:pgsqlms has PAF do in a quicker way while a failover or a switchover waits for it; the agent says where
-# (tuchanka_agent). What is called here without a definition is PAF's.
+# What ocf:tuchanka:pgsqlms has PAF do in a quicker way while a failover or a switchover waits for it; patch_paf.pl says
+# where. What is called here without a definition is PAF's.
 use strict;
 use warnings;
 

@@ -5,12 +5,11 @@
 # The resource agent ocf:tuchanka:pgsqlms: PAF's own (ocf:heartbeat:pgsqlms), with first aid in its monitor, its order of
 # standbys corrected, and without questions that it need not ask while a failover waits for it.
 #
-# PAF 2.3.0 gives the most lagging standby the highest score for a promotion. Here the installed agent is read, that
-# place is corrected, and the result is run. So nothing is copied that an upgrade of the package could leave behind:
-# a corrected release is run as it is. One that has neither the wrong text nor the right one is run as it is, too, with a
-# warning at each start and promotion, because refusing would stop the databases; the setup refuses it ("check").
-# Where only the question for a standby's position is unknown, log from an archive could be overlooked in an election:
-# the setup refuses to fetch from the archive then ("check-positions").
+# The agent runs paf.pl, which is PAF with the changes of patch_paf.pl. It has three actions beside those of OCF:
+#
+#   install           generates paf.pl from the packaged PAF; an unknown PAF is refused, and paf.pl stays as it is
+#   check             tests whether the packaged PAF is known, and changes nothing
+#   check-positions   also tests whether the election counts WAL that was fetched from an archive
 #
 # With identity.pl beside it, it acts on no other server and no other data than the instance's own. With own_unit.pl, it
 # moves the server into a systemd unit of its own. An instance with a file in /etc/tuchanka/pair is a synchronous pair, and
@@ -25,7 +24,7 @@ use warnings;
 # What the modules Fcntl (flock(2) on Linux) and FindBin would say: to load them takes longer than most notifications do.
 my ( $LOCK_EX, $LOCK_NB ) = ( 2, 4 );
 my $tuchanka_run = $ENV{TUCHANKA_RUN} // '/run/tuchanka';
-my $tuchanka_folder = $0 =~ m{^(/.*)/} ? $1 : do { require FindBin; $FindBin::RealBin };
+my $tuchanka_folder = $0 =~ m{^(/.*)/} ? $1 : do { require FindBin; no warnings 'once'; $FindBin::RealBin };
 
 my %tuchanka_settings = tuchanka_settings( $ENV{TUCHANKA_HELPERS_CONF} // '/etc/tuchanka/helpers.conf' );
 
@@ -40,134 +39,40 @@ sub tuchanka_does { return ( $tuchanka_settings{ $_[0] } // 'yes' ) ne 'no' }
 # With these files beside the agent PAF is spared what it need not do, and a server is helped. Both ask the server.
 my ( $tuchanka_server, $tuchanka_shortcuts, $tuchanka_aid ) =
     map { "$tuchanka_folder/$_.pl" } qw(server paf_shortcuts first_aid);
-my $tuchanka_spares = tuchanka_does('PAF_SHORTCUTS') && -e $tuchanka_shortcuts && -e $tuchanka_server;
-my $tuchanka_aids   = tuchanka_does('FIRST_AID') && -e $tuchanka_aid && -e $tuchanka_server;
+our $tuchanka_spares = tuchanka_does('PAF_SHORTCUTS') && -e $tuchanka_shortcuts && -e $tuchanka_server;
+our $tuchanka_aids   = tuchanka_does('FIRST_AID') && -e $tuchanka_aid && -e $tuchanka_server;
+our $tuchanka_orders = tuchanka_does('PAF_ORDER');
+our $tuchanka_quiet  = $tuchanka_spares && ( $ENV{HA_debug} // '' ) eq '0';
+my ( $tuchanka_paf, $tuchanka_patch ) = map { "$tuchanka_folder/$_.pl" } qw(paf patch_paf);
+my $ERR_INSTALLED = 5;
 
-sub tuchanka_paf {
-    my $path = "$tuchanka_folder/../heartbeat/pgsqlms";
-    my $file;
-    unless ( open $file, '<', $path ) {
-        print STDERR "ocf-exit-reason:cannot read PAF's resource agent $path: $!\n";
-        exit 5;    # OCF_ERR_INSTALLED
-    }
-    return ( $path, do { local $/; <$file> } );
+# Runs "check" or "install", and returns the exit status.
+sub tuchanka_patch_paf {
+    my $status = system $^X, $tuchanka_patch, $_[0], $tuchanka_folder =~ s{(?:/[^/]+){2}$}{}r;
+    return $status && ( $status >> 8 || 1 );
 }
 
-# Where PAF asks its server in an election for what it has.
-my $tuchanka_position =
-    qr/_query\( q\{ CHECKPOINT \}, \{\} \);\n(\s+%cdata\s+= _get_controldata\(\);\n\s+\$node_lsn = )_get_last_received_lsn\( 'in decimal' \);$/m;
-
-sub tuchanka_agent {
-    my ( $action, $path, $text ) = @_;
-
-    # Lines keep their numbers; a pattern that begins with the blanks of its line would take 15 ms. A standby that has reported no position yet comes last.
-    my $corrected = tuchanka_does('PAF_ORDER')
-        && $text =~ s/ORDER BY location ASC, application_name ASC/ORDER BY location DESC NULLS LAST, application_name ASC/g;
-    my $right  = () = $text =~ /ORDER BY location DESC\b/g;
-    my $known  = !tuchanka_does('PAF_ORDER') || $corrected <= 1 && $right == 1;
-    if ( $action eq 'check' ) {
-        print STDERR "$path: the query that orders the standbys isn't the one that is known\n" unless $known;
-        exit( $known ? 0 : 5 );
-    }
-    if ( !$known && $action =~ /^(?:start|promote)$/ ) {
-        print STDERR "WARNING: $path orders its standbys in a way that is not known: it is run as it is\n";
-    }
-    # What a standby has, for the election and a switchover: PAF asks what it has received since its server started. That is
-    # the start of a file, or nothing, for one that was started without a primary, and less than it has for one that has
-    # read its log again, or has got it from an archive.
-    my $positions = tuchanka_does('PAF_ORDER')
-        && $text =~ s/'pg_last_wal_receive_lsn\(\)'/'greatest( pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn() )'/g;
-    if ( $action eq 'check-positions' ) {
-        my $replayed = $positions ? $positions == 1 : $text =~ /pg_last_wal_replay_lsn/;
-        print STDERR "$path: how it asks a standby for its position isn't what is known\n" unless $replayed;
-        exit( $replayed ? 0 : 5 );
-    }
-    $text = tuchanka_lives($text) if $tuchanka_aids;
-    $text =~ s/$tuchanka_position/\n$1tuchanka_position( \$datadir, \\%cdata );/ if $tuchanka_aids && !tuchanka_gives_way($text);
-    return qq(#line 1 "$path"\n$text) if !$tuchanka_spares;
-
-    # Pacemaker says which node this is: to ask it costs four processes each time.
-    $text =~ s/^(\$nodename = )(ocf_local_nodename\(\);)$/$1\$ENV{OCF_RESKEY_CRM_meta_on_node} || $2/m;
-
-    # The configuration is checked at a start and by every monitor. To check it once more in the middle of a failover
-    # costs seven processes, one action and notification after the other, on all nodes at once.
-    $text =~ s/^(\$exit_code = )pgsql_validate_all\(\);$/$1\$OCF_SUCCESS;/m if $action =~ /^(?:notify|promote|demote|stop)$/;
-
-    # A demotion that has stopped the server need not ask whether it answers, and has seen that it is stopped, and how, when
-    # it starts it as a standby.
-    my $trusts = $text =~ s/(\# Double check that the instance is stopped correctly\.\n\s+\$rc = )pgsql_monitor\(\);$/$1tuchanka_state(\$datadir) == 1 ? \$OCF_NOT_RUNNING : _confirm_stopped();/m;
-    $text =~ s/(my \$rc\s+= )(pgsql_monitor\(\);\n\s+my %cdata\s+= _get_controldata\(\);)$/$1\$__OCF_ACTION eq 'demote' ? \$OCF_NOT_RUNNING : $2/m;
-
-    # Its server may not be up again: it has all that it has written, up to its shutdown checkpoint.
-    $text =~ s/$tuchanka_position/\n$1tuchanka_decimal( \$cdata{'redo'} );/ if tuchanka_gives_way($text);
-
-    # Whether any standby has a score is known where one is promoted next; to ask costs six processes.
-    $text =~ s/(if \( \$prev_state eq "shut down" and not )(_master_score_exists\(\) \) \{)$/$1tuchanka_moves() and not $2/m;
-
-    # A node that leaves has its primary demoted and then stopped. A demotion starts the server as a standby, and the stop
-    # stops that one: what is stopped already may stay so.
-    # Where another node is promoted next it may be started beside Pacemaker: what is asked of it next waits for that.
-    my $before = 'return $OCF_SUCCESS if tuchanka_stops_next(); tuchanka_step_aside(0.3) if $lock && tuchanka_moves();'
-        . ' tuchanka_wait_for_exit($datadir);';
-    my $steps_aside = $text =~ s/(\$rc = pgsql_start\(\);\n\s+if \( \$rc == \$OCF_SUCCESS \) \{\n\s+ocf_log\( 'info', 'pgsql_demote:)/$before $1/m;
-    our $tuchanka_hands_over = $trusts && $steps_aside && tuchanka_moves() && !tuchanka_stops_next();
-
-    # To set or delete an attribute costs two processes, to ask for one costs one, and the four of an election are hardly ever
-    # set before it: what this node has set or deleted since is known. What was set or deleted is seen after some
-    # milliseconds; PAF would sleep 0.1 s, up to four times in a switchover. Without its quotes a question needs no shell.
-    my $gets = qr/^(sub _get_priv_attr \{\n\s+my \( \$name, \$node \) = \@_;)$/m;
-    if ( $text =~ $gets && 2 == ( () = $text =~ /^sub _(?:set|delete)_priv_attr \{$/mg ) ) {
-        $text =~ s/^sub _(set|delete)_priv_attr \{$/sub _$1_priv_attr { tuchanka_$1( \$place, \@_ ) } sub tuchanka_paf_$1 {/mg;
-        $text =~ s/$gets/$1 my \$known = defined \$node ? undef : tuchanka_known( \$place, \$name ); return \$known if defined \$known;/;
-    }
-    $text =~ s/(\$ans = qx\{ \$ATTRD_PRIV --name )"\$name"( --query \$node_arg \};)$/$1\$name$2/m;
-    $text =~ s/(select\( undef, undef, undef, 0\.)1 \);$/${1}01 );/mg;
-
-    # psql(1) costs 50 ms of a processor, and a switchover asks seven times; pg_isready(1) costs 10. Whatever is not a plain
-    # answer is asked again.
-    $text =~ s/^(sub _query \{)$/$1 return 0 if tuchanka_query( \$pghost, \$pgport, \$system_user, \@_ );/m;
-    $text =~ s/^(sub _pg_isready \{(?:.*\{)?)$/$1 return 0 if tuchanka_query( \$pghost, \$pgport, \$system_user, 'SELECT 1', [] );/m;
-
-    # The same for the modules that say where PAF is and where temporary files belong.
-    if ( $text =~ /^use FindBin;$/m ) {
-        no warnings 'once';
-        ( $INC{'FindBin.pm'}, $FindBin::RealBin ) = ( $0, $tuchanka_folder );
-    }
-    $text =~ s/^use File::Spec;$//m if $text =~ s/^chdir File::Spec->tmpdir\(\);$/chdir '\/tmp';/m;
-
-    # The modules for temporary files and for debug messages take a third of the time that PAF takes to begin: one is
-    # loaded where psql is asked, the other where such messages are wanted (ha_debug of OCF_Functions.pm).
-    $text =~ s/^use File::Temp;$//m if $text =~ s/(\$tmpfile = )(File::Temp->new\()/$1( require File::Temp ) && $2/;
-    if ( defined $ENV{HA_debug} && $ENV{HA_debug} eq '0' ) {
-        $text =~ s/^use Data::Dumper;$//m if $text =~ s/\bData::Dumper->new\([^()]*\)(?:->\w+\(1\))*->Dump\b/''/g;
-    }
-
-    # Each message to the journal costs a process. This has to be there before the module is compiled.
-    { no warnings 'once'; *OCF_Functions::system = \&tuchanka_system; }
-
-    # With a folder that has the configuration only, pg_ctl(1) starts two servers to ask where the data are.
-    $text =~ s/^(sub _runas \{\n\s+my \$rc;\n\s+my \$pid;\n\s+my \@cmd = )\@_;$/$1tuchanka_where( \$datadir, \@_ );/m;
-
-    # pg_ctl(1) looks ten times a second whether the server has stopped, was promoted, or serves.
-    $text =~ s/^(sub _runas \{\n(?:.*\n){2}\s+my \@cmd = .*;)$/$1 return tuchanka_pg_ctl( \$datadir, \@cmd ) if tuchanka_waits(\@cmd);/m;
-    $text =~ s/^(sub _pg_ctl_start \{\n(?:.*\n){1,12}?\s+return )_runas\( \@cmd \);$/$1tuchanka_start( \$datadir, \@cmd );/m;
-    return qq(#line 1 "$path"\n$text);
+# Completes an installation that has only copied the files, or was interrupted. If that fails, an earlier paf.pl is still
+# better than none: an agent that cannot stop its server has the node fenced.
+sub tuchanka_complete_installation {
+    my ( $generated, $wanted ) = map { ( stat $_ )[9] // -1 } $tuchanka_paf, $tuchanka_patch;
+    tuchanka_patch_paf('install') if $generated != $wanted;
+    return                        if -s $tuchanka_paf;
+    print STDERR "ocf-exit-reason:$tuchanka_paf is missing: run '$0 install'\n";
+    exit $ERR_INSTALLED;
 }
 
-# Whether a notification does nothing but delete attributes of an election that is over, by PAF's own text.
-sub tuchanka_only_clears {
-    my ($text) = @_;
-    return $text =~ m/^sub\ pgsql_notify_post_promote\ \{\n (?: \s*\n | \s+\#.*\n | \s+_delete_priv_attr\(\ '\w+'\s*\);\n )+
-        \s+return\ \$OCF_SUCCESS;\n\}/mx;
+sub tuchanka_skips_validation {
+    return 1 if $tuchanka_aids && $ENV{OCF_RESKEY_CRM_meta_interval};
+    return $tuchanka_spares && $ARGV[0] =~ /^(?:notify|promote|demote|stop)$/;
 }
 
 # Whether this is the election of a primary's successor, on the node of that primary, which was demoted for it.
 sub tuchanka_gives_way {
-    my ($text) = @_;
     my ( $type, $operation, $here, $demoted, $promoted ) =
         map { $ENV{"OCF_RESKEY_CRM_meta_$_"} // '' }
         qw(notify_type notify_operation on_node notify_demote_uname notify_promote_uname);
-    return "$type-$operation" eq 'pre-promote' && $text =~ $tuchanka_position
+    return "$type-$operation" eq 'pre-promote'
         && ( grep { $_ eq $here } split ' ', $demoted ) && !grep { $_ eq $here } split ' ', $promoted;
 }
 
@@ -187,23 +92,15 @@ sub tuchanka_step_aside {
 # Whether PAF does nothing about this notification: it names only some kinds of them, and about a demotion and a stop
 # only those of its own node matter to it, and only where the node is promoted or started again. To find that out costs PAF
 # 0.1 s each time, and a failover waits for six of them on every node, one after the other; where a server is in crash
-# recovery, PAF waits for the end of that. By PAF's own text: one that isn't written as this one is asked itself.
+# recovery, PAF waits for the end of that. patch_paf.pl verifies that PAF is written in this way.
 sub tuchanka_ignores {
-    my ($text) = @_;
     my ( $type, $operation, $here ) = map { $ENV{"OCF_RESKEY_CRM_meta_$_"} // '' } qw(notify_type notify_operation on_node);
-    my @named = $text =~ m{/\^((?:pre|post)-[a-z]+)\$/}g;
-    return 0 if !@named || !$type || !$operation;
-    return 1 unless grep { $_ eq "$type-$operation" } @named;
-    my ($recovers) = $text =~ m/^sub\ pgsql_notify_${type}_$operation\ \{\n(?:.*\n){1,10}?
-        \s+\$rc\ =\ (?:pgsql_monitor|_controldata_to_ocf)\(\);\n(?:\s*\n|\s*\#.*\n)+
-        \s+return\ \$OCF_SUCCESS\ unless\ _is_(master|slave)_recover\(\ \$nodename\ \)/mx;
-    my $anew = $ENV{ 'OCF_RESKEY_CRM_meta_notify_' . ( ( $recovers // '' ) eq 'master' ? 'promote' : 'start' ) . '_uname' };
-    return 1 if $recovers && $here && defined $anew && !grep { $_ eq $here } split ' ', $anew;
-    my $own_only = $text =~ m/^sub\ pgsql_notify_${type}_$operation\ \{[^}]*?
-        return\ \$OCF_SUCCESS\ unless\ scalar\s+
-        grep\ \{\ \$_->\{'uname'\}\ eq\ \$nodename\ \}\ \@\{\ \$OCF_NOTIFY_ENV\{'$operation'\}\ \};/mx;
-    my $nodes = $ENV{"OCF_RESKEY_CRM_meta_notify_${operation}_uname"};
-    return $own_only && $here && defined $nodes && !grep { $_ eq $here } split ' ', $nodes;
+    return 0 if !$type || !$operation || $operation eq 'promote';
+    my $recovery = { 'pre-demote' => 'promote', 'pre-stop' => 'start' }->{"$type-$operation"} // return 1;
+    for my $nodes ( map { $ENV{"OCF_RESKEY_CRM_meta_notify_${_}_uname"} // () } $operation, $recovery ) {
+        return 1 if $here && !grep { $_ eq $here } split ' ', $nodes;
+    }
+    return 0;
 }
 
 # Forgets which node the primary's address was on. A standby that connects while the address moves would reach for a
@@ -277,11 +174,19 @@ sub tuchanka_wait_for_others {
     return;
 }
 
-# A recurring monitor helps, a demotion and a stop may need help; a probe (interval 0) only looks.
 my $action = $ARGV[0] // '';
+if ( $action eq 'check-positions' && !$tuchanka_orders ) {
+    print STDERR "with PAF_ORDER=no, the election overlooks WAL from an archive\n";
+    exit $ERR_INSTALLED;
+}
+exit tuchanka_patch_paf('check')   if $action =~ /^check(?:-positions)?$/;
+exit tuchanka_patch_paf('install') if $action eq 'install';
+tuchanka_complete_installation();
+
+# A recurring monitor helps, a demotion and a stop may need help; a probe (interval 0) only looks.
 my $recurs = $action eq 'monitor' && ( $ENV{OCF_RESKEY_CRM_meta_interval} // 0 ) > 0;
 my $acts   = $action =~ /^(?:start|stop|promote|demote|notify|monitor)$/;
-my $place  = "$tuchanka_run/" . ( $ENV{OCF_RESOURCE_INSTANCE} // '' );
+our $place = "$tuchanka_run/" . ( $ENV{OCF_RESOURCE_INSTANCE} // '' );
 my $watch  = $tuchanka_aids && $acts && tuchanka_does('POSTGRES_WATCH');
 if ( $recurs && -e "$place.switchover.quiet" && -e "$tuchanka_folder/switchover.pl" ) {
     require "$tuchanka_folder/switchover.pl";
@@ -299,7 +204,6 @@ my $tells    = $tuchanka_aids && @copies && -e "$tuchanka_folder/last_record.pl"
 my $switches = $tells && $tuchanka_spares && $acts && $action ne 'monitor' && -e "$tuchanka_folder/switchover.pl";
 require "$tuchanka_folder/switchover.pl" if $switches;
 my $has_all_wal = $switches && $action ne 'notify' && Switchover::begin_action( "$place.switchover", $action );
-my ( $path, $text ) = tuchanka_paf();
 
 # The addresses of the nodes with a copy; without the setting there are no slots.
 my @slots   = split /,/, $tuchanka_settings{"SLOTS_$name"} // '';
@@ -312,7 +216,7 @@ if ( $action eq 'notify' ) {
     my $promotes = ( $ENV{OCF_RESKEY_CRM_meta_notify_operation} // '' ) eq 'promote';
     tuchanka_forget_address() if $promotes && tuchanka_does('FORGET_ADDRESS');
     exit 0 if $switches && Switchover::notify( "$place.switchover", $tuchanka_folder );
-    exit 0 if $tuchanka_spares && tuchanka_ignores($text);    # most end here, and need no more than this file
+    exit 0 if $tuchanka_spares && tuchanka_ignores();    # most end here, and need no more than this file
 }
 if ( $acts && -e "$tuchanka_folder/identity.pl" ) {
     require "$tuchanka_folder/identity.pl";
@@ -327,8 +231,8 @@ if ( ( $recurs || $action eq 'start' ) && -e "$tuchanka_folder/own_unit.pl" ) {
 require $tuchanka_server    if $tuchanka_spares || $tuchanka_aids;
 require $tuchanka_shortcuts if $tuchanka_spares;
 tuchanka_make_socket_folder() if $tuchanka_aids && $acts;
-my $waits  = !( $recurs ? -e "$place.permit" : $tuchanka_spares && tuchanka_gives_way($text) );
-my $lock   = $watch || $acts && $tuchanka_spares ? tuchanka_lock( $place, $waits ) : undef;
+my $waits  = !( $recurs ? -e "$place.permit" : $tuchanka_spares && tuchanka_gives_way() );
+our $lock  = $watch || $acts && $tuchanka_spares ? tuchanka_lock( $place, $waits ) : undef;
 tuchanka_forget_election($place) if $tuchanka_spares && $acts && $action !~ /^(?:promote|notify)$/;
 my %passed = map { $_ => $ENV{$_} } grep { /^OCF_/ } keys %ENV;    # PAF changes it
 my ( $self, $again, $asked ) = ( $$, defined $ENV{TUCHANKA_BEGAN}, 0 );
@@ -346,7 +250,7 @@ my $guards = $tells && $action =~ /^(?:promote|demote)$/;
 $ENV{OCF_RESKEY_maxlag} = $tuchanka_settings{"MAX_LAG_$name"} if $tuchanka_settings{"MAX_LAG_$name"};
 require "$tuchanka_folder/last_record.pl" if $guards;
 LastRecord::begin_demotion()              if $guards && $action eq 'demote';
-my $is_pair = $acts && $action ne 'notify' && -e ( $ENV{TUCHANKA_PAIR_SETTINGS} // '/etc/tuchanka/pair' ) . "/$name.json";
+our $is_pair = $acts && $action ne 'notify' && -e ( $ENV{TUCHANKA_PAIR_SETTINGS} // '/etc/tuchanka/pair' ) . "/$name.json";
 if ($is_pair) { require "$tuchanka_folder/$_.pl" for qw(server last_record pair) }
 
 # PAF's verdict. A server that went wrong while PAF looked is helped, too: the monitor begins anew, once.
@@ -384,7 +288,7 @@ END {
 
 if ( $tuchanka_spares && $action eq 'notify' ) {
     my $kind = join '-', map { $ENV{"OCF_RESKEY_CRM_meta_notify_$_"} // '' } qw(type operation);
-    tuchanka_step_aside(0.5) if $kind eq 'post-promote' && $lock && tuchanka_only_clears($text);
+    tuchanka_step_aside(0.5) if $kind eq 'post-promote' && $lock;
 }
 if ( $action eq 'start' && -e ( $ENV{OCF_RESKEY_datadir} // '' ) . '.rewinding' ) {
     print STDERR "ocf-exit-reason:its data is being restored, or was not to the end: see 'tuchanka restore'\n";
@@ -424,6 +328,11 @@ $still_s{demote}  = $tuchanka_settings{DEMOTE_STILL_S}  // 30;
 tuchanka_see_through( $action, $still_s{$action} ) if $tuchanka_aids && $still_s{$action};
 Pair::allow_promotion()                       if $is_pair && $has_all_wal;
 exit Switchover::promote("$place.switchover") if $has_all_wal;
-$text = Pair::guard_promotion($text)          if $is_pair && $action eq 'promote';
-eval tuchanka_agent( $action, $path, $text );    ## no critic - that is its purpose
-die $@ if $@;
+if ($tuchanka_spares) {
+    our $tuchanka_hands_over = tuchanka_moves() && !tuchanka_stops_next();
+
+    # Each message to the journal costs a process. This has to be there before PAF is compiled.
+    no warnings 'once';
+    *OCF_Functions::system = \&tuchanka_system;
+}
+require $tuchanka_paf;

@@ -99,25 +99,6 @@ sub tuchanka_address { return pack 'S a*', $AF_UNIX, "$_[0]\0" }
 
 # --- What an answer means
 
-# Takes the places of PAF's agent where it decides whether a server lives.
-sub tuchanka_lives {
-    my ($text) = @_;
-
-    # What is wrong for the next start is no reason to stop a server that runs. Pacemaker says itself that it notifies; it can't be
-    # asked while /dev/shm is full, and a score that can't be set then is the next monitor's.
-    $text =~ s/^(\$exit_code = )pgsql_validate_all\(\);$/$1\$OCF_SUCCESS;/m if $ENV{OCF_RESKEY_CRM_meta_interval};
-    $text =~ s/^(    \$ans = )(qx\{ \$CRM_RESOURCE --resource "\$OCF_RESOURCE_INSTANCE")/$1\$ENV{OCF_RESKEY_CRM_meta_notify} \/\/ $2/m;
-    $text =~ s/^(    qx\{ \$CRM_MASTER \$node_arg --quiet --update "\$score" \};)$/$1 return if \$?;/m;
-    $text =~ s/^sub _pg_isready \{$/sub _pg_isready { return tuchanka_ready(\$__OCF_ACTION) } sub tuchanka_paf_ready {/m;
-    $text =~ s/(\$rc = _query\( "SELECT pg_is_in_recovery\(\)", \\\@rs \);)$/$1 \$rc = tuchanka_role( \$datadir, \\\@rs ) if \$rc != 0;/m;
-
-    # No place is left for this question, though the one before was answered: the standbys keep their scores.
-    $text =~ s/^(    )(if \( \$rc != 0 \) \{\n\s+ocf_exit_reason\( 'Query to get standby locations failed)/$1exit \$OCF_RUNNING_MASTER if \$rc != 0; $2/m;
-    $text =~ s/(if \( \$pgctlstatus_rc == 0 )(\) \{)$/$1and tuchanka_runs( \$datadir ) $2/m;
-    $text =~ s/^(    )\# (The PID file does not exist or the process is not available\.)$/$1my \$ended = tuchanka_ended( \$datadir, \$__OCF_ACTION ); return \$ended if defined \$ended; # $2/m;
-    return $text;
-}
-
 # As pg_isready(1): 0 it lives, 2 it doesn't. One that is starting, or stopping, is alive. Who promotes it waits until it
 # replays log as a standby does: it needs no login for that, and may reject logins before a transaction of its lost primary
 # has ended ("Hot Standby", "Administrator's Overview"). So is one whose socket was removed: its clients come over
@@ -179,7 +160,7 @@ sub tuchanka_follow_address {
     my $new = tuchanka_open( '>', "$name.new" ) or return;
     chmod 0600, $new;
     print {$new} grep { !/^\s*primary_(?:conninfo|slot_name)\b/i } @lines;
-    close $new and tuchanka_as_user( sub { rename "$name.new", $name } ) or return;
+    tuchanka_sync($new) and tuchanka_as_user( sub { rename "$name.new", $name } ) or return;
     return tuchanka_warn("primary_conninfo of $name is taken away: it leads past the address that follows the primary");
 }
 
@@ -308,7 +289,7 @@ sub tuchanka_raise_settings {
         print {$file} "$name = $least{$name}\n";
         tuchanka_warn("$name is $least{$name} from now on, as on the primary: with less the log can't be replayed");
     }
-    return %least && close $file;
+    return %least && tuchanka_sync($file);
 }
 
 # Ends the action, and says how: by its log a server that is killed is as good as one that was stopped.
@@ -384,6 +365,18 @@ sub tuchanka_as_user {
 sub tuchanka_open {
     my ( $mode, $name ) = @_;
     return tuchanka_as_user( sub { open my $file, $mode, $name or return; return $file } );
+}
+
+# Makes an open file, and the directories that have a new entry for it, outlast a power loss. Returns whether that succeeded.
+sub tuchanka_sync {
+    my ( $file, @directories ) = @_;
+    require IO::Handle;
+    return 0 if !( $file->flush && $file->sync );
+    for my $path (@directories) {
+        open my $directory, '<', "$path/." or return 0;
+        $directory->sync or return 0;
+    }
+    return 1;
 }
 
 sub tuchanka_ask {
@@ -475,7 +468,8 @@ sub tuchanka_stray_mark { my %server = tuchanka_server(); return "$server{data}/
 sub tuchanka_is_stray { return -e tuchanka_stray_mark() }
 
 sub tuchanka_mark_stray {
-    return tuchanka_open( '>', tuchanka_stray_mark() );
+    my $file = tuchanka_open( '>', tuchanka_stray_mark() ) or return;
+    return tuchanka_sync( $file, tuchanka_stray_mark() =~ s{/[^/]*$}{}r );
 }
 
 # --- What is in the way

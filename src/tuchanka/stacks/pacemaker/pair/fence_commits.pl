@@ -6,13 +6,56 @@
 # succeeds if this node is alone, has quorum, and has the sole copy of every instance: the other node can then
 # acknowledge no commit. That node's watchdog still resets it. In every other case Pacemaker tries the next level.
 #
+# Pacemaker then takes a live node for off, and would start every resource a second time. So the agent fails while the CIB
+# has a resource that is not part of a pair, or does not answer. The action "unprotected" prints these resources.
+#
 # Parameters come by standard input (FenceAgentAPI); "instances" lists all instances of the cluster.
 use strict;
 use warnings;
 
-my $ANSWER_S = 3;
-my %option   = @ARGV ? ( action => $ARGV[-1] =~ s/^.*=//r ) : do { local $/; ( <STDIN> // '' ) =~ /^\s*(\w+)\s*=\s*(.*?)\s*$/mg };
-my $action   = $option{action} // 'reboot';
+my ( $CIB_S, $ANSWER_S ) = ( $ENV{TUCHANKA_CIB_S} // 2, 3 );
+my %option = @ARGV ? ( action => $ARGV[-1] =~ s/^.*=//r ) : do { local $/; ( <STDIN> // '' ) =~ /^\s*(\w+)\s*=\s*(.*?)\s*$/mg };
+my $action = $option{action} // 'reboot';
+
+sub refuse {
+    print STDERR "the commit fence does not apply: $_[0]\n";
+    exit 1;
+}
+
+sub read_cib {
+    my $pid = open( my $answer, '-|', qw(cibadmin --query --scope configuration) ) or refuse("cannot run cibadmin ($!)");
+    local $SIG{ALRM} = sub { kill 'KILL', $pid };
+    alarm $CIB_S;
+    my $cib         = join '', readline $answer;
+    my $is_complete = close($answer) && $cib =~ m{</configuration>};
+    alarm 0;
+    refuse('the CIB does not answer') if !$is_complete;
+    return $cib =~ s/<!--.*?-->//sgr;
+}
+
+# Returns the attributes of each element with this tag. Pacemaker writes every value in double quotes.
+sub find_elements {
+    my ( $cib, $tag ) = @_;
+    return map { +{/([\w-]+)="([^"]*)"/g} } $cib =~ /<$tag(\s(?:[^>"]|"[^"]*")*)>/g;
+}
+
+# The parts of a pair are its servers, the agent for its failback, and the VIPs that can run only beside its servers.
+sub list_unprotected {
+    my ( $cib, @instances ) = @_;
+    my %agents = map { ( $_ => 'ocf:tuchanka:pgsqlms', "$_-home" => 'ocf:tuchanka:caught-up' ) } @instances;
+    for my $colocation ( find_elements( $cib, 'rsc_colocation' ) ) {
+        my ( $name, $with, $score ) = map { $_ // '' } @{$colocation}{qw(rsc with-rsc score)};
+        next if $name !~ /-vip$/ || $score ne 'INFINITY';
+        $agents{$name} = 'ocf:heartbeat:IPaddr2' if grep { $with eq "$_-clone" } @instances;
+    }
+    my @unprotected;
+    for my $resource ( map { find_elements( $cib, $_ ) } qw(primitive bundle) ) {
+        my $agent = join ':', map { $_ // '' } @{$resource}{qw(class provider type)};
+        next if $agent =~ /^stonith:/;
+        push @unprotected, $resource->{id} if $agent ne ( $agents{ $resource->{id} } // '' );
+    }
+    return @unprotected;
+}
 
 exit 0 if $action =~ /^(?:monitor|on|validate-all)$/;
 if ( $action eq 'metadata' ) {
@@ -20,7 +63,15 @@ if ( $action eq 'metadata' ) {
     exit 0;
 }
 my @instances = split /,/, $option{instances} // '';
-exit 1 if $action !~ /^(?:off|reboot)$/ || !@instances;
+exit 1 if $action !~ /^(?:off|reboot|unprotected)$/ || !@instances;
+
+# The CIB comes first, because a keeper that agrees also shuts the other node out.
+my @unprotected = list_unprotected( read_cib(), @instances );
+if ( $action eq 'unprotected' ) {
+    print map { "$_\n" } @unprotected;
+    exit 0;
+}
+refuse("it does not protect @unprotected") if @unprotected;
 require( $ENV{TUCHANKA_PAIR_PL} // '/usr/lib/ocf/resource.d/tuchanka/pair.pl' );
 exit( ( grep { Pair::ask( $_, 'fence', $ANSWER_S ) ne 'yes' } @instances ) ? 1 : 0 );
 

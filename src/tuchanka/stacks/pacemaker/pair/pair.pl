@@ -6,7 +6,7 @@
 # The keeper is asked after PAF's election, so that of two complete copies the copy with more WAL is promoted. The sole
 # copy needs no election. A refusal is also expressed as a score, so that Pacemaker does not try again.
 #
-# What is called here without a definition is in last_record.pl.
+# patch_paf.pl inserts both into PAF. What is called here without a definition is in last_record.pl.
 package Pair;
 use strict;
 use warnings;
@@ -44,15 +44,6 @@ sub allow_promotion {
     my $why = $answer ? 'this copy may lack acknowledged commits' : "pair-keeper\@$instance.service does not answer";
     print STDERR "ocf-exit-reason:$why\n";
     exit 1;
-}
-
-# Returns PAF's text with the question before its promotion. With an unknown PAF, the keeper is asked at once.
-sub guard_promotion {
-    my ($text) = @_;
-    $text =~ s/(if \( )(_get_priv_attr\( 'recover_master' \) eq '1' \) \{)$/$1Pair::is_sole() || $2/m;
-    my $guarded = $text =~ s/(_runas\( \$PGCTL, '--pgdata', \$pgdata, '-w', 'promote' \) == 0)/Pair::allow_promotion() && $1/g;
-    allow_promotion() if $guarded != 1;
-    return $text;
 }
 
 # Arguments: the timeline and the position of the shutdown checkpoint, if the demotion has written one.

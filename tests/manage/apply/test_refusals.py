@@ -1,0 +1,77 @@
+"""What ``apply`` refuses before it changes anything: other data in a copy's place, and an unknown PAF."""
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests import fake_machines
+from tests.made import make
+from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.errors import DeploymentError
+from tuchanka.machines.base import Completed
+from tuchanka.manage.apply.copies import refuse_foreign_data
+from tuchanka.manage.apply.model import Plan
+from tuchanka.manage.apply.rehearsal import check_preconditions, rehearse_work
+from tuchanka.manage.apply.steps import Step, Work
+from tuchanka.manage.apply.transition import Transition
+from tuchanka.stacks.pacemaker.helpers.files import PATCH_PAF, SETTINGS, UNKNOWN_PAF, render_paf_check
+from tuchanka.topology.failover import STOCK
+from tuchanka.topology.load import load
+from tuchanka.topology.types import Topology
+
+TOPOLOGY = load(None)
+A, B = "tuchanka2a", "tuchanka2b"
+
+
+def make_lab(script: fake_machines.Script, topology: Topology = TOPOLOGY) -> Lab:
+    provider = fake_machines.FakeProvider(script)
+    make(provider, A, B)
+    return Lab(StateFolder(Path("/nowhere")), topology, provider)
+
+
+def copy_onto(identifier: str) -> None:
+    lab = make_lab([(f"^{node} .*od -An", Completed(0, text, "")) for node, text in ((A, " 7\n"), (B, identifier))])
+    asyncio.run(refuse_foreign_data(lab, TOPOLOGY.cluster_of(B).instances[0], B, (A,)))
+
+
+@pytest.mark.parametrize("identifier", ["", " 7\n"], ids=["empty", "a copy"])
+def test_an_empty_directory_and_a_copy_are_accepted(identifier: str):
+    copy_onto(identifier)
+
+
+@pytest.mark.parametrize("identifier", [" 8\n", "none\n"], ids=["another database", "other files"])
+def test_other_data_is_not_taken_for_a_copy(identifier: str):
+    with pytest.raises(DeploymentError, match="has other data"):
+        copy_onto(identifier)
+
+
+def refuse_paf_on_b(step: fake_machines.Step) -> Completed | None:
+    is_check = (step.machine, step.stdin) == (B, render_paf_check())
+    return Completed(UNKNOWN_PAF, "", "unknown PAF (changes: one): install PAF\n") if is_check else None
+
+
+def rehearse(*steps: Step, topology: Topology = TOPOLOGY) -> None:
+    lab = make_lab(refuse_paf_on_b, topology)
+    asyncio.run(rehearse_work(Transition(lab, {"": lab}), Plan(), Work(steps, (), (), ()), Silent()))
+
+
+@pytest.mark.parametrize("step", [Step("update", B), Step("write", B), Step("equip", B)])
+def test_an_unknown_paf_on_the_last_node_is_refused_before_the_first_step(step: Step):
+    with pytest.raises(DeploymentError) as refusal:
+        rehearse(*(replace(step, where=node, subjects=(PATCH_PAF,)) for node in (A, B)))
+    error = refusal.value
+    assert (error.where, error.what, error.hint) == (B, "unknown PAF (changes: one)", "install PAF")
+
+
+def test_an_unknown_paf_is_refused_on_a_machine_that_gets_all_files():
+    with pytest.raises(DeploymentError, match="unknown PAF"):
+        asyncio.run(check_preconditions(make_lab(refuse_paf_on_b), B))
+
+
+def test_an_unknown_paf_prevents_neither_new_settings_nor_the_removal_of_the_agent():
+    rehearse(Step("write", B, subjects=(SETTINGS,)))
+    rehearse(Step("write", B, subjects=(PATCH_PAF,)), topology=replace(TOPOLOGY, helpers=STOCK))

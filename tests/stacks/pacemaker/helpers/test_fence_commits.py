@@ -1,0 +1,83 @@
+"""The commit fence succeeds only if every keeper agrees, and the CIB has nothing but pairs."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.patience import HANGS_S
+from tests.stacks.pacemaker.helpers.node import Node
+
+pytestmark = pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")
+LIVE = (Path(__file__).parents[3] / "manage/apply/recorded/live.xml").read_text().replace("krogan2", "db")
+ADDRESS = '<primitive id="{}" class="ocf" provider="heartbeat" type="IPaddr2"/>'
+BESIDE = '<rsc_colocation rsc="{}" with-rsc="{}" score="{}"/>'
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Node:
+    node = Node(tmp_path)
+    node.write("cib", LIVE)
+    node.imitate("cibadmin", "cat cib")
+    node.environment["TUCHANKA_CIB_S"] = f"{HANGS_S:.0f}"
+    return node
+
+
+def fence(node: Node, action: str = "off", instances: str = "db") -> subprocess.CompletedProcess[str]:
+    return node.run(program="fence_commits.pl", stdin=f"action={action}\ninstances={instances}\n")
+
+
+def add_to_cib(node: Node, xml: str) -> None:
+    node.write("cib", LIVE.replace("</resources>", f"{xml}</resources>"))
+
+
+@pytest.mark.parametrize(("answer", "status"), [("yes", 0), ("no", 1), ("", 1)])
+def test_the_keeper_decides_if_the_cib_has_only_pairs_and_fencing_devices(node: Node, answer: str, status: int):
+    home = '<primitive id="db-home" class="ocf" provider="tuchanka" type="caught-up"/>'
+    add_to_cib(node, f'{home}<primitive id="bmc" class="stonith" type="fence_x"/><!-- <primitive id="old"/> -->')
+    with node.run_keeper(answer) as requests:
+        assert fence(node).returncode == fence(node, "reboot").returncode == status
+    assert requests == ["fence", "fence"]
+
+
+@pytest.mark.parametrize(("action", "instances"), [("off", "db,without_keeper"), ("off", ""), ("status", "db")])
+def test_a_missing_keeper_and_an_incomplete_request_fail(node: Node, action: str, instances: str):
+    with node.run_keeper("yes"):
+        assert fence(node, action, instances).returncode == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "xml"),
+    [
+        ("fs", '<group id="g"><primitive description="a > b" id="fs" class="ocf" type="Filesystem"/></group>'),
+        ("other", '<clone id="c"><primitive id="other" class="ocf" provider="tuchanka" type="pgsqlms"/></clone>'),
+        ("app", '<primitive id="app" template="t"/>'),
+        ("web", '<bundle id="web"><podman image="web"/></bundle>'),
+        ("ip", ADDRESS.format("ip") + BESIDE.format("ip", "db-clone", "INFINITY")),
+        ("x-vip", ADDRESS.format("x-vip") + BESIDE.format("x-vip", "db-clone", "100")),
+        ("x-vip", ADDRESS.format("x-vip") + BESIDE.format("x-vip", "bmc", "INFINITY")),
+        ("x-vip", '<primitive id="x-vip" class="lsb" type="x"/>' + BESIDE.format("x-vip", "db-clone", "INFINITY")),
+    ],
+)
+def test_an_unprotected_resource_is_named_and_no_keeper_is_asked(node: Node, name: str, xml: str):
+    add_to_cib(node, xml)
+    with node.run_keeper("yes") as requests:
+        done = fence(node)
+        assert fence(node, "unprotected").stdout == f"{name}\n"
+    assert (done.returncode, requests) == (1, [])
+    assert done.stderr.endswith(f"does not protect {name}\n")
+
+
+@pytest.mark.parametrize("script", ["cat cib; exit 102", "", "head -n 20 cib", "exec sleep 1000"])
+def test_a_cib_that_does_not_answer_completely_is_no_success(node: Node, script: str):
+    node.imitate("cibadmin", script)
+    node.environment["TUCHANKA_CIB_S"] = "1"
+    with node.run_keeper("yes") as requests:
+        assert (fence(node).returncode, requests) == (1, [])
+
+
+@pytest.mark.parametrize("action", ["monitor", "on", "validate-all", "metadata", "unprotected"])
+def test_the_other_actions_ask_no_keeper(node: Node, action: str):
+    done = fence(node, action)
+    assert (done.returncode, "<resource-agent" in done.stdout) == (0, action == "metadata")
