@@ -102,12 +102,13 @@ def list_votes(n: Voter, o: Voter, shortcut: str) -> Iterator[Move]:
 
 
 def list_answers(n: Voter, o: Voter, shortcut: str) -> Iterator[Move]:
-    """A keeper does one thing at a time: while it asks, it neither agrees nor claims."""
+    """While a keeper asks, it does not claim, and it agrees only if both questions are for tickets."""
     what, how = n.asks
     yield "ask_peer: gives up", n._replace(asks=(), ticket=0 if n.ticket == 1 else n.ticket), o
     if how == "sent" and o.full:
         yield "has its question delivered", n._replace(asks=(what, "arrived")), o
-    if how == "arrived" and not o.sole and (not o.asks or shortcut == "answers-while-asking"):
+    crosses = bool(o.asks) and "consent" in {what, o.asks[0]}
+    if how == "arrived" and not o.sole and (not crosses or shortcut == "answers-while-asking"):
         if what == "consent":
             yield "give_consent: of the other", n._replace(asks=(what, "yes")), o._replace(ticket=0)
         else:

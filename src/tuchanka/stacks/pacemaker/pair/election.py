@@ -58,7 +58,7 @@ class Role:
 
 
 class Election:
-    """One node's side of the protocol. It does one thing at a time: while it asks, it refuses every question.
+    """One node's side of the protocol. While it asks, it gives no consent, and while it asks for consent, no ticket.
 
     ``has_received`` says whether the local standby has the WAL of a timeline up to a position.
     """
@@ -69,8 +69,9 @@ class Election:
         self.ticket: Standing | None = None
         self.reserved = False
         """Whether the copy has claimed in advance, and neither a promotion nor a fencing has relied on that yet."""
-        self._question, self._answer = "", ""
-        self._peer: Role | None = None
+        self._asked_for = self._question = self._answer = ""
+        self.last_peer: Role | None = None
+        """The peer's last announcement, however old."""
         self._announced: Role | None = None
         self._heard_at = self._announced_at = self._renew_at = 0.0
 
@@ -78,12 +79,14 @@ class Election:
     def peer(self) -> Role | None:
         """The peer's last announcement, if that is recent."""
         return (
-            self._peer if self.corosync.members == 2 and self.host.read_clock() < self._heard_at + FORGET_S else None
+            self.last_peer
+            if self.corosync.members == 2 and self.host.read_clock() < self._heard_at + FORGET_S
+            else None
         )
 
     def is_outdated(self) -> bool:
         """Say whether the peer has shown that this copy's mark is of an earlier epoch; it may have left since."""
-        peer = self._peer
+        peer = self.last_peer
         if peer is None or not self.copy.is_sole():
             return False
         return Marks(epoch=self.copy.read_epoch()).is_outdated_by(Marks(complete=peer.complete, epoch=peer.epoch))
@@ -92,7 +95,7 @@ class Election:
         """Outdate every snapshot of this copy's mark. The count begins when both keepers record epochs."""
         peer, epoch = self.peer, self.copy.read_epoch()
         if peer and peer.epoch is not None:
-            self.copy.record_epoch(max(epoch, peer.epoch) + 1)
+            self.copy.begin_epoch(max(epoch, peer.epoch) + 1)
             self._send_role(self._read_role())
 
     def listen(self) -> None:
@@ -100,13 +103,14 @@ class Election:
         for message in self.corosync.receive():
             kind, name, *words = message.split()
             if kind == "role":
-                self._peer, self._heard_at = Role.parse([name, *words]), self.host.read_clock()
-                self._adopt_epoch(self._peer.epoch or 0)
+                self.last_peer, self._heard_at = Role.parse([name, *words]), self.host.read_clock()
+                self._adopt_epoch(self.last_peer.epoch or 0)
             elif kind in {"yes", "no"}:
                 self._adopt_epoch(int(words[0]) if words else 0)
                 self._answer = kind if name == self._question else self._answer
             else:
-                agrees = not self._question and self.answer_question(kind, words)
+                crosses = bool(self._asked_for) and "consent" in {kind, self._asked_for}
+                agrees = not crosses and self.answer_question(kind, words)
                 self.corosync.send(f"{'yes' if agrees else 'no'} {name} {self.copy.read_epoch()}")
 
     def wait_for(self, holds: Callable[[], object], seconds: float, *, every_s: float = 0.01) -> bool:
@@ -133,10 +137,10 @@ class Election:
 
     def ask_peer(self, kind: str, *words: object) -> bool:
         """Ask a question, and say whether the peer has agreed in time."""
-        self._question, self._answer = secrets.token_hex(8), ""
+        self._asked_for, self._question, self._answer = kind, secrets.token_hex(8), ""
         self.corosync.send(" ".join(map(str, (kind, self._question, *words))))
         self.wait_for(lambda: self._answer or self.corosync.members != 2, ANSWER_S)
-        self._question = ""
+        self._asked_for = self._question = ""
         return self._answer == "yes"
 
     def answer_question(self, kind: str, words: list[str]) -> bool:
@@ -171,6 +175,8 @@ class Election:
             return
         if self.copy.is_sole() or not self.copy.is_complete():
             self.ticket = None
+            return
+        if (peer := self.peer) and peer.sole:
             return
         before = self._read_voted_standing()
         if before is not None and before != self.ticket:

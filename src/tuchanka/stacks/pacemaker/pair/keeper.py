@@ -70,12 +70,16 @@ class Keeper:
 
     def run(self, requests: socket.socket) -> None:
         """Work until Corosync ends, which raises ``CorosyncUnavailable``."""
+        self.copy.flush_marks()
         descriptors = [requests.fileno(), *self.corosync.descriptors]
         while True:
             self.election.listen()
+            members = self.corosync.members
             self.take_turn()
             notify_systemd(b"WATCHDOG=1")
-            if requests.fileno() in self.host.wait_for_input(descriptors, self.tick_s):
+            # A membership that the turn has taken in no longer wakes the keeper.
+            wait_s = self.tick_s if members == self.corosync.members else 0.0
+            if requests.fileno() in self.host.wait_for_input(descriptors, wait_s):
                 self._serve(requests)
 
     def take_turn(self) -> None:
@@ -214,7 +218,6 @@ class Keeper:
 
 def run_keeper(settings: Settings, copy: LocalCopy) -> None:
     """Run the keeper until Corosync ends."""
-    copy.flush_marks()
     copy.note_unwatched_run()
     keeper = Keeper(settings, copy, Corosync(f"pair-{settings.instance}"), LocalServer(settings))
     with socket.socket(socket.AF_UNIX) as requests:

@@ -18,7 +18,9 @@ SEGMENT = re.compile(r"[0-9A-F]{24}")
 WAITING_TITLE = re.compile(r" waiting for [0-9A-F]+/[0-9A-F]+$")
 """Source: PostgreSQL, SyncRepWaitForLSN."""
 RECEIVER_TITLE = re.compile(r": walreceiver\b")
-LABEL_BYTES = 4096
+LABEL_BYTES = OPTIONS_BYTES = 4096
+FIRST_AID = b"tuchanka.first_aid"
+"""A setting with which first aid starts a server; nothing else in the cluster starts a server as a primary."""
 
 
 class LocalCopy:
@@ -27,7 +29,7 @@ class LocalCopy:
     def __init__(self, data: str, files: PairFiles, host: Host | None = None) -> None:
         self.data, self.files, self.host = data, files, host or Host()
         self._signalled: tuple[int, str | None] = (0, None)
-        self._was_sole, self._epoch = False, 0
+        self._was_sole, self._epoch, self._record = False, 0, ""
         """What this process has seen of the marks, so that deleting their files changes nothing."""
         self._receiver = (0, "", 0)
         """The process, the socket and the port of the WAL receiver."""
@@ -52,10 +54,14 @@ class LocalCopy:
         self._was_sole = sole
 
     def repair_marks(self) -> None:
-        """Write the mark of the sole copy again if its file was deleted."""
+        """Write the epoch, and the marks of the sole copy, again if their files were deleted."""
         if self._was_sole and not self.host.exists(self.files.sole):
             LOG.warning("%s was deleted, and is written again", self.files.sole)
             self.set_sole(sole=True)
+        self.record_epoch(0)
+        self._record = self.host.read_file(self.files.record) or self._record
+        if self._was_sole and self._record and not self.is_known():
+            self.host.replace_file(self.files.record, self._record, durable=True)
 
     def flush_marks(self) -> None:
         """Make the marks durable that an earlier keeper may have changed just before it was killed."""
@@ -72,6 +78,10 @@ class LocalCopy:
         if self._epoch:
             self._write_evidence(self.files.epoch, f"{self._epoch}\n")
 
+    def begin_epoch(self, epoch: int) -> None:
+        """Raise the epoch only if it can be written: a peer that records a lost epoch would outdate this copy."""
+        self._write_evidence(self.files.epoch, f"{epoch}\n")
+
     def read_watched_run(self) -> tuple[int | None, int]:
         """Return the timeline and the start time of the last primary that the keeper has watched; see ``Marks``."""
         numbers = self._read_numbers(self.files.watched)
@@ -85,6 +95,8 @@ class LocalCopy:
         """Begin a new epoch if the stopped copy was last run as a primary by hand, which outdates the peer's mark."""
         timeline, started = self.read_watched_run()
         if timeline is None or self.is_sole() or self.is_standby() or self.find_postmaster():
+            return
+        if FIRST_AID in self._read("postmaster.opts", OPTIONS_BYTES):
             return
         if self.is_complete() and self.read_start_time() > started:
             LOG.warning("this copy has been a primary outside the cluster")
