@@ -107,13 +107,13 @@ def test_consent_costs_the_ticket_and_a_sole_copy_gives_none(pair: tuple[Electio
 def test_replaced_data_is_not_promoted_before_it_has_caught_up(pair: tuple[Election, Election]):
     a, b = pair
     before = b.announce_role().data
-    (b.copy.data / "backup_label").write_text("START WAL LOCATION: 0/2000028\n")
+    Path(b.copy.data, "backup_label").write_text("START WAL LOCATION: 0/2000028\n")
     assert not b.become_sole("test")
     now = b.announce_role().data
     assert not a.ask_peer("confirmed", 1, 100, before), "the position was noted for the old data"
     assert not a.ask_peer("confirmed", 1, 101, now)
     assert a.ask_peer("confirmed", 1, 100, now)
-    (b.copy.data / "backup_label").rename(b.copy.data / "backup_label.old")
+    Path(b.copy.data, "backup_label").rename(f"{b.copy.data}/backup_label.old")
     assert b.become_sole("test")
 
 
@@ -140,10 +140,11 @@ def test_a_lost_sole_copy_gives_way_to_the_copy_that_was_promoted_by_force(pair:
     a, b = pair
     for node in pair:
         node.copy.set_sole(sole=True)
-    (b.copy.data / "global/pg_control").write_bytes(struct.pack("=Q8xi28xI", SYSTEM, 5, 2))
+    Path(b.copy.data, "global/pg_control").write_bytes(struct.pack("=Q8xi28xI", SYSTEM, 5, 2))
     for node in (a, b, a):
         node.announce_role()
     assert (a.copy.is_sole(), b.copy.is_sole()) == (False, True)
+    assert not a.copy.read_marks().has_waited_on(1)
 
 
 @pytest.mark.parametrize(("session", "is_preferred"), [("first", True), ("", False), ("second", False)])

@@ -1,0 +1,19 @@
+"""Runs the schedules of a range of seeds, and prints each failure with its shrunk schedule and its events."""
+
+import argparse
+import sys
+import time
+
+from tests.stacks.pacemaker.pair.simulation.schedules import search
+
+parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__doc__)
+parser.add_argument("--seed", type=int, default=0, help="the first seed (default: 0)")
+parser.add_argument("--schedules", type=int, default=100_000, help="the number of seeds (default: 100000)")
+arguments = parser.parse_args()
+failures = 0
+for failure in search(range(arguments.seed, arguments.seed + arguments.schedules)):
+    failures += 1
+    sys.stdout.write(f"{failure}\n\n")
+    sys.stdout.flush()
+sys.stdout.write(f"{arguments.schedules} schedules, {failures} failures, {time.process_time():.0f} s of CPU time\n")
+sys.exit(bool(failures))

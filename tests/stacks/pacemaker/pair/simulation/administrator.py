@@ -1,0 +1,135 @@
+"""What tuchanka does for an administrator: the real cold start, and the restore of a standby."""
+
+import json
+import math
+from contextlib import suppress
+from dataclasses import asdict, replace
+from types import SimpleNamespace
+
+from tests.stacks.pacemaker.pair.simulation.clock import Process
+from tests.stacks.pacemaker.pair.simulation.host import SYSTEM
+from tests.stacks.pacemaker.pair.simulation.judge import Violation
+from tests.stacks.pacemaker.pair.simulation.node import Node
+from tests.stacks.pacemaker.pair.simulation.world import World
+from tuchanka.postgres.controldata import ControlData, position_text
+from tuchanka.postgres.wal import Log
+from tuchanka.stacks.pacemaker.pair.keeper import change_marks
+from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan, Found, make_cold_plan
+from tuchanka.stacks.pacemaker.restore.pair_marks import KEEPER, declare_sole
+
+REASONS_TO_ASK = {"revert", "promote by hand", "run by hand", "delete state"}
+HEAL_S = 100
+
+
+class Shell:
+    """Runs the keeper's verbs on a node."""
+
+    def __init__(self, node: Node, process: Process) -> None:
+        self.node, self.name, self.process = node, node.name, process
+
+    async def run(self, argv: list[str]) -> SimpleNamespace:
+        _, verb, *numbers = argv[len(KEEPER) :]
+        marks = change_marks(self.node.open_copy(self.process), verb, *map(int, numbers))
+        return SimpleNamespace(stdout=json.dumps(asdict(marks)))
+
+
+def inspect_copy(node: Node) -> Found:
+    """A standby's control file names the end of its last record, and pg_waldump names the start."""
+    data, last, other = node.data, node.data.wal[-1], node.peer.data.wal[-1]
+    position = last.end if "recovery" in data.state else last.start if data.state == "shut down" else 0
+    return Found(
+        ControlData(data.state, last.timeline, position_text(position), str(SYSTEM)),
+        Log(position_text(last.start)),
+        common=str(data.wal[min(last.number, other.number)]) if last.timeline == other.timeline else "",
+        marks=change_marks(node.open_copy(), "show"),
+    )
+
+
+def plan_cold_start(world: World) -> ColdPlan:
+    """After a blackout, check that the plan keeps every commit that a copy has, or asks with reason."""
+    world.close()
+    for node in world.nodes:
+        node.faults.discard("read-only disk")
+    name = world.setup.instance.name
+    found = {(name, node.name): inspect_copy(node) for node in world.nodes}
+    plan = make_cold_plan(world.setup.cluster, found)
+    for node in world.nodes:
+        node.log(f"has {node.data.wal[-1]} and {found[name, node.name].marks}")
+    best = find_best(world, plan)
+    best.log(f"goes first: {plan.losses or plan.why}")
+    if plan.losses:
+        if not world.injected & REASONS_TO_ASK:
+            raise Violation("a cold start with both nodes asks without reason")
+    elif any(not best.data.has(commit) and best.peer.data.has(commit) for commit in world.judge.commits):
+        raise Violation("a cold start discards an acknowledged commit without asking")
+    return plan
+
+
+def find_best(world: World, plan: ColdPlan) -> Node:
+    return next(node for node in world.nodes if node.name in plan.best.values())
+
+
+def start_cold(world: World, effects: float = math.inf) -> None:
+    """Start the cluster, with --force if the plan asks. A blackout after so many changes repeats the start."""
+    plan, judge = plan_cold_start(world), world.judge
+    best = find_best(world, plan)
+    if plan.losses or not judge.trusts_marks:
+        judge.commits, judge.trusts_marks = [*filter(best.data.has, judge.commits)], False
+
+    def declare() -> None:
+        shells = [Shell(node, process) for node in world.nodes]
+        with suppress(StopIteration):
+            declare_sole(shells, world.setup.instance.name, best.name, is_forced=bool(plan.losses)).send(None)
+
+    process = Process(world.timers, declare)
+    if world.run_to_effect(world.setup.dead_peer_s + 1, effects):
+        process.kill()
+        start_cold(world)
+        return
+    judge.trusts_marks = True
+    for node in (best, best.peer):
+        if node.name in plan.start:
+            node.start_cluster()
+            node.pacemaker.has_score = node is best
+
+
+def replace_data(node: Node) -> None:
+    """Rewind a standby, or take a base backup, from the primary. The new copy lacks the last records."""
+    peer = node.peer
+    if node.is_sole or node.has_vip or not (peer.is_primary and peer.has_vip):
+        return
+    if node.world.judge.has_every_commit(peer):
+        node.stop_server(cleanly=False)
+        label, wal = b"%d" % next(node.world.serials), peer.data.wal[: max(2, len(peer.data.wal) - 3)]
+        node.data = replace(peer.data, wal=wal, label=label, is_standby=True, started=0)
+        node.log("has new data")
+
+
+def restore_node(node: Node) -> None:
+    """Bring a node back beside a primary, with new data if its WAL has diverged."""
+    last = node.data.wal[-1]
+    if node.peer.is_primary and not node.peer.data.has(last):
+        is_routine = node.peer.is_sole and not node.world.injected & REASONS_TO_ASK
+        if is_routine and not node.read_marks().has_waited_on(last.timeline):
+            raise Violation("the rewind of a former primary asks without reason")
+        replace_data(node)
+    node.start_cluster()
+
+
+def heal(world: World) -> None:
+    """End all faults, and require that ``restore`` leads to a synchronous pair."""
+    world.is_adversarial, world.lag_s, world.checkpointer_s = False, 0.002, 0.005
+    for node in world.nodes:
+        node.faults.clear()
+        node.timers.resume()
+        if node.server:
+            node.server.update_checkpointer()
+    world.follow_network()
+    for _ in range(HEAL_S):
+        for node in world.nodes:
+            restore_node(node)
+        if world.clock.run(1, world.is_synchronous):
+            return
+        if world.injected & REASONS_TO_ASK and not any(node.is_sole or node.is_primary for node in world.nodes):
+            start_cold(world)
+    raise Violation("the pair does not become synchronous again")

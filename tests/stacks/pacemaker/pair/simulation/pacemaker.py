@@ -1,0 +1,174 @@
+"""Pacemaker, sbd and the agents on a node.
+
+A cooperative Pacemaker fences and promotes in the times that ``timing.predict`` has calibrated. An adversarial one
+only obeys the schedule's orders, with or without quorum, and its watchdog is dead. Both ask the keeper as the
+agent does.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from tests.stacks.pacemaker.pair.simulation.clock import Process, Timer, cancel
+from tuchanka.stacks.pacemaker.timing import predict
+
+if TYPE_CHECKING:
+    from tests.stacks.pacemaker.pair.simulation.node import Node
+
+MONITOR_S, PROMOTE_S, TELL_S = 0.5, 12.0, 3.0
+
+
+@dataclass(slots=True)
+class Request:
+    """An agent's line to the keeper."""
+
+    text: str
+    agent: Process | None = None
+    answer: str = ""
+
+
+class Pacemaker:
+    """Runs one action at a time. ``orders`` are names of methods, and ``has_score`` is the promotion score."""
+
+    def __init__(self, node: Node) -> None:
+        self.node, self.world, self.timing = node, node.world, node.world.setup.timing
+        self.orders: deque[str] = deque()
+        self.process = Process(node.timers, self._run, 0.02)
+        self.has_score = self.is_promoting = False
+        self._must_fence = True
+        self._fence_at = self.world.clock.now + self.timing.dc_deadtime_s
+        self._reset: Timer | None = None
+
+    def order(self, action: str) -> None:
+        self.orders.append(action)
+        self.process.wake()
+
+    def follow_quorum(self) -> None:
+        corosync = self.node.corosync
+        if corosync.members == 2:
+            self._must_fence, self._fence_at = True, 0.0
+        if corosync.quorate:
+            cancel(self._reset)
+            self._reset = None
+        elif self.node.server and not self._reset and not self.world.is_adversarial:
+            self._reset = self.node.timers.call_later(self.timing.reset_ms / 1000, self.node.reset, "by sbd")
+        self.process.wake()
+
+    def ask(self, text: str, seconds: float = TELL_S) -> str:
+        node, clock, keeper = self.node, self.world.clock, self.node.keeper
+        if not keeper:
+            return ""
+        request, end = Request(text, self.process), clock.now + seconds
+        node.requests.append(request)
+        node.keeper_process.wake()
+        while not request.answer and node.keeper is keeper and clock.now < end:
+            self.process.sleep(end - clock.now, can_wake=True)
+        if request in node.requests:
+            node.requests.remove(request)
+        return request.answer
+
+    def start(self) -> None:
+        self.node.start_server()
+
+    def promote(self) -> None:
+        node, server = self.node, self.node.server
+        if not server or server.is_primary:
+            return
+        self.is_promoting = True
+        self.process.sleep(0 if self.world.is_adversarial else predict.PROMOTED_S / 2)
+        self.has_score = self.ask("promote", PROMOTE_S) == "yes"
+        if self.has_score:
+            self.process.sleep(predict.PROMOTED_S / 2 + predict.VIP_UP_S)
+            node.begin_effect(self.process, "is promoted")
+            if node.server is server and not server.is_primary:
+                self.world.judge.note_promotion(node)
+                server.promote()
+                node.has_vip = True
+        self.is_promoting = False
+
+    def fail_promotion(self) -> None:
+        if self.node.server and not self.node.is_primary:
+            self.ask("promote", PROMOTE_S)
+            self.stop()
+
+    def demote(self) -> None:
+        node = self.node
+        if node.is_primary:
+            node.stop_server(cleanly=True)
+            checkpoint, node.has_vip, self.has_score = node.data.wal[-1], False, False
+            node.begin_effect(self.process, "is demoted")
+            node.start_server()
+            if node.is_sole:
+                self.ask(f"demoted {checkpoint.timeline} {checkpoint.start}")
+
+    def stop(self) -> None:
+        self.demote()
+        self.node.stop_server(cleanly=True)
+        self.node.has_vip = False
+        if self.node.is_sole:
+            self.ask("stopped")
+
+    def give_first_aid(self) -> None:
+        self.process.sleep(predict.EVENT_S + predict.RECOVERED_S)
+        self.node.start_server(as_standby=False, options=b'"-c" "tuchanka.first_aid=on"')
+
+    def fence_commits(self) -> bool:
+        is_fenced = self.ask("fence") == "yes"
+        if is_fenced:
+            self.world.judge.note_commit_fence(self.node)
+        return is_fenced
+
+    def _run(self) -> None:
+        while True:
+            if self.orders:
+                getattr(self, self.orders.popleft())()
+                continue
+            if not self.world.is_adversarial:
+                self._manage()
+            if not self.orders:
+                self.process.sleep(MONITOR_S, can_wake=True)
+
+    def _has_quorum(self) -> bool:
+        return self.node.corosync.quorate and not self.node.corosync.is_syncing
+
+    def _manage(self) -> None:
+        node = self.node
+        if self._has_quorum() and node.corosync.members == 1 and self._must_fence:
+            if self.world.clock.now < self._fence_at:
+                return
+            self._fence()
+        if not self._has_quorum():
+            return
+        node.start_server()
+        if node.is_primary:
+            if node.corosync.members == 2 and node.peer.is_primary and node.peer.pacemaker:
+                node.peer.pacemaker.order("demote")
+                self.demote()
+            else:
+                node.has_vip = True
+        elif node.server.upstream and node.corosync.members == 2:
+            self.has_score = True
+        elif self._is_candidate():
+            self.promote()
+
+    def _is_candidate(self) -> bool:
+        """Hold PAF's election, which a sole copy skips."""
+        node, peer = self.node, self.node.peer
+        if node.corosync.members == 2 and (not peer.pacemaker or peer.has_vip or peer.pacemaker.is_promoting):
+            return False
+        self.has_score = self.has_score or self.ask("chance") in {"sole", "yes"}
+        if node.is_sole or node.corosync.members == 1 or not peer.pacemaker:
+            return self.has_score
+        own, other = node.data.wal[-1], peer.data.wal[-1]
+        is_behind = peer.pacemaker.has_score and (other.timeline, other.number) > (own.timeline, own.number)
+        return self.has_score and not is_behind and not peer.pacemaker.is_promoting
+
+    def _fence(self) -> None:
+        self.process.sleep(predict.requested(self.timing))
+        if self.timing.fencing.commit_fence and self.fence_commits():
+            self.process.sleep(predict.COMMIT_FENCE_S)
+        else:
+            self.process.sleep(self.timing.stonith_watchdog_timeout_ms / 1000)
+        self._must_fence = self.node.corosync.members == 2

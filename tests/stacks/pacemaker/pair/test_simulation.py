@@ -1,0 +1,68 @@
+"""Random schedules keep the invariants, every single fault ends in time, and the simulation finds a broken keeper."""
+
+import inspect
+import re
+
+import pytest
+
+from tests.stacks.pacemaker.pair.simulation.corosync import Client
+from tests.stacks.pacemaker.pair.simulation.host import Disk, SimulatedHost
+from tests.stacks.pacemaker.pair.simulation.postgres import Sessions
+from tests.stacks.pacemaker.pair.simulation.progress import list_limits
+from tests.stacks.pacemaker.pair.simulation.schedules import Schedule, Step, draw_schedule, run_schedule, search
+from tests.stacks.pacemaker.pair.simulation.world import load_setup
+from tuchanka.stacks.pacemaker.pair.commits import Commits
+from tuchanka.stacks.pacemaker.pair.corosync import Corosync
+from tuchanka.stacks.pacemaker.pair.election import Election
+from tuchanka.stacks.pacemaker.pair.host import Host
+from tuchanka.stacks.pacemaker.pair.local_server import LocalServer
+
+QUICK, SLOW = range(200), range(200, 4700)
+
+
+@pytest.mark.parametrize("seeds", [QUICK, pytest.param(SLOW, marks=pytest.mark.slow)], ids=["quick", "slow"])
+def test_random_schedules_keep_the_invariants(seeds: range):
+    for failure in search(seeds):
+        pytest.fail(str(failure))
+
+
+@pytest.mark.parametrize("profile", ["fast", "steady", pytest.param("cautious", marks=pytest.mark.slow)])
+def test_commits_resume_within_the_predicted_time_after_each_single_fault(profile: str):
+    for seed, fault in enumerate(list_limits(load_setup(profile, commit_fence=True))):
+        if failure := run_schedule(Schedule(seed, "progress", (Step(*fault, wait_s=0.5),), profile)):
+            pytest.fail(str(failure))
+
+
+@pytest.mark.parametrize(
+    ("part", "method", "shortcut", "invariant"),
+    [
+        (Disk, "flush", lambda _: None, "lacks an acknowledged commit"),
+        (Election, "ask_peer", lambda *_: True, "both nodes are sole"),
+        (Commits, "_confirm_standby", lambda _: "", "lacks an acknowledged commit"),
+        (Commits, "commit_alone", lambda _: None, "do not resume"),
+    ],
+    ids=["no fsync", "no question", "no catching up", "no reload"],
+)
+@pytest.mark.slow
+def test_the_search_finds_a_shortcut(
+    monkeypatch: pytest.MonkeyPatch, part: type, method: str, shortcut: object, invariant: str
+):
+    monkeypatch.setattr(part, method, shortcut)
+    failures = filter(None, (run_schedule(draw_schedule(seed)) for seed in SLOW))
+    assert any(invariant in failure.invariant for failure in failures)
+
+
+def test_a_failure_is_shrunk_and_can_be_replayed(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(Disk, "flush", lambda _: None)
+    failure = next(failure for failure in search(QUICK) if failure.schedule.mode != "progress")
+    assert len(failure.schedule.steps) <= 2 < len(draw_schedule(failure.schedule.seed).steps)
+    question_name = re.compile(r"\b[0-9a-f]{16}\b")
+    assert question_name.sub("", str(run_schedule(failure.schedule))) == question_name.sub("", str(failure))
+
+
+@pytest.mark.parametrize(("simulated", "real"), [(SimulatedHost, Host), (Sessions, LocalServer), (Client, Corosync)])
+def test_a_stand_in_has_only_methods_of_the_real_class(simulated: type, real: type):
+    for name, method in inspect.getmembers(simulated, inspect.isfunction):
+        if not name.startswith("_"):
+            parameters = [parameter.lstrip("_") for parameter in inspect.signature(method).parameters]
+            assert parameters == [*inspect.signature(getattr(real, name)).parameters]
