@@ -12,7 +12,7 @@ from tuchanka.api.opening import open_as_described, select_clusters
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.service_health import MachineHealth
-from tuchanka.cluster.health import problems, with_findings_of
+from tuchanka.cluster.health import list_reported_problems, with_findings_of
 from tuchanka.cluster.state import ClusterState
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import both, together
@@ -68,7 +68,7 @@ class ClusterWatch:
             states = [with_findings_of(self._states.get(state.name), state) for state in await looks]
         self.reasons = {
             cluster.name: (
-                *(self.say(self.here(line)) for line in problems(state, cluster)),
+                *(self.say(self.here(line)) for line in list_reported_problems(state, cluster)),
                 *(line for name in service_health.around(self.deployment, cluster) for line in self._problems[name]),
             )
             for cluster, state in zip(self.chosen, states, strict=True)

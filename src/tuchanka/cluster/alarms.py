@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from tuchanka.cluster.health import NO_HINDRANCE, problems
+from tuchanka.cluster.health import NO_HINDRANCE, list_reported_problems
 from tuchanka.cluster.state import ClusterState, InstanceState, PairState
 from tuchanka.postgres.readiness import Kind
 from tuchanka.topology.types import Cluster
@@ -45,6 +45,7 @@ HELP = {
     "tuchanka_node_failures": "Failed resources on the node that have not recovered, or would soon move.",
     "tuchanka_instance_primaries": "Nodes that accept writes; should be 1.",
     "tuchanka_instance_commits_blocked": "1 while commits wait for a synchronous standby that does not confirm them.",
+    "tuchanka_instance_unsafe_settings": "Settings that let a synchronous instance lose acknowledged commits.",
     "tuchanka_instance_standbys_missing": "Standbys in the topology that are not streaming.",
     "tuchanka_copy_ready": "1 if the standby could be promoted now, and would start after a restart.",
     "tuchanka_instance_standbys_ahead": "Standbys with WAL that the primary lacks.",
@@ -87,7 +88,10 @@ def figures_of(
         if unseen:
             continue
         ours = {node.name: services[node.name] for node in cluster.nodes if node.name in services} | shut
-        wrong = (*problems(state, cluster), *(line for lines in (ours | elsewhere).values() for line in lines))
+        wrong = (
+            *list_reported_problems(state, cluster),
+            *(line for lines in (ours | elsewhere).values() for line in lines),
+        )
         found += figures(cluster, state, wrong, ours | ({} if number else elsewhere))
         found += [
             Figure("tuchanka_instance_jobs_stuck", {"cluster": state.name, "instance": one.name}, jobs[one.name])
@@ -124,6 +128,8 @@ def figures(
         yield from (Figure(f"tuchanka_instance_{name}", labels, value) for name, value in _of(instance))
         blocks = _find_blocks(instance)
         yield Figure("tuchanka_instance_commits_blocked", labels, float(bool(blocks)), blocks)
+        risks = _list_findings(instance, "durability")
+        yield Figure("tuchanka_instance_unsafe_settings", labels, len(risks), risks)
         if instance.pair:
             yield from _of_pair(instance, instance.pair, state.name)
         for copy in instance.copies:
@@ -267,6 +273,11 @@ ALARMS = (
             "Pacemaker retries a failed server after a minute; run 'tuchanka restore NODE' to bring back a lost node"
         ),
         unless=("NoQuorum", "NoPrimary"),
+    ),
+    Alarm(
+        *("CommitsAtRisk", "warning", "tuchanka_instance_unsafe_settings", ">", 0, 30),
+        says="has a weakened synchronous_commit or fsync: a failover can lose acknowledged commits",
+        todo="run 'tuchanka status' for each setting and the command that removes it",
     ),
     Alarm(
         *("RunningAlone", "warning", "tuchanka_pair_alone", "==", 1, 60),

@@ -16,7 +16,7 @@ BUSY_LAG_S, BUSY_LAG_BYTES = 2.0, 256 << 20
 # What a switchover waits for, or what doesn't concern it.
 NOT_PLANNED = frozenset({"query", "behind", "file", "certificate", "slot", "boot"})
 # What keeps no copy from taking over, nor from starting again.
-NO_HINDRANCE = frozenset({"closed"})
+NO_HINDRANCE = frozenset({"closed", "durability"})
 KEEP_IT = "it may have the only copy of commits, which 'tuchanka restore {}' saves before it discards them"
 
 
@@ -38,6 +38,18 @@ def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
         *_of_instances(state),
         *_of_vips(state, cluster),
     )
+
+
+def list_reported_problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
+    """Return ``problems``, and the settings that put commits at risk: those are reported, but stop no operation."""
+    risks = (
+        f"{instance.name} on {copy.node} {reason.says}: {reason.todo}"
+        for instance in state.instances
+        for copy in instance.copies
+        for reason in copy.found
+        if reason.kind == "durability"
+    )
+    return (*problems(state, cluster), *risks)
 
 
 def _serving_alone(state: ClusterState, cluster: Cluster) -> Iterator[str]:
@@ -135,9 +147,9 @@ def _of_instances(state: ClusterState) -> Iterator[str]:
             reason = "" if unseen and copy.role != "stopped" else _of_copy(copy, instance)
             if reason:
                 yield f"{instance.name} on {copy.node} {reason}"
-            # A constraint is named above, for all that it concerns.
+            # A constraint is named above, for all that it concerns. For durability, see ``list_reported_problems``.
             for found in copy.found:
-                if found.kind != "constraint":
+                if found.kind not in {"constraint", "durability"}:
                     yield f"{instance.name} on {copy.node} {found.says}: {found.todo}"
         if instance.pair and instance.pair.is_unhealthy:
             todo = instance.pair.todo.replace("CLUSTER", state.name)

@@ -173,8 +173,7 @@ GUARDED: Mapping[str, Guarded] = MappingProxyType(
             {
                 "some": _loss(
                     "a COMMIT in a procedure or a DO block stops waiting for the standby at that timeout, "
-                    "and is acknowledged without the standby"
-                    "acknowledged without it; other commits wait on"
+                    "and is acknowledged without the standby; other commits keep waiting"
                 )
             },
             synchronous=True,

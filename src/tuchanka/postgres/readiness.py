@@ -42,6 +42,7 @@ Kind = Literal[
     "slot",
     "read-only",
     "commits",
+    "durability",
     "wraparound",
     "archive",
     "cluster",
@@ -79,6 +80,8 @@ SLOTS = """(select coalesce(json_agg(json_build_object('name', slot_name, 'type'
        case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end, restart_lsn))),
      '[]')
    from pg_replication_slots slot where not temporary)"""
+DURABILITY = "('synchronous_commit', 'fsync')"
+"""The parameters that ``postgres.durability`` judges."""
 
 
 def together(questions: Mapping[str, str]) -> str:
@@ -146,6 +149,13 @@ OF_SERVER = {
        and holder.backend_type = 'client backend' and holder.backend_xmin is not null
    where replay.backend_type = 'startup' and pg_is_in_recovery())""",
     "slots": SLOTS,
+    "durability": f"""(select coalesce(jsonb_agg(found order by name, role, database), '[]') from (
+     select name, setting as value, source, sourcefile as file, null as role, null as database from pg_settings
+       where source in ('configuration file', 'command line')
+     union all
+     select lower(split_part(entry, '=', 1)), split_part(entry, '=', 2), 'catalog', null,
+         nullif(setrole, 0)::regrole::text, (select quote_ident(datname) from pg_database where oid = setdatabase)
+       from pg_db_role_setting, unnest(setconfig) entry) found where name in {DURABILITY})""",  # noqa: S608
 }
 """Fact → the SQL that tells it, to any role or to ``pg_monitor``; ``FACTS`` is all of it at once."""
 # A value that waits for a restart "could not be applied" either, and is right all the same. After a crash a server
@@ -163,6 +173,10 @@ OF_FILES = {
     select distinct on (name) name, setting from pg_file_settings where name like 'recovery_target%'
       and name not in ('recovery_target_action', 'recovery_target_inclusive') order by name, seqno desc) last
     where setting <> case name when 'recovery_target_timeline' then 'latest' else '' end)""",
+    # A setting of the asking role hides the server's own value in pg_settings, and a file may await its reload.
+    "durability_in_files": f"""(select coalesce(jsonb_agg(last), '[]') from (
+    select distinct on (1) lower(name) as name, setting as value, 'configuration file' as source, sourcefile as file
+      from pg_file_settings where lower(name) in {DURABILITY} order by 1, seqno desc) last)""",  # noqa: S608
     "listens": "(select setting from pg_file_settings where name = 'listen_addresses' order by seqno desc limit 1)",
     "missing": """(select coalesce(json_agg(library), '[]') from (
     select btrim(word, ' "') library from regexp_split_to_table(coalesce(
@@ -212,7 +226,7 @@ class Facts:
     ``pending`` are the settings that change with the next restart. ``sync_names`` is the list of the standbys that a
     commit waits for, ``sync_standbys`` how many of them are there. ``oldest`` is a database not frozen in time,
     ``sorts`` are databases whose text it sorts otherwise than their indexes do, and ``writes`` is the oldest
-    transaction that has written.
+    transaction that has written. ``durability`` has each value of the ``DURABILITY`` parameters, with its source.
     """
 
     version: int
@@ -232,6 +246,7 @@ class Facts:
     settings: Mapping[str, int] = field(default_factory=dict)
     holders: Sequence[Mapping[str, Any]] = ()
     slots: Sequence[Mapping[str, Any]] = ()
+    durability: Sequence[Mapping[str, Any]] = ()
     files: Mapping[str, Any] | None = None
 
 
@@ -331,7 +346,7 @@ def of_primary(server: Facts) -> Iterator[Reason]:
                 f"blocks all commits: synchronous_standby_names = '{server.sync_names}' requires {wanted} of these "
                 f"standbys, and has {server.sync_standbys}"
             ),
-            "bring a standby back, or change that setting and run 'select pg_reload_conf()' on the primary",
+            "bring a standby back; if that setting was changed by hand, revert the change and reload the primary",
         )
     if oldest := server.oldest:
         left, holder = (LAST_TRANSACTION - oldest["age"]) // 1_000_000, oldest["holder"]

@@ -1,6 +1,7 @@
 """What ``ready`` makes of what servers told; each of these has been seen of a real one."""
 
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -8,6 +9,8 @@ import pytest
 from tuchanka.measure.client.identity import Identity
 from tuchanka.measure.session.facts import Seen
 from tuchanka.measure.session.ready import Readiness, judge
+from tuchanka.topology.load import load
+from tuchanka.topology.types import Instance
 
 SETTINGS = {"max_connections": 100}
 RECEIVER = {"timeline": 1, "host": "10.0.0.1", "port": 5432, "conninfo": "application_name=pg2"}
@@ -123,3 +126,37 @@ def test_a_name_with_several_addresses_is_several_servers_and_localhost_is_one()
     assert [one.name for one in judge([replace(one, address="127.0.0.1"), ipv6]).standbys] == ["pg2"]
     also_silent = replace(ipv6, address="10.0.0.3")
     assert "db (10.0.0.3)" in [one.name for one in judge([one, two, also_silent]).standbys]
+
+
+PAIR_STANDBY = standby(sync_names='FIRST 1 ("pg1")', standby_names='FIRST 1 ("pg1")')
+PAIR = load(Path(__file__).parents[3] / "examples/pair.toml").clusters[0].instances[0]
+
+
+@pytest.mark.parametrize("instance", [None, PAIR], ids=["by its keeper", "by the topology"])
+def test_the_standby_of_a_pair_is_ready_unless_the_primary_runs_alone(instance: Instance | None):
+    assert judge([primary(pair_keeper=not instance, standby_names="pg2"), PAIR_STANDBY], instance).holds
+    alone = judge([primary(pair_keeper=not instance, standby_names=""), PAIR_STANDBY], instance)
+    assert words(alone) == "would not be promoted: pg1 is running alone"
+
+
+def test_no_advice_switches_synchronous_replication_off():
+    found = judge([primary(sync_names="pg2"), PAIR_STANDBY])
+    assert found.primary_reasons
+    assert found.standbys[0].reasons
+    assert "alter system" not in repr(found).lower()
+
+
+def test_a_weak_setting_fails_the_check_only_against_a_topology():
+    weak = {"name": "synchronous_commit", "value": "local", "source": "catalog", "role": "app", "database": None}
+    seen = [primary(pair_keeper=True, durability=[weak]), PAIR_STANDBY]
+    assert (judge(seen).holds, len(judge(seen).warnings)) == (True, 1)
+    assert judge(seen, PAIR).problems == judge(seen).warnings
+    assert judge(seen, replace(PAIR, accept=("synchronous_commit",))).holds
+    assert not judge([primary(durability=[weak]), standby()]).warnings
+
+
+def test_a_server_that_gives_no_answer_is_unknown():
+    found = judge([Seen("pg1", error="no answer within 5 s", silent=True), standby()])
+    assert not found.holds
+    assert not any(judged.reasons for judged in found.standbys)
+    assert "promote" not in repr(found)

@@ -1,6 +1,7 @@
 """``tuchanka ready`` on servers that it did not make: what it says has to be so."""
 
 import json
+import re
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterator
@@ -10,7 +11,8 @@ import pytest
 
 from tests.measure.heartbeat.server import PASSWORD, USER, Server, binaries, created
 from tests.measure.session.replicated import PROGRAM, SECONDS, Standby, conninfo, pair, wait
-from tuchanka.postgres.readiness import FACTS, FILES
+from tuchanka.postgres.durability import find_unsafe_settings
+from tuchanka.postgres.readiness import FACTS, FILES, Reason, read_facts
 from tuchanka.ui.cli.main import main
 
 PROGRAMS = binaries()
@@ -77,6 +79,44 @@ def test_what_an_account_does_not_see_is_neither_good_nor_bad(two: tuple[Server,
     status, said = ask(*two, user=PLAIN)
     primary.sql(change.format("RESET", ""), RELOAD, database="postgres")
     assert (status, "WRONG" in said, f"GRANT pg_monitor TO {PLAIN}" in said) == (1, False, True), said
+
+
+def find_unsafe(server: Server, accepted: str = "fsync") -> list[Reason]:
+    answers = [server.sql(f"{query}::text", database="postgres")[0][0] for query in (FACTS, FILES)]
+    assert not any("\n" in answer for answer in answers), "status reads one line for each answer"
+    return list(find_unsafe_settings(read_facts(*answers), [accepted]))
+
+
+@pytest.mark.parametrize(
+    ("target", "value", "says"),
+    [
+        ('ROLE "Odd one"', "local", 'local for the role "Odd one"'),
+        ("DATABASE template1", "'NO'", "off for the database template1"),
+        ('ROLE "Odd one" IN DATABASE template1', "0", 'off for the role "Odd one" in database template1'),
+        ("ROLE ALL", "remote_write", "remote_write for every role"),
+        ("SYSTEM", "off", "off for the whole server"),
+    ],
+)
+def test_a_weak_commit_level_is_named_and_the_advice_removes_it(
+    two: tuple[Server, Standby], target: str, value: str, says: str
+):
+    primary, standby = two
+    hide = "ALTER ROLE postgres SET synchronous_commit = remote_apply"
+    change = f"ALTER {target} SET synchronous_commit = {value}"
+    primary.sql('CREATE ROLE "Odd one"', hide, change, RELOAD, database="postgres")
+    (reason,) = find_unsafe(primary)
+    assert reason.says.startswith(f"has synchronous_commit = {says} (")
+    assert not find_unsafe(standby)
+    primary.sql(*re.findall(r"'(.+?)'", reason.todo), database="postgres")
+    assert not find_unsafe(primary)
+    primary.sql('DROP ROLE "Odd one"', "ALTER ROLE postgres RESET ALL", database="postgres")
+
+
+def test_fsync_off_is_named_on_a_standby(two: tuple[Server, Standby]):
+    two[1].sql("ALTER SYSTEM SET fsync = off", database="postgres")
+    (reason,) = find_unsafe(two[1], accepted="synchronous_commit")
+    two[1].sql("ALTER SYSTEM RESET fsync", database="postgres")
+    assert "'alter system reset fsync'" in reason.todo
 
 
 def test_a_service_is_meant_for_its_own_node(

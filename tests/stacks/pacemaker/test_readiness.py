@@ -11,7 +11,7 @@ from rich.console import Console
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, primary, standby
 from tests.stacks.pacemaker.views import look as looked
 from tuchanka.cluster.alarms import figures, figures_of, judged
-from tuchanka.cluster.health import against, problems, restarts, with_findings_of
+from tuchanka.cluster.health import against, list_reported_problems, problems, restarts, with_findings_of
 from tuchanka.cluster.state import ClusterState
 from tuchanka.errors import DeploymentError, SwitchoverRefused
 from tuchanka.postgres.readiness import read_facts
@@ -22,6 +22,7 @@ from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, 
 from tuchanka.stacks.pacemaker.observe.state import Constraint
 from tuchanka.stacks.pacemaker.operate.switchover import choose_standby
 from tuchanka.stacks.pacemaker.restore.needs import refuse_forbidden
+from tuchanka.topology.types import Synchronous
 from tuchanka.ui.tui.cluster_state import state_view
 
 SETTINGS = {"max_connections": 100, "max_wal_senders": 20}
@@ -354,3 +355,21 @@ def test_settings_that_wait_for_a_restart_are_named_and_are_no_fault():
     console = Console(width=150, record=True, file=io.StringIO())
     console.print(state_view(waits, ()))
     assert said in console.export_text()
+
+
+def test_a_role_that_commits_locally_is_reported_and_stops_no_operation():
+    weak = {"name": "synchronous_commit", "value": "local", "source": "catalog", "role": "app", "database": None}
+    looks = healthy() | {A: looked(primary(), inspected={"krogan2": inspected(A, [], [], durability=[weak])})}
+
+    def observe(**changes: Any) -> ClusterState:
+        return join_reports(replace(CLUSTER, instances=(replace(CLUSTER.instances[0], **changes),)), looks)
+
+    synchronous = Synchronous(method="FIRST", count=1, other_site_first=False)
+    state = observe(synchronous=synchronous)
+    (line,) = list_reported_problems(state, CLUSTER)
+    assert "'alter role app reset synchronous_commit'" in line
+    (raised,) = (found for found in judged(figures_of([(CLUSTER, state)], {}, {})) if found.on)
+    assert (raised.alarm.name, raised.is_explained_by(line)) == ("CommitsAtRisk", True)
+    assert problems(state, CLUSTER) == ()
+    for intended in (observe(), observe(synchronous=synchronous, accept=("synchronous_commit",))):
+        assert list_reported_problems(intended, CLUSTER) == ()

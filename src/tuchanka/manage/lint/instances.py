@@ -122,6 +122,8 @@ def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Remark
 
 def _accepted(key: str, instance: Instance) -> Iterator[Remark]:
     weak = {weakness.parameter for weakness in weaknesses(instance)}
+    if instance.synchronous:
+        weak.add("synchronous_commit")  # a role or a database may have it, which the topology does not show
     for index, name in enumerate(instance.accept):
         if guarded(name) is None:
             what = f"no guarantee depends on {name}"

@@ -51,6 +51,9 @@ OTHERS = {
    from pg_stat_archiver where current_setting('archive_mode') <> 'off'
      and last_failed_time > coalesce(last_archived_time, '-infinity'))""",
     "service": SERVICE,
+    "standby_names": "current_setting('synchronous_standby_names')",
+    # The keeper of a synchronous pair has a session on the primary, and every role may see a session's name.
+    "pair_keeper": "exists (select from pg_stat_activity where application_name = 'pair-keeper')",
 }
 EVERYTHING = RIGHTS | POSITIONS | OF_SERVER | OTHERS
 FILES = OF_FILES
@@ -79,7 +82,7 @@ class Seen:
     ``facts`` has what it told, ``hidden`` what it didn't, with who may see that (empty: no role, in this version or
     service). ``marked`` is how far a primary's WAL was when it was looked at (``EVERYTHING`` came before), and
     ``written`` how far it was at the end; ``xid`` is the transaction that it committed for us.
-    ``several``: its answers came from more than one server.
+    ``several``: its answers came from more than one server. ``silent``: it may be running, but gave no answer.
     """
 
     name: str
@@ -94,6 +97,7 @@ class Seen:
     written: int | None = None
     xid: int | None = None
     several: bool = False
+    silent: bool = False
 
     @property
     def monitor(self) -> bool:

@@ -4,16 +4,17 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, Protocol
 
 from psycopg.conninfo import make_conninfo
 
-from tuchanka.measure.client.connection import Answer, Connection, Deadline, Unreachable, addresses_of, connect
+from tuchanka.measure.client.connection import Answer, Deadline, Unreachable, addresses_of, connect
 from tuchanka.measure.client.identity import SERVER, WHO, Identity
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.session import facts
 from tuchanka.measure.session.facts import Seen
 from tuchanka.measure.session.ready import Readiness, judge
+from tuchanka.topology.types import Instance
 
 ASK_S = 5.0
 # What a primary writes gets to a healthy standby in no time; but one may just be connecting again.
@@ -21,12 +22,27 @@ ARRIVES_S, AGAIN_S = 10.0, 0.2
 FORBIDDEN = "42501"
 
 
+class Channel(Protocol):
+    """A way to run statements on one server."""
+
+    @property
+    def place(self) -> str:
+        """Where the server is, for messages."""
+
+    async def ask(self, statement: str, deadline: Deadline, /) -> Answer:
+        """Run one statement."""
+
+    def close(self) -> None:
+        """Release the connection."""
+
+
 @dataclass
 class Visit:
-    """A server that is looked at, and the connection to it while there is one."""
+    """A server that is looked at, and the connection to it while there is one; ``target`` is where to connect."""
 
     seen: Seen
-    connection: Connection | None = None
+    connection: Channel | None = None
+    target: Target | None = None
 
     async def ask(self, statement: str) -> Answer:
         """Return the answer, or that the server refuses it.
@@ -75,21 +91,33 @@ class Visit:
     def lost(self, error: Unreachable) -> None:
         """Note why it says nothing, or nothing any more."""
         self.close()
-        self.seen = Seen(self.seen.name, self.seen.address, self.seen.apart, error.what, refused=error.by_server)
+        self.seen = Seen(
+            self.seen.name,
+            self.seen.address,
+            self.seen.apart,
+            error.what,
+            refused=error.by_server,
+            silent=not error.closed,
+        )
 
 
 async def look(nodes: Sequence[tuple[str, Target]]) -> Readiness:
+    """Connect to every address of the nodes, and examine the servers there."""
+    return await examine(
+        [visit for some in await asyncio.gather(*(_ways(*node) for node in nodes)) for visit in some]
+    )
+
+
+async def examine(visits: Sequence[Visit], instance: Instance | None = None) -> Readiness:
     """Ask every server and judge; wait a little while something may be on its way."""
-    ways = [way for some in await asyncio.gather(*(_ways(*node) for node in nodes)) for way in some]
-    visits = [visit for visit, _ in ways]
     try:
-        await asyncio.gather(*(_tried(visit, _meet(visit, target)) for visit, target in ways))
+        await asyncio.gather(*(_tried(visit, _meet(visit)) for visit in visits))
         await _all(visits, _mark, standbys=False)
         time = Deadline(ARRIVES_S)
         while True:
             await _all(visits, _see_positions, standbys=True)
             await _all(visits, _see_positions, standbys=False)
-            found = judge([visit.seen for visit in visits])
+            found = judge([visit.seen for visit in visits], instance)
             if not found.waits:
                 return found
             try:
@@ -102,7 +130,7 @@ async def look(nodes: Sequence[tuple[str, Target]]) -> Readiness:
             visit.close()
 
 
-async def _ways(name: str, target: Target) -> list[tuple[Visit, Target]]:
+async def _ways(name: str, target: Target) -> list[Visit]:
     """Return each address of a name as a server of its own, for it may be."""
     attempts = list(target.attempts())
     found = [""]
@@ -113,9 +141,10 @@ async def _ways(name: str, target: Target) -> list[tuple[Visit, Target]]:
         except (TimeoutError, OSError, UnicodeError):
             pass  # who connects will hear it again
     if len(found) == 1:
-        return [(Visit(Seen(name, found[0])), target)]
+        return [Visit(Seen(name, found[0]), target=target)]
     return [
-        (Visit(Seen(name, one, apart=True)), Target.of(make_conninfo(target.conninfo, hostaddr=one))) for one in found
+        Visit(Seen(name, one, apart=True), target=Target.of(make_conninfo(target.conninfo, hostaddr=one)))
+        for one in found
     ]
 
 
@@ -132,12 +161,13 @@ async def _all(visits: Sequence[Visit], do: Callable[[Visit], Awaitable[None]], 
     await asyncio.gather(*(_tried(one, do(one)) for one in known if one.connection))
 
 
-async def _meet(visit: Visit, target: Target) -> None:
+async def _meet(visit: Visit) -> None:
     """Connect, and ask for everything that doesn't change."""
-    visit.connection = await connect(target.patient(ASK_S))
+    if visit.target:
+        visit.connection = await connect(visit.target.patient(ASK_S))
     row = await visit.first(WHO)
     if row is None:
-        raise Unreachable(visit.connection.place, "the server does not report whether it is a primary")
+        raise Unreachable(visit.seen.name, "the server does not report whether it is a primary")
     visit.seen = replace(visit.seen, identity=Identity.of(row))
     await visit.learn(facts.EVERYTHING)
     await visit.learn(facts.FILES)

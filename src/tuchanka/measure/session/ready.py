@@ -14,8 +14,10 @@ from psycopg import OperationalError, pq
 
 from tuchanka.measure.client.identity import rivals, servers
 from tuchanka.measure.session.facts import MONITOR, ONE_STORAGE, Seen
+from tuchanka.postgres.durability import find_unsafe_settings
 from tuchanka.postgres.readiness import Reason, awaited, named, of_any, of_primary, of_standby, refuses_writes
 from tuchanka.sizes import size
+from tuchanka.topology.types import Instance
 
 # An archive that failed just now may work the next time.
 FAILS_S = 60
@@ -52,7 +54,7 @@ class Readiness:
     """All of it: the primaries (there should be one), their standbys, and what can't be seen from outside.
 
     ``problems`` are those of the whole, ``primary_reasons`` what is wrong with the only primary, ``primary_unknown``
-    what SQL can't determine. ``also`` has the other names of a server.
+    what SQL can't determine. ``also`` has the other names of a server. ``warnings`` may be intended.
     """
 
     primaries: tuple[str, ...]
@@ -62,6 +64,7 @@ class Readiness:
     primary_reasons: tuple[Reason, ...] = field(default=())
     primary_unknown: tuple[Reason, ...] = field(default=())
     also: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    warnings: tuple[Reason, ...] = ()
 
     @property
     def holds(self) -> bool:
@@ -89,14 +92,15 @@ class Fed:
         return self.row["name"] or "a standby without a name"
 
 
-def judge(seen: Sequence[Seen]) -> Readiness:
-    """Judge what the servers told."""
+def judge(seen: Sequence[Seen], instance: Instance | None = None) -> Readiness:
+    """Judge what the servers told; ``instance`` is their description in a topology, if there is one."""
     known, also = _named(seen)
     primaries = [one for one in known if one.identity and not one.identity.in_recovery and not one.several]
     primary = primaries[0] if len(primaries) == 1 else None
     others = [one for one in known if one not in primaries]
     fed = _fed(known)
     left = _without(fed, others)
+    is_pair = instance.is_pair if instance else any(server.facts.get("pair_keeper") for server in known)
     standbys = []
     for one in others:
         # One that runs and refuses questions may be known to its primary; without an address it is on the same host.
@@ -106,9 +110,12 @@ def judge(seen: Sequence[Seen]) -> Readiness:
             left.remove(row)
             standbys.append(replace(_told_of(row, primary), name=one.name))
         else:
-            standbys.append(_standby(one, _primary_of(one, primaries), fed, alone=len(primaries) == 1))
+            standbys.append(
+                _standby(one, _primary_of(one, primaries), fed, alone=len(primaries) == 1, is_pair=is_pair)
+            )
     standbys += [_told_of(one, primary) for one in left if one.source.monitor or not others]
-    return Readiness(
+    risks = _find_risks(known, instance)
+    found = Readiness(
         tuple(one.name for one in primaries),
         tuple(standbys),
         tuple(_unseen(known, standbys)),
@@ -116,6 +123,20 @@ def judge(seen: Sequence[Seen]) -> Readiness:
         tuple(_against(primary)) if primary else (),
         tuple(_unknown(primary, standbys)) if primary else (),
         also,
+    )
+    # Only a topology says which settings are intended.
+    return replace(found, problems=(*found.problems, *risks)) if instance else replace(found, warnings=risks)
+
+
+def _find_risks(known: Sequence[Seen], instance: Instance | None) -> tuple[Reason, ...]:
+    """Return the settings that defeat synchronous replication, if the servers use it."""
+    has_names = any(seen.facts.get("standby_names") for seen in known)
+    if not has_names and not (instance and instance.synchronous):
+        return ()
+    return tuple(
+        replace(reason, says=f"{seen.name} {reason.says}")
+        for seen in known
+        for reason in find_unsafe_settings(seen.server, instance.accept if instance else ())
     )
 
 
@@ -217,16 +238,22 @@ def _late(lacks: int, more: str = "") -> Reason:
     )
 
 
-def _standby(one: Seen, primary: Seen | None, fed: Sequence[Fed], *, alone: bool) -> Standby:
+def _judge_unqueried(seen: Seen) -> Standby:
+    """Judge a server that told nothing; only a refused connection shows that it is stopped."""
+    told = f"can't be queried: {seen.error}"
+    if seen.refused:  # it runs, and more isn't known
+        todo = "allow this account to connect, or use another account; the primary may show more"
+        return Standby(seen.name, (), unknown=(Reason("refused", told, todo),))
+    if seen.silent:
+        todo = "check the host, its load and the network, then try again"
+        return Standby(seen.name, (), unknown=(Reason("unknown", told, todo),))
+    return Standby(seen.name, (Reason("stopped", told, "start the server, or check why it refuses connections"),))
+
+
+def _standby(one: Seen, primary: Seen | None, fed: Sequence[Fed], *, alone: bool, is_pair: bool) -> Standby:
     """Judge a standby that was asked; ``alone``: there is a primary that it should follow."""
     if one.identity is None:
-        told = f"can't be queried: {one.error}"
-        if one.refused:  # it runs, and more isn't known
-            why = Reason(
-                "refused", told, "allow this account to connect, or use another account; the primary may show more"
-            )
-            return Standby(one.name, (), unknown=(why,))
-        return Standby(one.name, (Reason("stopped", told, "start the server, or check why it refuses connections"),))
+        return _judge_unqueried(one)
     if one.several:
         what = Reason("cluster", "connects to a different server each time", "list each server separately")
         return Standby(one.name, (), unknown=(what,))
@@ -244,7 +271,8 @@ def _standby(one: Seen, primary: Seen | None, fed: Sequence[Fed], *, alone: bool
         return Standby(one.name, (), unknown=(what,))
     server = one.server
     found = [*of_standby(server, primary.server if primary else None)]
-    reasons = [*_arrives(one, primary, held=bool(found)), *found, *of_any(server), *_as_primary(one, primary, fed)]
+    reasons = [*_arrives(one, primary, held=bool(found)), *found, *of_any(server), *_as_primary(one, primary)]
+    reasons += _check_pair(primary) if is_pair else _check_standbys_left(one, fed)
     got, own = _got(one), _called(one)
     behind = max(0, primary.marked - got) if primary and primary.marked is not None and got is not None else None
     sync = next((row.row["sync"] for row in fed if own and row.row["name"] == own), None)
@@ -298,11 +326,15 @@ def _has_commit(standby: Seen, primary: Seen) -> bool | None:
     return None if xmax is None or primary.xid is None else xmax > primary.xid
 
 
-def _as_primary(one: Seen, primary: Seen | None, fed: Sequence[Fed]) -> Iterator[Reason]:
-    """Yield what would keep a standby from serving once it is the primary, or from starting again before."""
-    if one.server.read_only:
-        wrong = refuses_writes(one.server)
-        yield replace(wrong, says=f"as a primary it {wrong.says}")
+def _check_pair(primary: Seen | None) -> Iterator[Reason]:
+    """Yield why the standby of a synchronous pair would not be promoted; once promoted, it needs no standby."""
+    if primary and primary.facts.get("standby_names") == "":
+        says = f"would not be promoted: {primary.name} is running alone"
+        yield Reason("alone", says, "wait until the standby has caught up; 'tuchanka status' shows the cause")
+
+
+def _check_standbys_left(one: Seen, fed: Sequence[Fed]) -> Iterator[Reason]:
+    """Yield a reason if a standby would have too few synchronous standbys after its promotion."""
     names = one.facts.get("sync_names") or ""
     listed, own = named(names), _called(one)
     there = [row.name for row in fed if "*" in listed or row.name.lower() in listed]
@@ -314,8 +346,15 @@ def _as_primary(one: Seen, primary: Seen | None, fed: Sequence[Fed]) -> Iterator
                 f"as a primary it would block all commits: synchronous_standby_names = '{names}' requires {wanted} "
                 f"of these standbys, and would have {left}"
             ),
-            "run 'alter system set synchronous_standby_names = ''''' and 'select pg_reload_conf()' on that standby",
+            "add a standby, or make sure that the failover itself changes that setting",
         )
+
+
+def _as_primary(one: Seen, primary: Seen | None) -> Iterator[Reason]:
+    """Yield what would keep a standby from serving once it is the primary, or from starting again before."""
+    if one.server.read_only:
+        wrong = refuses_writes(one.server)
+        yield replace(wrong, says=f"as a primary it {wrong.says}")
     coming = one.facts.get("next") or {}
     lower = [
         f"{name} = {coming[name]}, the primary has {needed}"
@@ -337,7 +376,7 @@ def _unsure(one: Seen, primary: Seen | None) -> Iterator[Reason]:
         yield Reason(
             "alone",
             f"its lag is unknown without a primary: its last commit is {last}",
-            "if no primary is left, promote the most advanced standby",
+            "check the primary first: a primary that does not answer may still accept writes",
         )
     needed = set(primary.server.settings) if primary else set()
     if waits := needed & set(one.facts.get("pending", ())) if "next" in one.hidden else set():

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from tuchanka.cluster.state import Copy
 from tuchanka.postgres.complaints import complaints
+from tuchanka.postgres.durability import find_unsafe_settings
 from tuchanka.postgres.psql import as_owner, command
 from tuchanka.postgres.readiness import (
     FACTS,
@@ -221,6 +222,12 @@ def of_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iterato
             f"has a replay lag of {copy.lag_s:.0f} s",
             "check the standby's disk I/O and long-running queries",
         )
+
+
+def check_durability(instance: Instance, here: Inspected | None) -> Iterator[Reason]:
+    """Yield the settings of a copy that defeat synchronous replication, unless the topology accepts them."""
+    if instance.synchronous and here and here.facts:
+        yield from find_unsafe_settings(here.facts, instance.accept)
 
 
 def of_machine(here: Inspected) -> Iterator[Reason]:

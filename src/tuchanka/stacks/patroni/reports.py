@@ -458,5 +458,6 @@ def _findings(
     yield from readiness.of_server(copy, here.facts, looks.get(leader or "", nothing).facts)
     if copy.role == "primary" and here.facts:
         yield from race.dropped(here.facts.slots)
+    yield from readiness.check_durability(race.names.instance, here)
     yield from readiness.of_machine(here)
     yield from readiness.of_last_words(copy, here, leader)

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from typing import Annotated
 
 import typer
@@ -11,7 +11,7 @@ from tuchanka.measure.client.target import Target
 from tuchanka.measure.session.look import look
 from tuchanka.measure.session.ready import Readiness, Standby
 from tuchanka.postgres.readiness import Reason
-from tuchanka.ui.cli.adopted import find_neighbours, with_topology
+from tuchanka.ui.cli.adopted import load_server_topology
 from tuchanka.ui.cli.measure import CONNINFO, as_node
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
@@ -35,10 +35,14 @@ def ready(
     The exit status is 1 if a standby isn't ready, there is no standby, the primary has a problem, or the role lacks
     the privileges to check.
     """
-    conninfo, node = with_topology(context, conninfo, node)
-    target = Target.of(conninfo)
-    found = asyncio.run(look(tuple(map(as_node, node)) if node else target.every()))
-    found = replace(found, problems=(*found.problems, *find_neighbours(context)))
+    nodes = tuple(map(as_node, node or ()))
+    if topology := load_server_topology(context):
+        from tuchanka.ui.cli.ready_servers import check_servers  # noqa: PLC0415 - plain SQL needs no deployment
+
+        found = check_servers(context, topology, conninfo, nodes)
+    else:
+        target = Target.of(conninfo)
+        found = asyncio.run(look(nodes or target.every()))
     if settings(context).json:
         show_json({**asdict(found), "ready": found.holds})
     else:
@@ -68,6 +72,8 @@ def lines(found: Readiness) -> list[str]:
         tell(one.name, "CAN'T TELL", one.unknown)
     for problem in found.problems:
         told += [problem.says, f"  {problem.todo}"]
+    for warning in found.warnings:
+        told += [f"WARNING: {warning.says}", f"  {warning.todo}"]
     return [*told, "Not seen from here:", *(f"- {one}" for one in found.unseen)]
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from tuchanka.cluster.alarms import figures_of, judged
-from tuchanka.cluster.health import against, describe_pairs, problems, restarts
+from tuchanka.cluster.health import against, describe_pairs, list_reported_problems, restarts
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
 from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Cluster, Topology
@@ -77,7 +77,7 @@ def findings(
     jobs: Mapping[str, int],
 ) -> Findings:
     """Judge a state as ``status`` and ``alarms`` do; ``services`` and ``jobs`` are as for ``figures_of``."""
-    wrong = (*problems(state, cluster), *(line for lines in services.values() for line in lines))
+    wrong = (*list_reported_problems(state, cluster), *(line for lines in services.values() for line in lines))
     away = [node.name for node in state.nodes if not node.stack_running]
     nodes = {node.name for node in state.nodes}
     alarms = []

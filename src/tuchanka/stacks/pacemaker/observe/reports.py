@@ -15,7 +15,7 @@ from tuchanka.postgres.tls import listen_addresses
 from tuchanka.postgres.work_state import WorkState, read_running
 from tuchanka.sections import read_sections
 from tuchanka.stacks.common.copies import Answer, copies, read_answers
-from tuchanka.stacks.common.readiness import pending
+from tuchanka.stacks.common.readiness import check_durability, pending
 from tuchanka.stacks.pacemaker.observe.crm import CrmView, device_resource, parse, read_quorum
 from tuchanka.stacks.pacemaker.observe.journal import recent_fencings
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, read_keepers
@@ -205,7 +205,10 @@ def _instance(
         copies=tuple(
             replace(
                 one,
-                found=tuple(findings(state, one, inspected, constraints, instance.found, listens[one.node])),
+                found=(
+                    *findings(state, one, inspected, constraints, instance.found, listens[one.node]),
+                    *check_durability(instance, inspected.get(one.node)),
+                ),
                 pending=pending(inspected.get(one.node)),
             )
             for one in seen

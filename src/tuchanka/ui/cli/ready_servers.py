@@ -1,0 +1,57 @@
+"""What ``ready`` does with a topology of servers: it asks them through SSH, and adds what the cluster knows."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+import typer
+from psycopg.conninfo import conninfo_to_dict
+
+from tuchanka.api.opening import open_as_described
+from tuchanka.api.running import run
+from tuchanka.cluster.state import InstanceState
+from tuchanka.measure.client.target import Target
+from tuchanka.measure.session.facts import Seen
+from tuchanka.measure.session.look import Visit, examine, look
+from tuchanka.measure.session.ready import Readiness
+from tuchanka.measure.session.remote_psql import RemotePsql
+from tuchanka.postgres.identity import STOP_IT, describe_other_server
+from tuchanka.postgres.readiness import Reason
+from tuchanka.topology.types import Topology
+from tuchanka.ui.cli.adopted import choose_instance
+from tuchanka.ui.cli.context import call_of
+
+
+def check_servers(
+    context: typer.Context, topology: Topology, conninfo: str, nodes: Sequence[tuple[str, Target]]
+) -> Readiness:
+    """Check the instance that ``conninfo`` selects; only hosts that the user names are connected to directly."""
+    instance, rest = choose_instance(topology, conninfo)
+    servers = open_as_described(call_of(context))
+    if instance is None or nodes:
+        found = run(look(nodes or Target.of(rest).every()))
+    else:
+        database = str(conninfo_to_dict(rest).get("dbname", "postgres"))
+        visits = [
+            Visit(
+                Seen(node, str(topology.machine(node).address)), RemotePsql(servers.machine(node), instance, database)
+            )
+            for node in instance.nodes
+        ]
+        found = run(examine(visits, instance))
+    problems = list(found.problems)
+    for cluster in () if topology.adopted else topology.clusters:
+        for state in run(servers.stack_of(cluster).observe(servers, cluster, thorough=True)).instances:
+            problems += _find_neighbours(state)
+            pair = state.pair if instance and instance.name == state.name else None
+            if pair and pair.is_unhealthy:
+                problems.append(Reason("cluster", f"{state.name} {pair.says}", "run 'tuchanka status' for details"))
+    return replace(found, problems=tuple(problems))
+
+
+def _find_neighbours(instance: InstanceState) -> Iterator[Reason]:
+    """Yield the programs that have a port of the instance, or would take one at a boot."""
+    for copy in instance.copies:
+        reasons = [reason for reason in copy.found if reason.kind == "boot"]
+        if copy.other_server:
+            reasons.append(Reason("node", describe_other_server(copy.other_server), STOP_IT))
+        yield from (replace(reason, says=f"{instance.name} on {copy.node} {reason.says}") for reason in reasons)
