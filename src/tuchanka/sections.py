@@ -6,6 +6,10 @@ from collections.abc import Mapping
 
 from tuchanka.waiting import paced
 
+TIMED_OUT = "(timed out)"
+MARK_TIMEOUT = f"[ $? != 124 ] || echo '{TIMED_OUT}'"
+"""The shell command that, directly after a ``limited`` one, tells a missing answer from an empty answer."""
+
 
 def side_by_side(sections: Mapping[str, str]) -> str:
     """Return a shell script that runs a command for each section, and shows each under a line of ``@@`` and its name.

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from tuchanka.cluster.health import NO_HINDRANCE, list_reported_problems
-from tuchanka.cluster.state import ClusterState, InstanceState, PairState
+from tuchanka.cluster.state import ClusterState, Copy, InstanceState, PairState
 from tuchanka.postgres.readiness import Kind
 from tuchanka.topology.types import Cluster
 
@@ -29,7 +29,7 @@ class Figure:
 
 
 HELP = {
-    "tuchanka_cluster_unread": "1 if the cluster's state can't be read; the cluster then has no other metrics.",
+    "tuchanka_cluster_unread": "1 if the state of the cluster or a primary is unknown; unknown metrics are absent.",
     "tuchanka_cluster_healthy": "1 if the cluster can survive the next fault.",
     "tuchanka_cluster_quorate": "1 if the cluster has quorum.",
     "tuchanka_cluster_quorum_device": "1 if the quorum device gives its vote to every node.",
@@ -83,8 +83,9 @@ def figures_of(
     for number, (cluster, state) in enumerate(clusters):
         # A server that takes part and doesn't let us in: without the primary's word every figure would be wrong.
         shut = {node.name: (node.silence,) for node in state.nodes if node.why_silent and node.online}
-        unseen = state.unseen or any(instance.primary in shut for instance in state.instances)
-        found.append(Figure("tuchanka_cluster_unread", {"cluster": state.name}, float(unseen)))
+        unseen = state.is_undetermined or any(instance.primary in shut for instance in state.instances)
+        is_partial = any(instance.is_primary_unknown for instance in state.instances) and state.quorum.quorate
+        found.append(Figure("tuchanka_cluster_unread", {"cluster": state.name}, float(unseen or is_partial)))
         if unseen:
             continue
         ours = {node.name: services[node.name] for node in cluster.nodes if node.name in services} | shut
@@ -133,17 +134,22 @@ def figures(
         if instance.pair:
             yield from _of_pair(instance, instance.pair, state.name)
         for copy in instance.copies:
-            where = {"cluster": state.name, "copy": f"{instance.name} on {copy.node}"}
-            yield Figure("tuchanka_copy_lost_commits", where, float(any(one.kind == "lost" for one in copy.found)))
-            if copy.in_recovery is not None or copy.refused:
-                slots = sum(one.kind == "slot" for one in copy.found)
-                hindered = any(one.kind not in {"slot", *NO_HINDRANCE} for one in copy.found)
-                yield Figure("tuchanka_copy_ready", where, float(not copy.refused and not hindered))
-                yield Figure("tuchanka_copy_slots_failing", where, slots)
+            yield from _measure_copy(copy, {"cluster": state.name, "copy": f"{instance.name} on {copy.node}"})
     for name, count in state.counts.items():
         yield Figure(f"tuchanka_cluster_{name}", {"cluster": state.name}, count)
-    for vip in state.vips:
+    for vip in (vip for vip in state.vips if not state.is_vip_unknown(vip)):
         yield Figure("tuchanka_vip_nodes", {"cluster": state.name, "vip": vip.name}, len(vip.nodes))
+
+
+def _measure_copy(copy: Copy, where: dict[str, str]) -> Iterator[Figure]:
+    yield Figure("tuchanka_copy_lost_commits", where, float(any(one.kind == "lost" for one in copy.found)))
+    if copy.in_recovery is not None or copy.refused:
+        slots = sum(one.kind == "slot" for one in copy.found)
+        hindered = any(one.kind not in {"slot", *NO_HINDRANCE} for one in copy.found)
+        yield Figure("tuchanka_copy_ready", where, float(not copy.refused and not hindered))
+        yield Figure("tuchanka_copy_slots_failing", where, slots)
+    elif copy.silent and copy.role != "stopped":
+        yield Figure("tuchanka_copy_ready", where, 0)
 
 
 def _whole(state: ClusterState) -> Iterator[tuple[str, float]]:
@@ -158,11 +164,13 @@ def _whole(state: ClusterState) -> Iterator[tuple[str, float]]:
 def _of(instance: InstanceState) -> Iterator[tuple[str, float]]:
     # One whose connections are all taken serves those who have them.
     serving = [one for one in instance.copies if one.in_recovery is False or (one.refused and one.role == "primary")]
-    yield "primaries", sum(not one.other_server for one in serving)
+    if serving or not instance.is_primary_unknown:
+        yield "primaries", sum(not one.other_server for one in serving)
     yield "standbys_ahead", sum(bool(copy.diverged) for copy in instance.copies)
     yield "other_servers", sum(bool(copy.other_server) for copy in instance.copies)
     streaming = [copy for copy in instance.copies if copy.state == "streaming"]
-    yield "standbys_missing", len(instance.copies) - 1 - len(streaming)
+    unknown = sum(map(instance.is_streaming_unknown, instance.copies))
+    yield "standbys_missing", max(0, len(instance.copies) - 1 - len(streaming) - unknown)
     yield "lag_bytes", max((copy.lag_bytes or 0 for copy in streaming), default=0)
     yield "waiting_bytes", max((copy.waiting_bytes or 0 for copy in instance.copies), default=0)
 

@@ -102,7 +102,7 @@ def _of_instance(was: InstanceState, now: InstanceState) -> Found:
 def _of_copy(instance: str, was: Copy, now: Copy) -> Found:
     where = f"{instance} on {now.node}"
     if was.role != now.role:
-        yield f"{where}: {was.role} → {now.role}", _good(now.role != "stopped")
+        yield f"{where}: {was.role} → {now.role}", _good(now.role in {"primary", "standby"})
     if (was.in_recovery is None) != (now.in_recovery is None):
         yield (
             f"{where} {'does not answer' if now.in_recovery is None else 'answers'}",

@@ -22,11 +22,10 @@ KEEP_IT = "it may have the only copy of commits, which 'tuchanka restore {}' sav
 
 def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
     """Return everything that keeps the cluster from being healthy; empty if it is."""
+    if state.unseen:
+        return tuple(_of_nodes(state, cluster))
     if not state.running:
-        if alone := tuple(_serving_alone(state, cluster)):
-            return alone
-        silent = any(node.silent for node in state.nodes)
-        return tuple(_of_nodes(state, cluster)) if silent else (_runs_nowhere(state, cluster),)
+        return tuple(_serving_alone(state, cluster)) or (_runs_nowhere(state, cluster),)
     if not state.known:
         unreached = (node.silence for node in state.nodes if node.why_silent)
         return (*unreached, f"{state.SOFTWARE} does not answer on any node")
@@ -134,12 +133,10 @@ def _of_devices(state: ClusterState, cluster: Cluster) -> Iterator[str]:
 def _of_instances(state: ClusterState) -> Iterator[str]:
     for instance in state.instances:
         promoted = [copy.node for copy in instance.copies if copy.role == "primary"]
-        if len(promoted) != 1:
-            yield (
-                f"{instance.name} has {len(promoted) or 'no'} primaries"
-                if promoted
-                else f"{instance.name} has no primary"
-            )
+        if len(promoted) > 1:
+            yield f"{instance.name} has {len(promoted)} primaries"
+        elif not promoted:
+            yield f"{instance.name} has no {'known ' if instance.is_primary_unknown else ''}primary"
         yield from (f"{instance.name} {own.says}: {own.todo}" for own in instance.doubts if own.kind != "unknown")
         for copy in instance.copies:
             # Of a server that we can't log in to the stack alone tells, and its standbys are unknown.
@@ -165,14 +162,16 @@ def is_catching_up(copy: Copy) -> bool:
 def _of_copy(copy: Copy, instance: InstanceState) -> str:
     """Return the first reason that is true; most say that the rest can't be judged."""
     standby = copy.role == "standby"
-    behind_a_primary = standby and instance.primary is not None
+    behind_a_primary = standby and instance.primary is not None and not instance.is_streaming_unknown(copy)
     reasons = (
         (copy.other_server, copy.refused),
         (copy.diverged, f"{copy.diverged}; {KEEP_IT.format(copy.node)}"),
         (
-            copy.writes_outside,
+            copy.writes_outside and instance.primary is not None,
             "is a second primary that accepts writes outside the cluster's control: stop that server",
         ),
+        (copy.writes_outside, "accepts writes, although the cluster manager considers it stopped"),
+        (copy.role == "unknown", "has an unknown role: the cluster manager gave no answer there"),
         (copy.role == "stopped", copy.stopped),
         (copy.in_recovery is None, copy.refused or "does not answer"),
         (
@@ -190,7 +189,7 @@ def _of_copy(copy: Copy, instance: InstanceState) -> str:
 def _of_vips(state: ClusterState, cluster: Cluster) -> Iterator[str]:
     for vip in state.vips:
         instance = state.instance(vip.instance)
-        if not vip.nodes and instance.primary and state.node(instance.primary).why_silent:
+        if state.is_vip_unknown(vip):
             continue
         if len(vip.nodes) != 1:
             yield f"{vip.name} is on {len(vip.nodes)} nodes" if vip.nodes else f"{vip.name} is not started"
@@ -227,12 +226,12 @@ def describe_pairs(state: ClusterState) -> Iterator[str]:
             yield f"{instance.name} {instance.pair.says}"
 
 
-def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = False) -> Iterator[Reason]:
-    """Yield why a copy would not become primary, the plainest reason first; none: it would.
-
-    ``planned``: in a switchover, while the primary's node goes on.
-    """
+def _find_plain_reason(state: ClusterState, instance: str, copy: Copy) -> Reason | None:
+    """Return why a copy is not known to be a streaming standby on a node that could be promoted."""
     node, seen = state.node(copy.node), state.instance(instance)
+    if copy.role == "unknown" or (seen.is_streaming_unknown(copy) and instance not in node.lasting):
+        says = "does not answer" if copy.silent else "can't be assessed: the primary or the cluster does not answer"
+        return Reason("unknown", says, "check the load on the nodes, then repeat the command")
     back = f"run 'tuchanka restore {copy.node}' to bring it back"
     plain = (
         (node.power == "off", "is off", back),
@@ -256,10 +255,17 @@ def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = F
             back,
         ),
     )
-    for holds, says, todo in plain:
-        if holds:
-            yield Reason("node", says, todo)
-            break
+    return next((Reason("node", says, todo) for holds, says, todo in plain if holds), None)
+
+
+def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = False) -> Iterator[Reason]:
+    """Yield why a copy would not become primary, the plainest reason first; none: it would.
+
+    ``planned``: in a switchover, while the primary's node goes on.
+    """
+    seen = state.instance(instance)
+    if plain := _find_plain_reason(state, instance, copy):
+        yield plain
     kinds = NO_HINDRANCE | (NOT_PLANNED if planned else frozenset())
     yield from (one for one in copy.found if one.kind not in kinds)
     if copy.role == "standby" and copy.passed_over:
@@ -274,7 +280,9 @@ def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = F
     # A node that the device doesn't vote for would lose that vote, too.
     lost = 1 + (copy.node in state.quorum.without) - (state.quorum.tie_breaker not in {None, seen.primary})
     lost -= seen.primary in state.quorum.voteless
-    if state.quorum.quorate and not state.quorum.spares(lost):
+    if state.quorum.quorate and not state.quorum.votes and state.quorum.expected:
+        yield Reason("unknown", "can't be assessed: no voter has answered", "repeat the command")
+    elif state.quorum.quorate and not state.quorum.spares(lost):
         yield Reason(
             "quorum",
             "would have no quorum without the primary's node",

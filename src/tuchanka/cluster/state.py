@@ -61,7 +61,10 @@ class NodeState:
 class Copy:
     """One instance on one node: the role that the stack gives it, and what PostgreSQL itself says.
 
-    ``role`` is ``primary``, ``standby`` or ``stopped``. ``lag_bytes`` (of a standby, as the primary sees it) and
+    ``role`` is ``primary``, ``standby``, ``stopped``, or ``unknown`` where the stack gave no answer.
+    ``silent``: the server or its machine gave no answer in time, so the server may well be running.
+
+    ``lag_bytes`` (of a standby, as the primary sees it) and
     ``sync_state`` are ``None`` where no primary sees it; ``state`` is that of pg_stat_replication.
     ``waiting_bytes`` of log wait there for the archive. ``lag_s`` is how late the standby replays, ``refused`` why
     the server answered and refused logins, ``received`` how far a standby has the log, replayed or not. ``found`` is
@@ -89,6 +92,12 @@ class Copy:
     other_server: str = ""
     diverged: str = ""
     replaying: str = ""
+    silent: bool = False
+
+    @property
+    def may_be_primary(self) -> bool:
+        """Whether its role is unknown, and its server is not known to be stopped or in recovery."""
+        return self.role == "unknown" and (self.silent or self.in_recovery is False or bool(self.refused))
 
     @property
     def stopped(self) -> str:
@@ -151,7 +160,7 @@ class PairState:
 class InstanceState:
     """An instance and its copies, in the order of the topology.
 
-    ``doubts`` is why an adopted instance would not fail over, or (kind ``unknown``) may not; each completes its name.
+    ``doubts`` is why the instance would not fail over, or (kind ``unknown``) may not; each completes its name.
     """
 
     name: str
@@ -169,6 +178,15 @@ class InstanceState:
         """The node where the stack has promoted it, if there is exactly one."""
         promoted = [copy.node for copy in self.copies if copy.role == "primary"]
         return promoted[0] if len(promoted) == 1 else None
+
+    @property
+    def is_primary_unknown(self) -> bool:
+        """Whether a missing answer leaves open if the instance accepts writes."""
+        return any(copy.may_be_primary or (copy.role == "primary" and copy.silent) for copy in self.copies)
+
+    def is_streaming_unknown(self, copy: Copy) -> bool:
+        """Say whether a standby has no replication state only because it, or its primary, gave no answer."""
+        return copy.role == "standby" and copy.state is None and (copy.silent or self.is_primary_unknown)
 
     def copy(self, node: str) -> Copy | None:
         """Return the copy on a node."""
@@ -266,6 +284,13 @@ class ClusterState:
         """Return the instance called ``name``."""
         return next(instance for instance in self.instances if instance.name == name)
 
+    def is_vip_unknown(self, vip: VipState) -> bool:
+        """Say whether a VIP that was seen nowhere may be on a primary that gave no answer."""
+        if vip.nodes:
+            return False
+        instance = self.instance(vip.instance)
+        return self.node(instance.primary).silent if instance.primary else instance.is_primary_unknown
+
     @property
     def reached(self) -> Hashable:
         """How far a start has come: what is there, without what changes all the time."""
@@ -303,6 +328,11 @@ class ClusterState:
         return not self.running and any(node.silent for node in self.nodes)
 
     @property
+    def is_undetermined(self) -> bool:
+        """Whether the stack gave no answer although the cluster may be serving, so that its quorum is unknown."""
+        return self.unseen or (not self.known and any(instance.is_primary_unknown for instance in self.instances))
+
+    @property
     def unreached(self) -> bool:
         """Whether no server has let us in, which says nothing of the cluster."""
         return all(node.why_silent for node in self.nodes)
@@ -313,7 +343,7 @@ class ClusterState:
         silent = {node.name for node in self.nodes if node.silent}
         copies = [copy for instance in self.instances for copy in instance.copies if copy.node not in silent]
         asked = (copy for copy in copies if copy.role != "stopped" and not copy.refused)
-        return any(copy.in_recovery is None for copy in asked) or any(
+        return any(copy.in_recovery is None or copy.role == "unknown" for copy in asked) or any(
             reason.kind == "network" for copy in copies for reason in copy.found
         )
 

@@ -222,9 +222,8 @@ async def take_snapshot(lab: Lab, name: str, progress: Progress) -> None:
         InputError: a machine has a snapshot of that name; nothing has been changed.
     """
     made = refuse_taken(lab, name)
-    running = [
-        cluster for cluster in lab.topology.clusters if (await lab.stack_of(cluster).observe(lab, cluster)).running
-    ]
+    states = [await lab.stack_of(cluster).observe(lab, cluster) for cluster in lab.topology.clusters]
+    running = [lab.topology.cluster(state.name) for state in states if state.running or state.unseen]
     on = {machine.name: machine for machine in made if await machine.power_state() == "on"}
     for cluster in running:
         with progress.step("stop", cluster.name):

@@ -62,7 +62,9 @@ async def complete_state(deployment: Deployment, cluster: Cluster, state: State)
 
     instances = tuple(
         replace(
-            seen, copies=tuple(completed(seen.name, copy) for copy in seen.copies), doubts=(*_doubts(cluster, seen),)
+            seen,
+            copies=tuple(completed(seen.name, copy) for copy in seen.copies),
+            doubts=(*seen.doubts, *_doubts(cluster, seen)),
         )
         for seen in state.instances
     )

@@ -14,7 +14,7 @@ from tuchanka.postgres.identity import STOP_IT, describe_other_server, other_ser
 from tuchanka.postgres.pg_ctl import runs
 from tuchanka.postgres.psql import as_owner, command
 from tuchanka.postgres.work_state import WorkState
-from tuchanka.sections import limited
+from tuchanka.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.sizes import size
 from tuchanka.topology.types import Cluster, Instance
 
@@ -62,7 +62,7 @@ STREAMS = "streams"
 Answer: TypeAlias = Mapping[str, Any]
 """What a server said; where it gave no connection only ``refused``, why not in its own words, and ``receives``.
 
-``closed``: a standby that streams, but accepts no connections yet.
+``closed``: a standby that streams, but accepts no connections yet. ``silent``: the probe timed out.
 """
 
 
@@ -91,7 +91,9 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
             )
             by_titles = f"{replays(instance)}; {streams(instance)} && echo {STREAMS}"
             question = SQL if instance.found else OWN_SQL
-            asked = f"{as_owner(instance.paths)} {psql} 2>&1 <<'END' || {{ {by_titles}; }}{question}END"
+            asked = (
+                f"{as_owner(instance.paths)} {psql} 2>&1 <<'END' || {{ {MARK_TIMEOUT}; {by_titles}; }}{question}END"
+            )
             found[f"sql {instance.name}"] = limited(3, asked)
             found[f"other {instance.name}"] = other_server_command(instance.paths, instance.port)
             socket = f"{instance.paths.sockets}/.s.PGSQL.{instance.port}"
@@ -131,6 +133,8 @@ def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:
             }
         elif segment := REPLAYS.search(text):
             answers[name] = {"replaying": segment[1]}
+        if TIMED_OUT in text:
+            answers[name] = {**answers.get(name, {}), "silent": True}
     return answers
 
 
@@ -159,7 +163,9 @@ def copies(
         answer = known.get(node, {})
         # The primary goes on naming a standby that is gone until its own wal_sender_timeout. A server that
         # doesn't let us in may well stream.
-        seen = standbys.get(node, {}) if answers.get(node, {}).keys() - {"replaying"} or instance.found else {}
+        seen = (
+            standbys.get(node, {}) if answers.get(node, {}).keys() - {"replaying", "silent"} or instance.found else {}
+        )
         found[node] = {
             "node": node,
             "in_recovery": answer.get("in_recovery"),
@@ -171,6 +177,7 @@ def copies(
             "waiting_bytes": answer.get("waiting"),
             "lag_s": seen.get("late"),
             "refused": answers.get(node, {}).get("refused", ""),
+            "silent": answers.get(node, {}).get("silent", False),
             "closed": answer.get("closed", False),
             "received": answer.get("received"),
             "replaying": answers.get(node, {}).get("replaying", ""),

@@ -26,7 +26,7 @@ from tuchanka.postgres.readiness import (
     read_facts,
 )
 from tuchanka.postgres.trial_start import glance, read_glance
-from tuchanka.sections import limited
+from tuchanka.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.services.base import TLS_CERTIFICATE
 from tuchanka.sizes import size
 from tuchanka.stacks.common.copies import streams
@@ -62,7 +62,7 @@ class Inspected:
     directory where nothing is in it. ``last_words`` is what a server that is stopped said last, ``certificate`` when
     one ends that ends soon, ``refusal`` why the server would not start. ``claims`` are the programs that
     would take a port of the cluster at the next boot. ``wal_room`` is the number of bytes that the WAL disk can take
-    before the slot guard drops a slot.
+    before the slot guard drops a slot. ``timed_out``: the server did not tell its ``facts`` in time.
     """
 
     facts: Facts | None = None
@@ -78,6 +78,7 @@ class Inspected:
     no_files: str = ""
     claims: tuple[PortClaim, ...] = ()
     wal_room: int | None = None
+    timed_out: bool = False
 
 
 def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
@@ -90,7 +91,9 @@ def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
     # The server logs the whole query three times if an included file is missing, as in a synchronous pair.
     quiet = "" if one.found else "\nset log_min_messages = fatal;"
     return {
-        f"facts {one.name}": limited(3, f"{as_owner(one.paths)} {psql} <<'END'{quiet}{FACTS};{FILES}END"),
+        f"facts {one.name}": limited(
+            3, f"{as_owner(one.paths)} {psql} <<'END'{quiet}{FACTS};{FILES}END\n{MARK_TIMEOUT}"
+        ),
         f"start {one.name}": limited(GLANCE_S, glance(one.paths)),
         f"claims {one.name}": "true" if one.found else claims_command((one.port, *stack_ports), one.paths.config),
         f"gone {one.name}": f"test -e {data}/PG_VERSION || echo {data}",
@@ -142,6 +145,7 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
             inodes = (line.split(maxsplit=4) for line in text.splitlines())
             found[name] = Inspected(
                 facts=_facts(shown.get(f"facts {name}", "")),
+                timed_out=TIMED_OUT in shown.get(f"facts {name}", ""),
                 free=free,
                 disk=disk,
                 mount=mount,
@@ -222,6 +226,15 @@ def of_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iterato
             f"has a replay lag of {copy.lag_s:.0f} s",
             "check the standby's disk I/O and long-running queries",
         )
+
+
+def list_unchecked(inspected: Mapping[str, Inspected]) -> tuple[Reason, ...]:
+    """Return an instance's doubts about the nodes whose server could not be checked in time."""
+    return tuple(
+        Reason("unknown", f"was not checked on {node}: the server did not answer in time", "repeat the command")
+        for node, here in inspected.items()
+        if here.timed_out
+    )
 
 
 def check_durability(instance: Instance, here: Inspected | None) -> Iterator[Reason]:

@@ -6,8 +6,8 @@ by itself. A cluster that is stopped stays so.
 
 import re
 from collections.abc import Hashable, Iterable, Sequence
-from contextlib import suppress
 from pathlib import Path
+from typing import Literal
 
 from tuchanka.cluster.deployment.asking import ask, why_silent
 from tuchanka.cluster.deployment.model import Deployment, Lab
@@ -168,12 +168,15 @@ async def start_etcd(deployment: Deployment, cluster: Cluster, note: Note = lamb
         having, quorum = [await go_on_alone(having)], 1
     # etcd says that it is up when it has a quorum, so all members start at once.
     starting = having or voters
-    up = [member for member, runs in zip(starting, await together(*map(_starts, starting)), strict=True) if runs]
+    outcomes = list(zip(starting, await together(*map(_start_member, starting)), strict=True))
+    up = [member for member, outcome in outcomes if outcome == "running"]
     if len(up) < quorum:
         what = f"etcd starts on {' and '.join(member.name for member in up) or 'no machine'}, which is no quorum"
         raise DeploymentError(
             what, where=cluster.name, hint="run 'journalctl -u etcd' on the other members to find the cause"
         )
+    for member, outcome in outcomes:
+        _refuse_slow_member(member, outcome)
     for node in voters:
         if node not in up:
             await replace_member(deployment, cluster, up[0], node)
@@ -194,12 +197,23 @@ async def _take_writes(deployment: Deployment, cluster: Cluster, by: Node, note:
     )
 
 
-async def _starts(node: Node) -> bool:
-    """Start a member of etcd, and say whether it runs: with broken data it ends."""
-    with suppress(CommandFailed, DeadlineExceeded):
+async def _start_member(node: Node) -> Literal["running", "failed", "slow"]:
+    """Start an etcd member. It has failed if it exits, as with corrupt data."""
+    try:
         await enable(node, [ETCD])
-        return True
-    return False
+    except DeadlineExceeded:
+        return "slow"
+    except CommandFailed:
+        result = await node.run(["systemctl", "show", "--value", "--property=Result", ETCD])
+        return "slow" if result.stdout.strip() == "timeout" else "failed"
+    return "running"
+
+
+def _refuse_slow_member(node: Node, outcome: str) -> None:
+    """Raise ``DeploymentError`` for a member whose start has timed out, which is no reason to delete its data."""
+    if outcome == "slow":
+        hint = "run 'journalctl -u etcd' there to find the cause, then repeat the command"
+        raise DeploymentError("etcd did not start in time", where=node.name, hint=hint)
 
 
 async def enable(node: Node, names: Iterable[str]) -> None:
@@ -293,9 +307,13 @@ async def stop_instances(
     """Stop instances, the standbys first: none of them may take over from a primary that stops."""
     state = await observe(deployment, cluster)
 
+    def is_primary(instance: Instance, node: Node) -> bool:
+        copy = state.instance(instance.name).copy(node.name)
+        return copy is not None and (copy.role == "primary" or copy.may_be_primary)
+
     async def on_machine(node: Node, *, primaries: bool) -> None:
         here = [instance for instance in instances if node.name in instance.nodes]
-        chosen = [instance for instance in here if (state.instance(instance.name).primary == node.name) == primaries]
+        chosen = [instance for instance in here if is_primary(instance, node) == primaries]
         await stop_copies(node, chosen)
 
     for primaries in (False, True):
@@ -370,8 +388,9 @@ async def _rejoin_etcd(deployment: Deployment, cluster: Cluster, node: Node, not
         return
     others = [member for member in voters if member.name not in {node.name, *state.absent, *away}]
     if node.name in {member.name for member in voters}:
-        useful = await _has_data(node) and await _starts(node)
-        if not useful and state.quorum.quorate and 2 * len(others) > len(voters):
+        outcome = await _start_member(node) if await _has_data(node) else "failed"
+        _refuse_slow_member(node, outcome)
+        if outcome == "failed" and state.quorum.quorate and 2 * len(others) > len(voters):
             await replace_member(deployment, cluster, others[0], node)
     # The store of a new member may be larger than that of the others.
     if state.quorum.quorate and others:
@@ -435,6 +454,7 @@ def hopeless(state: PatroniState, node: str | None) -> list[tuple[str, str]]:
         and node in {None, copy.node}
         and state.node(copy.node).online
         and copy.state not in FOLLOWS
+        and not instance.is_streaming_unknown(copy)
         and (instance.name, copy.node) not in state.copying
         and any(reason.kind in CURED for reason in copy.found)
         and not any(reason.kind in NOT_CURED or NOT_THE_DATA.search(reason.says) for reason in copy.found)

@@ -16,7 +16,7 @@ from tuchanka.machines.base import PowerState
 from tuchanka.postgres.psql import as_owner
 from tuchanka.postgres.readiness import Reason
 from tuchanka.postgres.work_state import WorkState, read_running
-from tuchanka.sections import limited, read_sections, side_by_side
+from tuchanka.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
 from tuchanka.sizes import size
 from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.copies import Answer, copies, find_base_backups, read_answers
@@ -87,7 +87,7 @@ class PatroniState(ClusterState):
     ``unsynchronised`` are the synchronous instances for which Patroni has named no synchronous standby. It does so
     some seconds after their start. ``paused`` are those for which it reacts to nothing; if it does so for all, the
     cluster is in maintenance; ``unaware`` are the nodes whose Patroni hasn't heard of it yet. ``full`` says why etcd
-    takes no writes, or soon won't.
+    takes no writes, or soon won't. ``leaderless``: a member of etcd reports that it has no leader.
     """
 
     SOFTWARE: ClassVar[str] = "etcd"
@@ -97,6 +97,12 @@ class PatroniState(ClusterState):
     paused: tuple[str, ...] = ()
     unaware: tuple[str, ...] = ()
     full: str = ""
+    leaderless: bool = False
+
+    @property
+    def is_undetermined(self) -> bool:
+        """Without quorum etcd answers no read either, but its members then say so."""
+        return super(PatroniState, self).is_undetermined and not self.leaderless
 
     @property
     def counts(self) -> Mapping[str, int]:
@@ -121,7 +127,7 @@ class PatroniState(ClusterState):
     def complaints(self) -> Iterator[str]:
         """Yield what is wrong with etcd, who has no successor, and a second primary, which only Patroni stops."""
         for name in self.absent:
-            yield f"etcd on {name} does not answer: run 'tuchanka restore {self.name}' to start or replace it"
+            yield f"etcd on {name} does not answer: if it has stopped, run 'tuchanka restore {self.name}'"
         if self.full:
             yield f"{self.full}: run 'tuchanka restore {self.name}' to free space"
         for name in self.paused if not self.maintenance else ():
@@ -152,7 +158,7 @@ class NodeReport:
     etcd that answer to whether they lead, ``stores`` to their stores, none of which may be larger than ``quota``.
     ``inspected`` maps an instance to what a thorough look found, ``places`` is what that has against the node itself.
     ``unwatched`` are the instances whose Patroni requires a watchdog and can't open it. On servers ``views`` maps
-    an instance to what Patroni's API tells, in place of ``keys``.
+    an instance to what Patroni's API tells, in place of ``keys``. ``leaderless``: see ``PatroniState``.
     """
 
     power: PowerState
@@ -170,6 +176,11 @@ class NodeReport:
     views: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     why_silent: str = ""
     work: tuple[WorkState, ...] = ()
+    leaderless: bool = False
+
+    def may_run(self, unit: str) -> bool:
+        """Say whether a unit is active, or its state is unknown."""
+        return self.silent or self.units.get(unit) == "active"
 
 
 def report_script(topology: Topology, cluster: Cluster, node: str, *, thorough: bool = False) -> str:
@@ -190,7 +201,9 @@ def report_script(topology: Topology, cluster: Cluster, node: str, *, thorough: 
     for instance in instances_on(cluster, node):
         if instance.found and instance.found.api:
             asked[f"api {instance.name}"] = ask_api(instance.found.api.format(cluster.node(node).address))
-    found = {name: limited(ETCD_S + 1, text) for name, text in asked.items()} | of_copies(cluster, node)
+    found = {name: f"{limited(ETCD_S + 1, text)}; {MARK_TIMEOUT}" for name, text in asked.items()} | of_copies(
+        cluster, node
+    )
     if thorough:
         found["places"] = readiness.places(["/run"] if cluster.found else WRITTEN, FILLED)
     for instance in instances_on(cluster, node) if thorough else ():
@@ -206,17 +219,20 @@ def report_script(topology: Topology, cluster: Cluster, node: str, *, thorough: 
 def read_report(text: str, power: PowerState = "on") -> NodeReport:
     """Read what the node's script wrote."""
     shown = read_sections(text)
+    late = {name.partition(" ")[0] for name, body in shown.items() if TIMED_OUT in body}
+    is_api_needed = not shown.get("units")
     views = {name.removeprefix("api "): read_api(shown[name]) for name in shown if name.startswith("api ")}
     statuses = [shown[name] for name in shown if name.startswith("etcds")]
     return NodeReport(
         power,
-        silent=not (shown.get("units") or views),
+        silent=bool(late & {"units", "addresses"}) or (is_api_needed and (not views or "api" in late)),
+        leaderless=any("etcdserver: no leader" in status for status in statuses),
         views=views,
         units=_units(shown.get("units", "")),
         keys=read_keys(shown.get("keys", "")),
         etcds={at: leads for status in statuses for at, leads in _etcds(status).items()},
         stores={at: store for status in statuses for at, store in read_stores(status).items()},
-        quota=int(shown.get("quota") or QUOTA),
+        quota=int(quota) if (quota := shown.get("quota", "")).isdecimal() else QUOTA,
         addresses=tuple(re.findall(r"\binet ([0-9.]+)", shown.get("addresses", ""))),
         answers=read_answers(shown),
         work=read_running(shown.get("work", "")),
@@ -306,7 +322,7 @@ def join_reports(topology: Topology, cluster: Cluster, reports: Mapping[str, Nod
         name=cluster.name,
         nodes=tuple(_node(cluster, node.name, node.site, reports[node.name], keys, whole) for node in cluster.nodes),
         quorum=_quorum(etcds, cluster, leads, reports, quorate=known is not None),
-        instances=tuple(_instance(cluster, one, reports, keys, stuck=stuck, whole=whole) for one in races.values()),
+        instances=tuple(_instance(cluster, one, reports, known, stuck=stuck, whole=whole) for one in races.values()),
         vips=tuple(_vip(one, reports) for one in cluster.instances if one.vips),
         coordinator=next((name for name, at in etcds.items() if leads.get(at)), unseen),
         fencing=None,
@@ -326,6 +342,7 @@ def join_reports(topology: Topology, cluster: Cluster, reports: Mapping[str, Nod
             if said and race.paused != bool(said.get("pause"))
         ),
         full=full,
+        leaderless=any(report.leaderless for report in reports.values()),
     )
 
 
@@ -372,6 +389,8 @@ def _quorum(
 ) -> QuorumState:
     own = {node.name for node in cluster.nodes}
     witness = next((at in leads for name, at in etcds.items() if cluster.witness and name not in own), None)
+    if quorate and not leads:
+        witness = None  # etcd has answered a read, so its members were only late
     voting = {name for name, at in etcds.items() if at in leads}
     # An adopted member that is known only by a host name may run on any node.
     is_located = not cluster.found or all(name in own or re.fullmatch(r"[0-9.]+", name) for name in voting)
@@ -391,7 +410,7 @@ def _instance(
     cluster: Cluster,
     race: Race,
     reports: Mapping[str, NodeReport],
-    keys: Mapping[str, str],
+    keys: Mapping[str, str] | None,
     *,
     stuck: bool,
     whole: bool,
@@ -401,15 +420,19 @@ def _instance(
     ``stuck``: etcd takes no writes. ``whole``: all of the cluster is in maintenance, which its nodes say.
     """
     instance, names = race.names.instance, race.names
-    leader = keys.get(names.leader_key)
+    leader = (keys or {}).get(names.leader_key)
     doing = {name: str(race.members.get(name, {}).get("state", "")) for name in instance.nodes}
 
     def role(name: str) -> str:
+        if keys is None and reports[name].may_run(names.patroni):
+            return "unknown"
         if doing[name] and name == leader:
             return "primary"
         return "standby" if doing[name] in {"running", "streaming", "in archive recovery"} else "stopped"
 
-    answers = {name: reports[name].answers.get(instance.name, {}) for name in instance.nodes}
+    answers = {
+        name: reports[name].answers.get(instance.name, {"silent": reports[name].silent}) for name in instance.nodes
+    }
     said = copies(cluster, instance, answers, leader)
     seen = tuple(
         PatroniCopy(
@@ -427,7 +450,9 @@ def _instance(
         found += tuple(_findings(one, race, looks, leader))
         return replace(one, found=found, pending=readiness.pending(looks.get(one.node)))
 
-    return InstanceState(instance.name, tuple(map(looked, seen)), pair=race.judge_pair(leader))
+    return InstanceState(
+        instance.name, tuple(map(looked, seen)), pair=race.judge_pair(leader), doubts=readiness.list_unchecked(looks)
+    )
 
 
 def _of_etcd(copy: PatroniCopy, race: Race, *, stuck: bool, whole: bool) -> Iterator[Reason]:

@@ -20,7 +20,7 @@ from tuchanka.ui.diagram.model import (
 )
 from tuchanka.ui.diagram.plan import device, fenced_by, sites
 
-ROLES: dict[str, Role] = {"primary": "primary", "standby": "standby"}
+ROLES: dict[str, Role] = {"primary": "primary", "standby": "standby", "unknown": "unknown"}
 
 
 def seen(

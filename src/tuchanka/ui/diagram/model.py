@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal
 
-Role = Literal["primary", "standby", "stopped"]
+Role = Literal["primary", "standby", "stopped", "unknown"]
 Tone = Literal["plain", "good", "bad"]
 # The sync_state of pg_stat_replication, or that nothing is replicated.
 Kind = Literal["sync", "quorum", "potential", "async", "broken"]

@@ -13,7 +13,7 @@ from tuchanka.cluster.state import ClusterState, Copy, NodeState
 
 # The program that wanted a node fenced, where that is the cluster itself; nothing where no line tells it yet.
 WANTED_BY = {"pacemaker-controld": "the cluster", "": "-"}
-ROLE_COLOURS = {"primary": "bold green", "standby": "cyan", "stopped": "red"}
+ROLE_COLOURS = {"primary": "bold green", "standby": "cyan", "stopped": "red", "unknown": "yellow"}
 
 
 def state_view(state: ClusterState, problems: Sequence[str]) -> RenderableType:
@@ -28,6 +28,10 @@ def state_view(state: ClusterState, problems: Sequence[str]) -> RenderableType:
     quorum = state.quorum
     device = {True: ", the quorum device votes", False: ", the quorum device does not vote", None: ""}[quorum.device]
     votes = f"{'quorum' if quorum.quorate else 'no quorum'}, {quorum.votes} of {quorum.expected} votes{device}"
+    summary = f"{votes}; {state.COORDINATOR} {state.coordinator or 'none'}"
+    if state.is_undetermined:
+        heading = Text(f"{state.name}: ", "bold").append("state unknown", "bold yellow")
+        summary = votes if quorum.quorate else "quorum unknown"
     return Group(
         heading,
         *(Text(f"  - {problem}", "red") for problem in problems),
@@ -40,7 +44,7 @@ def state_view(state: ClusterState, problems: Sequence[str]) -> RenderableType:
         *(Text(f"  {pair}") for pair in describe_pairs(state)),
         *(Text(f"  - {waits}", "yellow") for waits in restarts(state)),
         *(Text(f"  - {node.name}: {work}", "yellow") for node in state.nodes for work in node.work),
-        Text(f"  {votes}; {state.COORDINATOR} {state.coordinator or 'none'}", "dim"),
+        Text(f"  {summary}", "dim"),
         _nodes(state),
         _instances(state),
         *([_vips(state)] if state.vips else []),
@@ -85,19 +89,21 @@ def _nodes(state: ClusterState) -> Table:
             node.name,
             node.site,
             Text(node.power, "" if node.power == "on" else "red"),
-            _membership(node),
+            _membership(node, known=state.known),
             Text(node.watchdog, "" if node.watchdog == "armed" else "yellow"),
             Text(failures or "-", "red" if node.lasting else ""),
         )
     return table
 
 
-def _membership(node: NodeState) -> Text:
+def _membership(node: NodeState, *, known: bool) -> Text:
     flags = [flag for flag in ("standby", "maintenance", "unclean") if getattr(node, flag)]
     if node.silent:
         return Text("does not answer", "red")
     if not node.stack_running:
         return Text("not running", "red")
+    if not known:
+        return Text("unknown", "yellow")
     return Text(" ".join(["online" if node.online else "offline", *flags]), "green" if node.online else "red")
 
 
@@ -111,7 +117,7 @@ def _instances(state: ClusterState) -> Table:
                 Text("takes writes" if copy.writes_outside else copy.role, ROLE_COLOURS[copy.role]),
                 "-" if copy.timeline is None else str(copy.timeline),
                 copy.lsn or "-",
-                _replication(copy),
+                Text("unknown", "yellow") if instance.is_streaming_unknown(copy) else _replication(copy),
                 "-" if copy.lag_bytes is None else f"{copy.lag_bytes} B",
                 _readiness(state, instance.name, copy),
             )

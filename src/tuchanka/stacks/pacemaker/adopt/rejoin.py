@@ -10,6 +10,7 @@ from pathlib import Path
 from tuchanka.cluster.contract.restore import PlannedStep, Restore
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.unknowns import find_node_unknowns
 from tuchanka.errors import DeploymentError, RestoreRefused
 from tuchanka.machines.base import make_ready
 from tuchanka.postgres.controldata import ControlData, lsn, parse_controldata, parse_history
@@ -72,6 +73,8 @@ async def _judge(deployment: Deployment, state: PacemakerState, instance: Instan
 
 
 def _refusals(state: PacemakerState, instances: list[Instance], node: str) -> Iterator[tuple[str, str]]:
+    for unknown in find_node_unknowns(state, node):
+        yield unknown, "repeat the command when the nodes answer"
     if state.maintenance:
         yield "the cluster is in maintenance", f"run 'tuchanka maintenance off {state.name}'"
     if state.node(node).unclean:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from tuchanka.cluster.state import (
     DeviceState,
     InstanceState,
+    PairState,
     QuorumState,
     VipState,
 )
@@ -15,7 +16,7 @@ from tuchanka.postgres.tls import listen_addresses
 from tuchanka.postgres.work_state import WorkState, read_running
 from tuchanka.sections import read_sections
 from tuchanka.stacks.common.copies import Answer, copies, read_answers
-from tuchanka.stacks.common.readiness import check_durability, pending
+from tuchanka.stacks.common.readiness import check_durability, list_unchecked, pending
 from tuchanka.stacks.pacemaker.observe.crm import CrmView, device_resource, parse, read_quorum
 from tuchanka.stacks.pacemaker.observe.journal import recent_fencings
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, read_keepers
@@ -65,7 +66,7 @@ def read_report(
     return NodeReport(
         power,
         _watchdog(sections) if watchdog == "unknown" else watchdog,
-        silent=not sections.get("stack"),
+        silent=len(sections.get("stack", "").split()) < 2,
         stack_running=sections.get("stack", "").split() == ["active", "active"],
         crm=parse(sections.get("crm", ""), names),
         quorum=sections.get("quorum", ""),
@@ -178,6 +179,27 @@ def _quorum(cluster: Cluster, looks: list[NodeReport]) -> QuorumState:
     return QuorumState(quorate=True, votes=votes, expected=expected, device=None, needed=expected // 2 + 1)
 
 
+def _find_role(resource: str, node: str, look: NodeReport, view: CrmView) -> str:
+    """Return a copy's role. It is stopped only according to a partition with quorum, or to its own node."""
+    if role := ROLES.get(view.roles.get((resource, node), "")):
+        return role
+    if view.with_quorum or look.crm:
+        return "stopped"
+    return "unknown" if look.silent or look.stack_running else "stopped"
+
+
+def _drop_guess(
+    pair: PairState | None, instance: InstanceState, looks: Mapping[str, NodeReport], view: CrmView
+) -> PairState | None:
+    """Return the state of a pair, unless it only seems to wait because a probe got no answer."""
+    if pair is None or pair.blocked or pair.mode == "alone":
+        return pair
+    if instance.primary:
+        return None if any(map(instance.is_streaming_unknown, instance.copies)) else pair
+    gone = {name for name, node in view.nodes.items() if not node.online and name in looks and looks[name].silent}
+    return None if any(copy.role == "unknown" and copy.node not in gone for copy in instance.copies) else pair
+
+
 def _instance(
     cluster: Cluster,
     instance: Instance,
@@ -185,10 +207,11 @@ def _instance(
     view: CrmView,
     constraints: tuple[Constraint, ...],
 ) -> InstanceState:
-    said = copies(cluster, instance, {name: looks[name].sql.get(instance.name, {}) for name in instance.nodes})
+    answers = {name: looks[name].sql.get(instance.name, {"silent": looks[name].silent}) for name in instance.nodes}
+    said = copies(cluster, instance, answers)
     seen = tuple(
         PacemakerCopy(
-            role=ROLES.get(view.roles.get((instance.resource, name), ""), "stopped"),
+            role=_find_role(instance.resource, name, looks[name], view),
             score=view.scores.get((instance.resource, name)),
             data_status=view.data_status.get((instance.resource, name), ""),
             **said[name],
@@ -201,7 +224,8 @@ def _instance(
     keepers = {name: keeper for name in instance.nodes if (keeper := looks[name].keepers.get(instance.name))}
     return replace(
         state,
-        pair=judge_pair(state, keepers),
+        pair=_drop_guess(judge_pair(state, keepers), state, looks, view),
+        doubts=list_unchecked(inspected),
         copies=tuple(
             replace(
                 one,

@@ -189,6 +189,9 @@ async def find_contact(deployment: Deployment, cluster: Cluster) -> Contact:
     for node in sorted(state.nodes, key=lambda one: one.name != state.coordinator):
         if node.stack_running and node.online:
             return Contact(deployment.machine(node.name), state)
+    if state.unseen or (state.running and not state.known):
+        hint = "run 'tuchanka status' for details, then repeat the command"
+        raise DeploymentError("no node reported the cluster's state in time", where=cluster.name, hint=hint)
     raise DeploymentError(
         "the cluster is not running on any node",
         where=cluster.name,

@@ -1,10 +1,12 @@
 """From any state of a lab whose machines are set up to healthy clusters."""
 
 from collections.abc import Collection
+from functools import partial
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
+from tuchanka.cluster.unknowns import find_start_unknowns, find_unknown_copies, observe_until_known
 from tuchanka.errors import DeadlineExceeded, RestoreRefused
 from tuchanka.machines.base import Power, make_ready
 from tuchanka.stacks.common.server_progress import ServerProgress
@@ -14,7 +16,7 @@ from tuchanka.stacks.pacemaker.operate.control import wait_healthy
 from tuchanka.stacks.pacemaker.restore import cold_start
 from tuchanka.stacks.pacemaker.restore import repair as restore
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan
-from tuchanka.stacks.pacemaker.restore.needs import need_of, nodes_down, serves, to_restore
+from tuchanka.stacks.pacemaker.restore.needs import may_serve, need_of, nodes_down, to_restore
 from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
 from tuchanka.topology.types import Cluster
 from tuchanka.waiting import together, wait_until
@@ -30,7 +32,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
         RestoreRefused: two copies were primaries, or one may be the only copy of something.
     """
     await together(*map(make_ready, deployment.machines_of((cluster,))))
-    state = await observe(deployment, cluster)
+    state = await observe_until_known(partial(observe, deployment, cluster), find_start_unknowns)
     if not problems(state, cluster):
         if any(node.failures for node in state.nodes):  # Pacemaker has recovered the resource, and still counts
             await forget_failures(deployment, cluster)
@@ -99,7 +101,7 @@ async def _settle_or_start_anew(deployment: Deployment, cluster: Cluster, progre
 
 
 def _may_power_cycle(deployment: Deployment, cluster: Cluster, state: PacemakerState) -> bool:
-    return not serves(state) and all(isinstance(node, Power) for node in deployment.nodes(cluster))
+    return not may_serve(state) and all(isinstance(node, Power) for node in deployment.nodes(cluster))
 
 
 async def _power_cycle(deployment: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
@@ -148,10 +150,18 @@ async def restore_all(
         await restore.carry_out(deployment, cluster, name, done[name], progress, force=force)
 
     await together(*(restore_node(name) for name in nodes_down(state) if name not in away))
-    for name in to_restore(await observe(deployment, cluster)):
-        if name not in {*done, *away}:
-            await restore_node(name)
+    for name in await find_nodes_to_restore(deployment, cluster, {*done, *away}):
+        await restore_node(name)
     return done
+
+
+async def find_nodes_to_restore(deployment: Deployment, cluster: Cluster, skipped: Collection[str] = ()) -> list[str]:
+    """Return the nodes with a copy that is known to be neither a primary nor streaming."""
+    nodes = [node.name for node in cluster.nodes if node.name not in skipped]
+    state = await observe_until_known(
+        partial(observe, deployment, cluster), partial(find_unknown_copies, nodes=nodes)
+    )
+    return [name for name in to_restore(state) if name in nodes]
 
 
 async def settle(deployment: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:

@@ -53,22 +53,22 @@ def nodes_down(state: ClusterState) -> list[str]:
     return [node.name for node in nodes if not (node.stack_running or node.silent)]
 
 
-def serves(state: ClusterState) -> bool:
-    """Whether anything accepts writes: by Pacemaker's word, or, where Pacemaker is too busy for one, by its own."""
+def may_serve(state: ClusterState) -> bool:
+    """Whether anything accepts writes, or may do so because neither Pacemaker nor the server has answered."""
     copies = [copy for instance in state.instances for copy in instance.copies]
-    return any(copy.role == "primary" or copy.in_recovery is False for copy in copies)
+    return any(copy.role == "primary" or copy.in_recovery is False or copy.may_be_primary for copy in copies)
 
 
 def _waits_in_vain(state: ClusterState) -> bool:
     """Whether no copy will be promoted: copies run, none of them has a score, and one that is down may be newer."""
-    if all(instance.awaits_node for instance in state.instances) and not serves(state):
+    if all(instance.awaits_node for instance in state.instances) and not may_serve(state):
         return True
     running = [copy for instance in state.instances for copy in instance.copies if copy.role == "standby"]
     fenced = not any(node.unclean for node in state.nodes)
     return (
         bool(running and nodes_down(state))
         and fenced
-        and not serves(state)
+        and not may_serve(state)
         and all(one.unelectable for one in running)
     )
 

@@ -7,12 +7,13 @@ from functools import partial
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Restore
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.errors import DeadlineExceeded
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.render.files import noticed_ms
 from tuchanka.stacks.pacemaker.restore import bring_up, cold_start, repair
-from tuchanka.stacks.pacemaker.restore.needs import has_primaries, need_of, refuse_forbidden, to_restore
+from tuchanka.stacks.pacemaker.restore.needs import has_primaries, need_of, refuse_forbidden
 from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster
@@ -30,14 +31,12 @@ async def plan_cold_start(
     Raises:
         DeploymentError: an administrator has forbidden a promotion; nothing serves until that is taken back.
     """
-    if purpose == "start":
-        away = await control.switch_on(deployment, cluster)
-        if need_of(await observe(deployment, cluster), purpose) == "nothing":
-            return None
-    elif await _gets_primary(deployment, cluster, purpose, progress):
+    if purpose != "start" and await _gets_primary(deployment, cluster, purpose, progress):
         return None
-    else:
-        away = await control.switch_on(deployment, cluster)
+    away = await control.switch_on(deployment, cluster)
+    state = await observe_until_known(partial(observe, deployment, cluster), partial(find_start_unknowns, away=away))
+    if need_of(state, purpose) == "nothing":
+        return None
     cold = await cold_start.plan(deployment, cluster, away)
     if purpose != "restore":
         cold.refuse_losses(cluster.name)
@@ -89,7 +88,7 @@ async def plan_node(
 
 async def plan_all(deployment: Deployment, cluster: Cluster, *, force: bool) -> tuple[PlannedStep, ...]:
     """Return the steps for every node with a copy that doesn't stream."""
-    failed = to_restore(await observe(deployment, cluster))
+    failed = await bring_up.find_nodes_to_restore(deployment, cluster)
     return _for_any_stack(*[await repair.plan(deployment, cluster, node, None, force=force) for node in failed])
 
 
