@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, primary, standby
+from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, primary, standby, view
 from tests.stacks.pacemaker.views import look as looked
 from tuchanka.cluster.alarms import figures, figures_of, judged
 from tuchanka.cluster.health import against, list_reported_problems, problems, restarts, with_findings_of
@@ -17,6 +17,7 @@ from tuchanka.errors import DeploymentError, SwitchoverRefused
 from tuchanka.postgres.readiness import read_facts
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.common.readiness import last_words
+from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport
 from tuchanka.stacks.pacemaker.observe.readiness import Inspected, read_constraints, read_inspected, read_places
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, read_report
 from tuchanka.stacks.pacemaker.observe.state import Constraint
@@ -373,3 +374,16 @@ def test_a_role_that_commits_locally_is_reported_and_stops_no_operation():
     assert problems(state, CLUSTER) == ()
     for intended in (observe(), observe(synchronous=synchronous, accept=("synchronous_commit",))):
         assert list_reported_problems(intended, CLUSTER) == ()
+
+
+def test_a_replica_of_the_same_name_does_not_hide_a_disconnected_standby():
+    state = join_reports(CLUSTER, healthy() | {B: looked(standby() | {"receives": None})})
+    assert problems(state, CLUSTER) == (f"krogan2 on {B} is not streaming",)
+
+
+def test_the_loss_of_a_pair_is_accepted_by_restore_and_not_by_a_score():
+    crm = replace(view(), roles={("krogan2", B): "Unpromoted"}, scores={("krogan2", B): -1000})
+    survivor = looked(standby(), crm=crm, keepers={"krogan2": KeeperReport(runs=True)})
+    state = join_reports(CLUSTER, {A: NodeReport("off", "absent"), B: survivor})
+    (reason,) = state.instances[0].copies[1].found
+    assert reason.todo.endswith(f"'tuchanka restore {B} --force'")

@@ -166,6 +166,8 @@ def copies(
         seen = (
             standbys.get(node, {}) if answers.get(node, {}).keys() - {"replaying", "silent"} or instance.found else {}
         )
+        if "receives" in answer and answer["receives"] is None:
+            seen = {}  # the copy has no WAL receiver, so the row is stale, or belongs to a replica of the same name
         found[node] = {
             "node": node,
             "in_recovery": answer.get("in_recovery"),

@@ -170,14 +170,18 @@ def read_constraints(text: str) -> tuple[Constraint, ...]:
     return tuple(found)
 
 
-def _of_withheld_promotion(instance: str, copy: Copy, here: Inspected) -> Iterator[Reason]:
+def _of_withheld_promotion(instance: InstanceState, copy: Copy, here: Inspected) -> Iterator[Reason]:
     """Yield why a standby is not promoted although its instance has no primary."""
+    if instance.is_primary_unknown:
+        return
     if copy.role != "standby" or not isinstance(copy, PacemakerCopy) or (copy.score or 0) >= 0:
         return
     why = "it lacks the last WAL of the primary, which was shut down cleanly"
     if not here.lacks_last:
         why = "it was more than max_lag behind the primary, or not connected to it"
-    anyway = f"crm_attribute --node {copy.node} --name master-{instance} --update {ANYWAY}"
+    anyway = f"crm_attribute --node {copy.node} --name master-{instance.name} --update {ANYWAY}"
+    if instance.pair:  # its keeper refuses a promotion by score
+        anyway = f"tuchanka restore {copy.node} --force"
     todo = f"bring the primary's node back ('tuchanka unstandby' or 'up'), or accept the loss with '{anyway}'"
     yield Reason("behind", f"is not promoted: {why}", todo)
 
@@ -207,7 +211,7 @@ def findings(
             f"run 'tuchanka restore {copy.node}' to see what may be missing",
         )
     if instance.primary is None and not found:
-        yield from _of_withheld_promotion(instance.name, copy, here)
+        yield from _of_withheld_promotion(instance, copy, here)
     yield from readiness.of_server(copy, here.facts, inspected.get(instance.primary or "", Inspected()).facts)
     if moved := ", ".join(sorted(WHERE.intersection(here.facts.pending if here.facts else ()))):
         yield Reason(

@@ -222,9 +222,9 @@ def _instance(
     inspected = {name: found for name in instance.nodes if (found := looks[name].inspected.get(instance.name))}
     listens = {name: listen_addresses(instance, cluster.node(name)) for name in instance.nodes}
     keepers = {name: keeper for name in instance.nodes if (keeper := looks[name].keepers.get(instance.name))}
+    state = replace(state, pair=_drop_guess(judge_pair(state, keepers), state, looks, view))
     return replace(
         state,
-        pair=_drop_guess(judge_pair(state, keepers), state, looks, view),
         doubts=list_unchecked(inspected),
         copies=tuple(
             replace(
