@@ -10,6 +10,9 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.real.lab import ADDRESSES, AS_POSTGRES, CLUSTER, RealLab, machine, new_lab, wait_for
+from tuchanka.api.call import Call
+from tuchanka.api.opening import lock_lab
+from tuchanka.files import File
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
 
@@ -127,3 +130,13 @@ def test_a_power_cut_loses_commits_only_with_fsync_off(bare: RealLab) -> None:
 
     assert count_surviving_rows("on") == 1000
     assert any(count_surviving_rows("off") == 0 for _ in range(ATTEMPTS))
+
+
+def test_a_commands_changes_survive_a_power_cut_right_after_it(bare: RealLab) -> None:
+    change = "systemctl mask -q spare.service; rm /etc/issue; echo mark > /var/lib/postgresql/mark"
+    with lock_lab(Call(lab=bare.folder)) as lab:
+        asyncio.run(lab.machine(NODE).put({"/opt/new/file": File("file\n")}))
+        asyncio.run(lab.machine(NODE).run(["sh", "-ec", change]))
+    stop_and_boot(bare, CUTS["power-off"])
+    assert bare.execute(NODE, "cat", "/opt/new/file", "/var/lib/postgresql/mark") == "file\nmark"
+    bare.execute(NODE, "sh", "-c", "test -L /etc/systemd/system/spare.service && test ! -e /etc/issue")

@@ -6,6 +6,7 @@ from tuchanka.api.running import run
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import HostError
 from tuchanka.machines.base import Missing
+from tuchanka.machines.providers.machine import track_machines
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Fault, find
 from tuchanka.trials.faults.injection import forget_injected, heal, heal_all, inject
@@ -28,7 +29,8 @@ def require_available(fault: Fault, lacking: Missing) -> None:
 def inject_fault(call: Call, name: str, target: str) -> None:
     """Inject a fault into a node, a site, a cluster or the witness of a lab; return when it has taken effect."""
     fault = find(CATALOGUE, name)
-    with lock_lab(call) as lab:
+    # Hide the machines from the final flush, which would wait for a broken machine. A fault flushes its own changes.
+    with lock_lab(call) as lab, track_machines():
         check_target(fault, lab.topology, target)
         require_available(fault, lab.provider.missing())
         with call.frontend.show_progress() as progress, progress.step(name, target):

@@ -13,6 +13,7 @@ from tuchanka.api.call import Call
 from tuchanka.api.running import HOLD, run
 from tuchanka.cluster.contract.blueprint import profile_timeouts, read_timeouts, require_usable, watchdog_s
 from tuchanka.cluster.deployment.causes import log_causes
+from tuchanka.cluster.deployment.flushing import flush_changes
 from tuchanka.cluster.deployment.folder import StateFolder, labs_root
 from tuchanka.cluster.deployment.hold import Hold
 from tuchanka.cluster.deployment.model import Lab
@@ -31,6 +32,7 @@ from tuchanka.errors import (
     TuchankaError,
 )
 from tuchanka.machines.providers import registry
+from tuchanka.machines.providers.machine import track_machines
 from tuchanka.machines.providers.paths import folders_of
 from tuchanka.manage.install.own_files import missing_files
 from tuchanka.topology.differ import differences, in_short
@@ -337,7 +339,7 @@ def lock_servers(call: Call) -> Iterator[Servers]:
             call.frontend.warn(f"{wanted.name}: {hold.overridden}; continuing as requested")
         outer = HOLD.set(hold)
         try:
-            with log_causes(servers):
+            with log_causes(servers), _flush_afterwards(call, servers):
                 yield servers
         finally:
             HOLD.reset(outer)
@@ -363,5 +365,14 @@ def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
         if folder.profile_was is None and (timeouts := asyncio.run(read_timeouts(lab))):
             folder.keep_profile(profile_timeouts(lab.topology) | timeouts)
             lab = open_lab(call)
-        with log_causes(lab):
+        with log_causes(lab), _flush_afterwards(call, lab):
             yield lab
+
+
+@contextmanager
+def _flush_afterwards(call: Call, deployment: Lab | Servers) -> Iterator[None]:
+    """When the block has succeeded, make its changes on the machines durable."""
+    with track_machines() as used:
+        yield
+    for failure in run(flush_changes(deployment, used.values())):
+        call.frontend.warn(f"{failure}; a power cut may undo the last changes, so check that machine's disks")

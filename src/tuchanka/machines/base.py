@@ -132,7 +132,7 @@ class Copier(Protocol):
     """Copies files in and out."""
 
     async def put(self, files: Mapping[str, File]) -> None:
-        """Write the files (path → content), making folders that are missing."""
+        """Write the files (path → content) durably, making folders that are missing."""
 
     async def get(self, path: str) -> bytes:
         """Read a file."""

@@ -2,6 +2,7 @@
 # data_files.py describes the verbs. This runs as postgres, so no link leads further than postgres can go itself.
 # Each verb may be killed anywhere and run again. The order makes that safe: a data directory is renamed before its
 # tablespaces are put aside, and a copy gets its final name when its tablespaces are in their place.
+# Renames are flushed, so that the order also holds across disks after a power cut.
 # Arguments: the verb, the data directory, the major version, the topology's WAL directory or "", the locations.
 set -e
 verb=$1 data=$2 version=$3 named_wal=$4
@@ -17,8 +18,9 @@ location() {    # of a tablespace, from where a link leads
 has() { ls -d "$1/PG_${version}_"* >/dev/null 2>&1; }
 folder() { [ -d "$1" ] || { mkdir -p "$1" && chmod "${2:-700}" "$1"; }; }
 is_fixed() { mountpoint -q "$1" || { [ -d "$1" ] && [ ! -w "${1%/*}/" ]; }; }    # it can't be renamed
-move() { folder "$2" && mv "$1/PG_${version}_"* "$2/"; }
-lead() { ln -sfn "$2" "$1.new" && mv -T "$1.new" "$1"; }
+flush_name() { [ ! -r "${1%/*}/" ] || sync "${1%/*}/"; }
+move() { folder "$2" && mv "$1/PG_${version}_"* "$2/" && sync "$2"; }
+lead() { ln -sfn "$2" "$1.new" && mv -T "$1.new" "$1" && flush_name "$1"; }
 each() {        # FOLDER FUNCTION: call it with each link of a data directory, where it leads, and the location
     for link in "$1"/pg_tblspc/*; do
         case $link in *.new) rm -f "$link" ;; esac
@@ -50,7 +52,7 @@ drop_wal() {    # that of a data directory which goes; never the one that is in 
 move_wal() {    # DATA TO: it gets another name, and the link follows
     from=$(wal "$1")
     if [ -z "$from" ] || [ -z "$2" ] || [ "$from" = "$2" ] || is_fixed "$from"; then return; fi
-    if [ -e "$from" ]; then rm -rf "$2" && mv "$from" "$2"; fi
+    if [ -e "$from" ]; then rm -rf "$2" && mv "$from" "$2" && flush_name "$2"; fi
     lead "$1/pg_wal" "$2"
 }
 keep_lost_wal() {   # the WAL disk has outlived the data directory, and may have commits that no other node has
@@ -82,6 +84,7 @@ keep() {        # a copy for $half
     rm -rf "$3/$name.old"
     folder "$3/$name.old"
     if has "$2"; then cp -a --reflink=auto "$2/PG_${version}_"* "$3/$name.old/"; fi
+    sync -f "$3/$name.old"
     lead "$1" "$3/$name.old"
 }
 part_from_others() {
@@ -109,6 +112,7 @@ finish() {
 delete() {      # what is half deleted says so, and is no data without its control file
     [ ! -e "$data" ] || touch "$data/deleted"
     rm -f "$data/global/pg_control"
+    flush_name "$data/global/pg_control"
     each "$data" delete_own
     if [ -n "$(wal "$data")" ]; then
         lead "$data.wal" "$(wal "$data")"
@@ -127,7 +131,7 @@ drop_copies() {
 aside() {       # where there is an old one already, an earlier copy has not come to anything: the oldest stays
     [ -z "$(find "$data" -maxdepth 0 -type d -empty 2>/dev/null)" ] || rmdir "$data"
     if [ -e "$data/deleted" ] || { [ -e "$data" ] && [ -e "$old" ]; }; then delete; fi
-    if [ -e "$data" ]; then mv "$data" "$old"; fi
+    if [ -e "$data" ]; then mv "$data" "$old"; flush_name "$old"; fi
     finish
 }
 
@@ -154,6 +158,7 @@ case $verb in
     take-place)
         aside
         sync -f "$copying"
+        [ ! -L "$copying/pg_wal" ] || [ ! -e "$copying/pg_wal" ] || sync -f "$copying/pg_wal/"
         rm -f "$data.rewinding"
         each "$copying" put_in_place
         move_wal "$copying" "$(wal_home)"
@@ -168,8 +173,10 @@ case $verb in
             kept=$(wal_home).old
             rm -rf "$kept"
             cp -a --reflink=auto "$(wal "$data")" "$kept"
+            sync -f "$kept"
             lead "$half/pg_wal" "$kept"
         fi
+        sync -f "$half"
         mv "$half" "$old"
         ;;
     link-wal)
@@ -200,3 +207,4 @@ case $verb in
         ;;
     *) exit 2 ;;
 esac
+flush_name "$data"

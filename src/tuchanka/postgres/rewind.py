@@ -126,7 +126,7 @@ async def _rewind(
         Command(command),
         data_files.as_command(paths, "join"),
         Command(drop_later_timelines_command(paths)),
-        Command(["sh", "-c", f"touch {signal} && sync -f {signal} && rm -f {mark}"]),
+        Command(["sh", "-c", f"touch {signal} && sync -f {signal} && rm -f {mark} && sync {paths.data}/.."]),
         Command(["rm", "-f", paths.rewinder], cleanup=True),
     )
     await run_work(machine, Work("rewind", paths, commands, program="pg_rewind", throttled=True), note)

@@ -21,9 +21,10 @@ def test_only_the_watched_instance_is_hit_and_every_one_of_the_node_without(tmp_
         asyncio.run(
             CATALOGUE["pgdata-lost"].apply(target_of(tmp_path, provider, "tuchanka1", "tuchanka1a", instance))
         )
+    delete = 'sh -c rm -rf "$@" && for data; do sync "${data%/*}"; done'
     assert provider.commands() == [
-        f'sh -c rm -rf "$@" data {DATA}krogan1a',
-        f'sh -c rm -rf "$@" data {DATA}krogan1a {DATA}krogan1b',
+        f"{delete} data {DATA}krogan1a",
+        f"{delete} data {DATA}krogan1a {DATA}krogan1b",
     ]
 
 

@@ -56,7 +56,7 @@ async def mark_half_changed(machine: Runner, paths: InstancePaths) -> None:
 
 def unmark_command(paths: InstancePaths) -> Command:
     """Return the command that removes the mark, once all of the data is on the disk."""
-    return Command(["sh", "-c", f"sync -f {paths.data} && rm -f {paths.rewinding}"])
+    return Command(["sh", "-c", f"sync -f {paths.data} && rm -f {paths.rewinding} && sync {paths.data}/.."])
 
 
 def strip_command(paths: InstancePaths) -> Command:

@@ -8,7 +8,7 @@ from tuchanka.cluster.contract.fence import Fencer
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.state import ClusterState
 from tuchanka.errors import SwitchoverRefused
-from tuchanka.machines.base import Node
+from tuchanka.machines.base import Node, Runner
 from tuchanka.topology.types import Cluster, Instance
 
 if TYPE_CHECKING:
@@ -73,6 +73,9 @@ class Reconfigurer(Protocol):
 
     async def set_vip(self, node: Node, action: Literal["start", "stop"], address: str, prefix: int) -> None:
         """Add a VIP to a node, or remove it, in the way that the stack would."""
+
+    async def flush_configuration(self, node: Runner) -> None:
+        """Wait until the node has the cluster's current configuration on its disk."""
 
 
 class Operator(Protocol):

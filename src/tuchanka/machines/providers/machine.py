@@ -7,21 +7,42 @@ import re
 import tarfile
 import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from contextvars import ContextVar
 from pathlib import Path
 
 from tuchanka import directories
 from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, TuchankaError, in_words
 from tuchanka.files import File
 from tuchanka.logbook import log
-from tuchanka.machines.base import BmcBehaviour, Completed, PowerState, Stop
+from tuchanka.machines.base import BmcBehaviour, Completed, PowerState, Runner, Stop
 from tuchanka.machines.providers import layers, powerlog
 from tuchanka.machines.providers.bmc import control as bmcs
 from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.waiting import wait_until
 
 GET_S = 60.0
+# The argument is an option of tar. Flushes the files and their directories; concurrent flushes share journal commits.
+UNPACK = r"""
+names=$(tar --extract "$1" --directory=/ --verbose --quoting-style=literal)
+printf '%s\n' "$names" | while IFS= read -r name; do
+    path=/$name
+    while [ -n "$path" ]; do [ ! -r "$path" ] || printf '%s\0' "$path"; path=${path%/*}; done
+done | sort -zu | xargs -0 -r -n 32 -P 8 sync --
+"""
+_USED: ContextVar[dict[str, Runner]] = ContextVar("used machines")
+
+
+@contextmanager
+def track_machines() -> Iterator[Mapping[str, Runner]]:
+    """Collect, by name, the machines that have answered their last command in the block. Blocks don't share them."""
+    used: dict[str, Runner] = {}
+    outer = _USED.set(used)
+    try:
+        yield used
+    finally:
+        _USED.reset(outer)
 
 
 class Executor(ABC):
@@ -34,6 +55,10 @@ class Executor(ABC):
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
         """Run a command to its end; return its status, output and errors. Else as ``base.Runner.run``."""
+
+    @abstractmethod
+    async def command(self, argv: Sequence[str]) -> list[str]:
+        """Return the command of this host that runs ``argv`` on the machine; see ``base.Runner``."""
 
     async def run(
         self,
@@ -50,7 +75,9 @@ class Executor(ABC):
             status, stdout, stderr = await self.execute(argv, stdin, user, timeout)
         except TuchankaError as error:
             log(self.name, argv, began, str(error))
+            _USED.get({}).pop(self.name, None)
             raise
+        _USED.get({})[self.name] = self
         log(self.name, argv, began, status, stdout, stderr)
         completed = Completed(status, stdout.decode(errors="replace"), stderr.decode(errors="replace"))
         if check and status != 0:
@@ -64,9 +91,10 @@ class Executor(ABC):
         if of_postgres:
             give = directories.command("give", map(directories.parent_of, of_postgres))
             await self.run(give, stdin=directories.SCRIPT.encode())
-            unpack = ["tar", "--extract", "--preserve-permissions", "--directory=/"]
+            unpack = ["sh", "-ec", UNPACK, "put", "--preserve-permissions"]
             await self.run(unpack, stdin=as_tar(of_postgres), user=directories.OWNER)
-        await self.run(["tar", "--extract", "--no-overwrite-dir", "--directory=/"], stdin=as_tar(files))
+        if files:
+            await self.run(["sh", "-ec", UNPACK, "put", "--no-overwrite-dir"], stdin=as_tar(files))
 
     async def get(self, path: str) -> bytes:
         """Read a file of the machine."""

@@ -47,6 +47,8 @@ INSTALL = (
     with_variables(PREPARE_APT, patterns=OF_STACKS) + "$apt --no-download --with-new-pkgs upgrade\napt-get clean\n"
 )
 UPGRADE_ONLY = with_variables(PREPARE_APT, patterns=OF_STACKS) + '$apt --quiet=2 --only-upgrade install "$@"\n'
+# dpkg flushes what it unpacks, but not what the packages' scripts write.
+FLUSH = "sync --file-system /etc /usr /var/lib\n"
 # Arguments: packages. PostgreSQL's own would make an instance on the port 5432.
 ADD = f"""\
 case " $* " in *" postgresql-"*)
@@ -162,11 +164,11 @@ class Apt:
         Raises:
             CommandFailed, DeadlineExceeded: apt failed; running it again goes on.
         """
-        await run_to_its_end(node, "apt-get upgrade", INSTALL, (), INSTALL_S)
+        await run_to_its_end(node, "apt-get upgrade", INSTALL + FLUSH, (), INSTALL_S)
 
     async def upgrade_only(self, server: Node, packages: Sequence[str]) -> None:
         """Upgrade only these packages, by the server's own apt."""
-        await run_to_its_end(server, "apt-get install", UPGRADE_ONLY, packages, INSTALL_S)
+        await run_to_its_end(server, "apt-get install", UPGRADE_ONLY + FLUSH, packages, INSTALL_S)
 
     async def find_missing(self, server: Node, wanted: Sequence[str]) -> tuple[str, ...]:
         """Return those that a server has to install; of ``a|b`` the first that its apt has.
@@ -187,7 +189,7 @@ class Apt:
     async def install(self, server: Node, packages: Sequence[str]) -> None:
         """Install them by the server's own apt, and start none of their daemons."""
         if packages:
-            await run_to_its_end(server, "apt-get install", ADD, packages, INSTALL_S)
+            await run_to_its_end(server, "apt-get install", ADD + FLUSH, packages, INSTALL_S)
 
     async def read_versions(self, machine: Node, packages: Sequence[str]) -> dict[str, str]:
         """Return package → version of those that are installed."""

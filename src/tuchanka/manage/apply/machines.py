@@ -29,7 +29,7 @@ from tuchanka.services.archive import repository
 from tuchanka.services.archive.paths import PROBE
 from tuchanka.services.archive.service import SERVER
 from tuchanka.topology.network import PROXY
-from tuchanka.topology.types import Cluster
+from tuchanka.topology.types import Cluster, Instance
 from tuchanka.waiting import together
 
 
@@ -67,9 +67,12 @@ async def _install_in_place(deployment: Deployment, name: str, progress: Progres
         deployment.keep_stages(name, (*deployment.stages(name), "install"))
 
 
-async def sync_disks(machine: Node) -> None:
-    """Flush all writes of a machine to its disks."""
-    await run_long(machine, ["sync"], what="sync")
+async def sync_disks(machine: Node, instances: Sequence[Instance] = ()) -> None:
+    """Flush the system's file systems, and those of the machine's copies of new instances."""
+    created = [instance for instance in instances if machine.name in instance.nodes and not instance.data_from]
+    storage = [path for instance in created for path in instance.paths.storage]
+    script = 'for path; do [ ! -d "$path" ] || sync --file-system "$path/"; done'
+    await run_long(machine, ["sh", "-ec", script, "sync", "/etc", "/usr", "/var/lib", *storage], what="sync")
 
 
 async def create_cluster(deployment: Deployment, cluster: Cluster, change: int, progress: Progress) -> None:
@@ -92,7 +95,7 @@ async def create_cluster(deployment: Deployment, cluster: Cluster, change: int, 
             for instance in (instance for instance in cluster.instances if not instance.data_from):
                 await copies.clear_directories(deployment, instance, change)
             await stack_of(cluster).setup(Bare(deployment.topology, deployment.stack_of, deployment.hold), cluster)
-            await together(*map(sync_disks, deployment.nodes(cluster)))
+            await together(*(sync_disks(node, cluster.instances) for node in deployment.nodes(cluster)))
         for instance in (instance for instance in cluster.instances if instance.data_from):
             await hand_over.hand_over(deployment, instance, progress)
     changes.record_note(deployment.path, "cluster", cluster.name, changes.MADE)

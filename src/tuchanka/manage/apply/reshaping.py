@@ -49,7 +49,7 @@ async def _create_instance(transition: Transition, step: Step, change: int, prog
     with progress.step("create", instance.name):
         await copies.clear_directories(deployment, instance, change)
         await configuration_of(cluster).members.make_instance(deployment, instance)
-        await together(*(machines.sync_disks(deployment.machine(node)) for node in instance.nodes))
+        await together(*(machines.sync_disks(deployment.machine(node), [instance]) for node in instance.nodes))
     changes.record_note(deployment.path, "instance", instance.name, changes.MADE)
 
 

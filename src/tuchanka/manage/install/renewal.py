@@ -151,7 +151,6 @@ async def _replace(machine: Node, files: Mapping[str, File]) -> None:
 
 async def _stage(machine: Node, files: Mapping[str, File]) -> None:
     await machine.put({path + NEW: file for path, file in files.items()})
-    await machine.run(["sync", "--", *(path + NEW for path in files)])
 
 
 async def _switch(machine: Node, paths: Collection[str]) -> None:

@@ -121,7 +121,9 @@ async def take_system_settings(machine: Node, old: InstancePaths, new: InstanceP
     wrong = await _wrong(machine, new, lines)
     text = "".join(f"{line}\n" for line in lines if line not in wrong)
     if text:
-        await machine.run(["sh", "-c", 'cat >> "$0"', f"{new.data}/{SYSTEM}"], stdin=text.encode(), user="postgres")
+        await machine.run(
+            ["sh", "-c", 'cat >> "$0" && sync "$0"', f"{new.data}/{SYSTEM}"], stdin=text.encode(), user="postgres"
+        )
 
 
 def _system(text: str | None) -> list[str]:

@@ -5,9 +5,11 @@ What was injected and not taken back is noted in the lab's folder: only then a l
 
 from collections.abc import Collection, Iterable
 
+from tuchanka.cluster.deployment.flushing import flush_changes
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import MachineError
 from tuchanka.machines.base import make_ready
+from tuchanka.machines.providers.machine import track_machines
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults import drills
 from tuchanka.trials.faults.catalogue import CATALOGUE
@@ -33,7 +35,7 @@ async def take_back(fault: Fault, target: Spot) -> None:
     if not isinstance(target, Target):
         await drills.undo(target)
         return
-    await heal_by(fault.heal, target)
+    await _heal_durably([fault.heal], target)
     unmark(target.deployment, INJECTED, _name(fault, target))
 
 
@@ -96,8 +98,16 @@ async def heal_all(lab: Lab, targets: Collection[str] | None = None, *, power: b
 
 async def heal(target: Target, *, power: bool = True) -> None:
     """Take back every fault on the target."""
-    for verb in verbs(CATALOGUE.values(), power=power):
-        await heal_by(verb, target)
+    await _heal_durably(verbs(CATALOGUE.values(), power=power), target)
+
+
+async def _heal_durably(heals: Iterable[Heal], target: Target) -> None:
+    """Heal, and flush the machines, so that the next power cut doesn't bring a fault back."""
+    with track_machines() as used:
+        for verb in heals:
+            await heal_by(verb, target)
+    # A watchdog may still reset a machine, so a failure is only logged.
+    await flush_changes(target.deployment, used.values())
 
 
 async def heal_by(verb: Heal, target: Target) -> None:

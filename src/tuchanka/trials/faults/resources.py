@@ -96,7 +96,7 @@ def _fill_script(path: str) -> str:
     return (
         f'room=$(df --output=avail --block-size=1 "$(dirname {file})" | tail -n 1); '
         f'[ "$room" -eq 0 ] || fallocate --length "$room" {file} 2>/dev/null || true; '
-        f"dd if=/dev/zero bs=4k >> {file} 2>/dev/null || true"
+        f"dd if=/dev/zero bs=4k >> {file} 2>/dev/null; sync {file} 2>/dev/null || true"
     )
 
 
@@ -107,7 +107,8 @@ async def heal(target: Target) -> None:
     # A unit that isn't there is none to stop; without memory or processes the command itself comes to nothing.
     command = (
         f"for unit in {units}; do systemctl is-active --quiet $unit && systemctl stop $unit && starved=1; done; "
-        f'rm -f {files}; [ -z "${{starved-}}" ] || python3 -c {shlex.quote(FEED)}; echo healed'
+        f"rm -f {files}; sync {shlex.join(DISKS.values())}; "
+        f'[ -z "${{starved-}}" ] || python3 -c {shlex.quote(FEED)}; echo healed'
     )
 
     async def on_machine(machine: Machine) -> None:

@@ -16,6 +16,7 @@ from tuchanka.waiting import together, wait_until
 
 NEEDS = (Runner, Power)
 DELAY_MS = 100
+DELETE = 'rm -rf "$@" && for data; do sync "${data%/*}"; done'
 DROP_TABLE = "DROP TABLE IF EXISTS tuchanka_damaged"
 # Nothing to do unless the folder itself is immutable: the fault begins with it, so it ends the healing. Files come
 # and go below it meanwhile, and one that has gone needs no healing.
@@ -238,7 +239,7 @@ FAULTS = (
         does="deletes the data directory while PostgreSQL is running",
         expect="the monitor's test write fails, and the primary moves to another node",
         proves="A primary without a data directory is replaced, and its node can be restored.",
-        apply=on_data('rm -rf "$@"'),
+        apply=on_data(DELETE),
         heal=heal,
         heal_rank=HealRank.DATA,
         predicts="move",
@@ -251,7 +252,7 @@ FAULTS = (
         does="makes every file and directory in the data directory immutable",
         expect="PostgreSQL's writes and the monitor's test write fail, and the primary moves to another node",
         proves="Read-only storage is detected, even if the server can still answer queries.",
-        apply=on_data('chattr -R +i "$@"'),
+        apply=on_data('chattr -R +i "$@" && sync "$@"'),
         heal=heal,
         heal_rank=HealRank.DATA,
         predicts="move",

@@ -4,7 +4,8 @@ import re
 from typing import Literal
 
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.machines.base import Node
+from tuchanka.machines.base import Node, Runner
+from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.operate.control import find_contact
 from tuchanka.stacks.pacemaker.render.pairs import RESTART_KEEPERS
 from tuchanka.topology.types import Cluster, Instance
@@ -14,6 +15,20 @@ SETTLE_S = 90
 AGENT = "/usr/lib/ocf/resource.d/heartbeat/IPaddr2"
 # Has the floating addresses as arguments.
 ELSEWHERE = "vips-elsewhere.service"
+FLUSH_S = 20
+# The argument is the CIB's file. Pacemaker writes that in the background, after it has confirmed a change.
+FLUSH_CIB = r"""
+epoch() { sed -n 's/^<cib.* epoch="\([0-9]*\)".*/\1/p'; }
+live=$(timeout 3 cibadmin --query --no-children 2> /dev/null | epoch)
+[ -n "$live" ] || exit 0
+until [ "$(epoch < "$1")" -ge "$live" ]; do sleep 0.1; done
+sync "${1%/*}"
+"""
+
+
+async def flush_configuration(node: Runner) -> None:
+    """Wait until the node's running Pacemaker has written the current CIB to the disk."""
+    await node.run(["sh", "-c", FLUSH_CIB, "flush-cib", CIB], timeout=FLUSH_S)
 
 
 async def adopt_version(deployment: Deployment, cluster: Cluster, upgraded: Instance) -> None:

@@ -73,7 +73,10 @@ def damage(settings: dict[str, Any]) -> int:
         return NOTHING_TO_DAMAGE
     _, name, path = newest
     new = MARK.with_suffix(".new")
-    new.write_text(name)
+    with new.open("w") as file:
+        file.write(name)
+        file.flush()
+        os.fsync(file.fileno())
     new.replace(MARK)
     flip(path)
     end = time.monotonic() + NOTICE_S

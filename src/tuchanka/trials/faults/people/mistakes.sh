@@ -4,6 +4,8 @@
 # Variables: instance, port, config, data, programs, as_postgres, sockets, database.
 # shellcheck disable=SC2154 # the caller sets the variables
 set -eu
+# A mistake and the backup of its file have to survive a power cut. Tables and WAL are on the other disk.
+trap 'sync --file-system /etc' EXIT
 sql() { $as_postgres "$programs/psql" -XAtq -v ON_ERROR_STOP=1 -h "$sockets" -p "$port" -d "$database" "$@"; }
 serves() { "$programs/pg_isready" -q -h "$sockets" -p "$port"; }
 is_primary() { serves && [ "$(sql -c 'select pg_is_in_recovery()')" = f ]; }

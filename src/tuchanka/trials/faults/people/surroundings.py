@@ -6,12 +6,13 @@ The change has no effect while the primary is there, so each is tried with the l
 from tuchanka.trials.faults.people.mistakes import Mistake, faults_of
 
 HOSTS = """\
-[ -e /run/tuchanka-hosts ] || cp /etc/hosts /run/tuchanka-hosts
+[ -e /etc/hosts.people ] || { cp /etc/hosts /etc/hosts.people; sync /etc/hosts.people; }
 printf '127.0.0.1 localhost\\n127.0.1.1 %s\\n' "$(hostname)" > /etc/hosts
 systemctl restart corosync-qdevice
 sleep 5
 """
-GIVE_BACK_HOSTS = "[ ! -e /run/tuchanka-hosts ] || { cp /run/tuchanka-hosts /etc/hosts; rm /run/tuchanka-hosts; }"
+# Earlier versions kept the file in /run.
+GIVE_BACK_HOSTS = "for kept in /etc/hosts.people /run/tuchanka-hosts; do [ ! -e $kept ] || mv $kept /etc/hosts; done"
 
 # Another program's cache, in a memory of a size that is filled in a moment.
 FILL = """\

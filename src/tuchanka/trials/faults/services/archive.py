@@ -172,12 +172,13 @@ KEPT = f"{CONF}.tuchanka-kept"
 # The new key belongs to no account. What is kept is the file before the first of several such faults.
 REVOKE = f"""\
 umask 077
-[ -e {KEPT} ] || {{ cp -p {CONF} {KEPT}.new && mv {KEPT}.new {KEPT}; }}
+[ -e {KEPT} ] || {{ cp -p {CONF} {KEPT}.new && sync {KEPT}.new && mv {KEPT}.new {KEPT}; }}
 key=$(head -c 24 /dev/urandom | base64 | tr -d '/+=')
 cp -p {KEPT} {CONF}.new
 sed -i "s/^\\(user_[^ ]* = \\)[^ ]*/\\1$key/" {CONF}.new
 chown --reference={KEPT} {CONF}.new
 mv {CONF}.new {CONF}
+sync {CONF}
 systemctl restart swift-proxy.service
 """
 ALLOW = f"""\
@@ -232,7 +233,7 @@ TOTAL_LOSS = "total-loss"
 # A server that is killed is started again at once, but not without its control file. What lies beside the data an
 # earlier restore has put there.
 LOSE = """\
-for data; do rm -f "$data/global/pg_control"; done
+for data; do rm -f "$data/global/pg_control"; sync "$data/global"; done
 pkill -KILL -x postgres
 for data; do rm -rf "$data" "$data".*; done
 """
