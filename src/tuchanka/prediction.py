@@ -70,6 +70,17 @@ class RuleResult:
     instead: str
 
 
+@dataclass(frozen=True, slots=True)
+class ClientTimeout:
+    """The seconds after a single fault in which a primary that is being replaced may answer a cancelled commit.
+
+    ``seconds`` is None if no limit is known. ``reason`` says what sets the limit, or why there is none.
+    """
+
+    seconds: int | None
+    reason: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TimingSheet:
     """All that ``tuchanka timing`` tells of the clusters that share their timeouts.

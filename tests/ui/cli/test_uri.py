@@ -5,6 +5,7 @@ import json
 import pytest
 from psycopg.conninfo import conninfo_to_dict
 
+from tests.conftest import ROOT
 from tuchanka.topology.load import load
 from tuchanka.ui.cli.main import main
 
@@ -19,3 +20,18 @@ def test_it_leads_to_the_vip_with_any_names(capsys: pytest.CaptureFixture[str], 
     assert conninfo_to_dict(forms["uri"]) == meant
     assert conninfo_to_dict(forms["libpq"]).items() > meant.items()
     assert forms["pgpass"] == rf"{address}:5432:d/é?:a@b\:c:PASSWORD"
+
+
+@pytest.mark.parametrize("words", [["uri", "krogan2"], ["timing"]])
+def test_the_safe_client_timeout_is_in_the_text_and_in_json(capsys: pytest.CaptureFixture[str], words: list[str]):
+    command = ["--topology", str(ROOT / "examples/pair.toml"), *words]
+    assert main([*command, "--json"]) == 0
+    advice = f"shortest safe client timeout: {json.loads(capsys.readouterr().out)['safe_client_timeout_s']:d} s"
+    assert main(command) == 0
+    printed = capsys.readouterr()
+    assert (advice in printed.out, advice in printed.err) == ("timing" in words, "uri" in words)
+
+
+def test_an_asynchronous_instance_gets_no_advice(capsys: pytest.CaptureFixture[str]):
+    assert main(["uri", "krogan2"]) == 0
+    assert "timeout" not in capsys.readouterr().err

@@ -17,7 +17,7 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.errors import TopologyError
 from tuchanka.files import File
 from tuchanka.machines.providers import registry
-from tuchanka.prediction import Reaction, TimingSheet
+from tuchanka.prediction import ClientTimeout, Reaction, TimingSheet
 from tuchanka.services.registry import must_be_provided
 from tuchanka.topology.remarks import Remark
 from tuchanka.topology.traits import NAMES, StackName
@@ -42,6 +42,9 @@ class Blueprint(Protocol):
         self, topology: Topology, clusters: Sequence[Cluster], faults: Mapping[str, Reaction]
     ) -> Iterator[TimingSheet]:
         """Yield a sheet for each group of clusters with equal timeouts, with predictions for the ``faults``."""
+
+    def derive_client_timeout(self, topology: Topology, cluster: Cluster) -> ClientTimeout:
+        """Return how long a cut-off primary can keep serving its clients."""
 
     def timeouts(self, topology: Topology) -> Mapping[str, int]:
         """Return the keys of ``[timing]`` that the stack uses, with their values in force.

@@ -6,6 +6,7 @@ from dataclasses import asdict, replace
 from tuchanka.cluster.contract.blueprint import Blueprint
 from tuchanka.prediction import Reaction, TimingSheet
 from tuchanka.stacks.pacemaker import lint
+from tuchanka.stacks.pacemaker.client_timeout import derive_client_timeout
 from tuchanka.stacks.pacemaker.render.fencing import password_files
 from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, deployed, derive, timing_of, without_failover
@@ -29,6 +30,7 @@ class PacemakerBlueprint:
     lint_votes = staticmethod(lint.lint_votes)
     lint_instances = staticmethod(lint.lint_instances)
     lint_timeouts = staticmethod(lint.lint_timeouts)
+    derive_client_timeout = staticmethod(derive_client_timeout)
     read_timeouts = staticmethod(deployed)
     fencing_files = staticmethod(password_files)
 

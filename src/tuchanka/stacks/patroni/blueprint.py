@@ -6,7 +6,7 @@ from dataclasses import asdict
 from tuchanka.cluster.contract.blueprint import Blueprint
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.files import File
-from tuchanka.prediction import Reaction, TimingSheet
+from tuchanka.prediction import ClientTimeout, Reaction, TimingSheet
 from tuchanka.stacks.patroni import lint
 from tuchanka.stacks.patroni.settings import (
     KEYS,
@@ -58,6 +58,15 @@ class PatroniBlueprint:
                 ),
                 figures={"safety_margin_s": margin, **({"lost_standby_blocks_s": lost_s} if has_pairs else {})},
             )
+
+    def derive_client_timeout(self, topology: Topology, cluster: Cluster) -> ClientTimeout:
+        """Return the duration of the lease, before whose end Patroni or the watchdog stops the primary."""
+        del topology
+        settings = settings_of(cluster)
+        if settings.watchdog == "off":
+            return ClientTimeout(None, "without a watchdog, a primary whose Patroni hangs keeps running")
+        condition = "" if settings.watchdog == "required" else ", if its node has a watchdog"
+        return ClientTimeout(settings.ttl, f"by then, a primary without a lease has stopped{condition}")
 
     def timeouts(self, topology: Topology) -> Mapping[str, int]:
         """Return none: it doesn't read ``[timing]``."""

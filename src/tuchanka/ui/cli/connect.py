@@ -9,8 +9,10 @@ import typer
 from tuchanka.api.opening import load_topology, open_as_deployed
 from tuchanka.api.running import run
 from tuchanka.cluster.contract.stack import find_primary_node
+from tuchanka.cluster.deployment.recorded import with_recorded_factors
 from tuchanka.errors import InputError
 from tuchanka.machines.base import ENVIRONMENT
+from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
 from tuchanka.postgres.clients import Place
 from tuchanka.postgres.psql import AS_POSTGRES
 from tuchanka.system_paths import PATHS
@@ -37,10 +39,12 @@ def uri(
 ) -> None:
     """Show an instance's connection settings as a URI, and for JDBC, [bold]~/.pgpass[/] and the environment.
 
-    Passwords aren't included. The hosts are the instance's proxies, its VIP, or its nodes.
+    Passwords aren't included. The hosts are the instance's proxies, its VIP, or its nodes. For a synchronous
+    instance, standard error has the shortest safe client timeout.
     """
-    topology, _ = load_topology(call_of(context))
-    found = topology.cluster_with_instance(instance).instance(instance)
+    topology = with_recorded_factors(load_topology(call_of(context))[0])
+    cluster = topology.cluster_with_instance(instance)
+    found = cluster.instance(instance)
     if read and found.has_vip and not found.standby_vips:
         raise InputError("has no standby VIP", where=instance, hint="omit --read, or add standby_vips")
     endpoint = find_endpoint(topology, found)
@@ -50,6 +54,7 @@ def uri(
     elif read:
         hosts, attributes = list_nodes(topology, found).addresses[::-1], "prefer-standby"
     place = Place(",".join(hosts), found.port, database, user, attributes)
+    timeout = None if read else find_client_timeout(topology, cluster, [found])
     if settings(context).json:
         show_json(
             {
@@ -58,12 +63,15 @@ def uri(
                 "jdbc": place.jdbc,
                 "pgpass": place.pgpass,
                 "environment": dict(place.environment),
+                "safe_client_timeout_s": timeout.seconds if timeout else None,
             }
         )
     else:
         typer.echo(f"any driver   {place.uri}\nlibpq        {place.libpq}\nJDBC         {place.jdbc}")
         typer.echo("".join(f"~/.pgpass    {line}\n" for line in place.pgpass.splitlines()), nl=False)
         typer.echo(f"environment  {place.exports}")
+        if timeout:
+            typer.echo(describe_client_timeout(timeout), err=True)
         if endpoint.is_pooled and not read and user == "postgres":
             typer.echo("PgBouncer admits no superuser: name your application's role with --user", err=True)
 

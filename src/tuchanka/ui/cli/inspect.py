@@ -23,6 +23,7 @@ from tuchanka.machines.doctor import console as doctor_console
 from tuchanka.machines.doctor import examine
 from tuchanka.manage.adopt import survey
 from tuchanka.manage.adopt.verdicts import restrict_sheet
+from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
 from tuchanka.manage.install.machines import tree
 from tuchanka.manage.lint.formats import as_github, as_sarif
 from tuchanka.prediction import Prediction, RuleResult, TimingSheet
@@ -54,8 +55,11 @@ def timing(context: typer.Context) -> None:
         for name, clusters in group_clusters_by_stack(read).items()
         for sheet in blueprint_of(name).make_timing_sheets(read, clusters, reactions(name))
     ]
+    of_clients = {cluster.name: find_client_timeout(read, cluster, cluster.instances) for cluster in read.clusters}
     if settings(context).json:
         data = {name: as_data(sheet) for sheet in sheets for name in sheet.clusters}
+        for name, timeout in of_clients.items():
+            data[name]["safe_client_timeout_s"] = timeout.seconds if timeout else None
         show_json(next(iter(data.values())) | {"clusters": data})
     else:
         for sheet in sheets:
@@ -63,6 +67,9 @@ def timing(context: typer.Context) -> None:
                 show(table)
             for line in sheet.margins:
                 show(line)
+            for name in sheet.clusters:
+                if timeout := of_clients[name]:
+                    show(f"{name}: {describe_client_timeout(timeout)}")
             for node, why in sheet.no_failover.items():
                 show(Text(f"no failover after the loss of {node}: {why}", "bold red"))
             for entry in sheet.unknown:

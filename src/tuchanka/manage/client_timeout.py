@@ -1,0 +1,27 @@
+"""The shortest timeout after which a client may cancel a synchronous commit, under any stack. Pure."""
+
+from collections.abc import Iterable
+
+from tuchanka.cluster.contract.blueprint import blueprint_of
+from tuchanka.prediction import ClientTimeout
+from tuchanka.topology.types import Cluster, Instance, Topology
+
+
+def find_client_timeout(topology: Topology, cluster: Cluster, instances: Iterable[Instance]) -> ClientTimeout | None:
+    """Return the timeout for the clients of these instances; None if none of their commits waits for a standby."""
+    if not any(instance.synchronous for instance in instances):
+        return None
+    if topology.adopted:
+        return ClientTimeout(None, "tuchanka has not configured how a cut-off primary of an adopted cluster stops")
+    return blueprint_of(cluster.stack).derive_client_timeout(topology, cluster)
+
+
+def describe_client_timeout(timeout: ClientTimeout) -> str:
+    """Return the advice as one line."""
+    hazard = "can report a commit that a failover loses, unless the client checks for warnings"
+    if timeout.seconds is None:
+        return f"no safe client timeout is known ({timeout.reason}); a timeout that cancels the statement {hazard}"
+    return (
+        f"shortest safe client timeout: {timeout.seconds} s plus the longest statement ({timeout.reason}); "
+        f"a shorter timeout that cancels the statement {hazard}"
+    )

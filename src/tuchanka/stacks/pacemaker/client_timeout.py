@@ -1,0 +1,24 @@
+"""How long a client must wait for a commit, so that a cut-off primary is reset before the client cancels. Pure."""
+
+import math
+
+from tuchanka.prediction import ClientTimeout
+from tuchanka.stacks.pacemaker.timing.derive import timing_of
+from tuchanka.stacks.pacemaker.timing.predict import SLACK_S
+from tuchanka.stacks.pacemaker.timing.rules import frozen_lives_ms
+from tuchanka.topology.types import Cluster, Topology
+
+
+def derive_client_timeout(topology: Topology, cluster: Cluster) -> ClientTimeout:
+    """Return the longest time from a fault to the reset of a primary that is being replaced.
+
+    Neither the commit fence nor a fencing device shortens that time: the first leaves the old primary running, and
+    the second may not answer.
+    """
+    timing = timing_of(topology, cluster)
+    if not timing.fencing.watchdog:
+        return ClientTimeout(None, "without a watchdog, a cut-off primary may run until a fencing device answers")
+    # After a cut in one direction, the primary's node may need a second round to form its membership.
+    membership_ms = 2 * (timing.token_ms + timing.consensus_ms)
+    reset_ms = max(membership_ms + timing.decision_ms + timing.reset_ms, frozen_lives_ms(timing))
+    return ClientTimeout(math.ceil(reset_ms / 1000 + SLACK_S), "by then, the watchdog has reset a cut-off primary")

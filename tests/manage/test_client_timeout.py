@@ -1,0 +1,53 @@
+"""The shortest safe client timeout outlasts the old primary, or is unknown."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.conftest import ROOT
+from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
+from tuchanka.prediction import ClientTimeout
+from tuchanka.stacks.pacemaker.timing.derive import timing_of
+from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES
+from tuchanka.topology.failover import Fencing
+from tuchanka.topology.load import load
+from tuchanka.topology.types import Topology
+
+PAIR = load(ROOT / "examples/pair.toml")
+(CLUSTER,) = PAIR.clusters
+
+
+def find(topology: Topology = PAIR, **changes: object) -> ClientTimeout:
+    timeout = find_client_timeout(topology, replace(CLUSTER, **changes), CLUSTER.instances)
+    assert timeout
+    return timeout
+
+
+@pytest.mark.parametrize("profile", PROFILES)
+def test_it_outlasts_the_reset_and_the_fallback(profile: str) -> None:
+    topology = replace(PAIR, profile=profile)
+    timing, seconds = timing_of(topology, CLUSTER), find(topology).seconds
+    assert 1000 * seconds > timing.token_ms + timing.consensus_ms + timing.decision_ms + timing.reset_ms
+    assert seconds > timing.standby_patience_s
+    assert seconds == find(topology, fencing=replace(CLUSTER.fencing, commit_fence=False)).seconds
+
+
+def test_it_grows_with_a_late_watchdog() -> None:
+    assert find(reset_factor=2.0).seconds == find().seconds + timing_of(PAIR, CLUSTER).watchdog_s
+
+
+def test_under_patroni_it_is_the_lease() -> None:
+    assert find(stack="patroni").seconds == 30
+    assert find(stack="patroni", patroni=replace(CLUSTER.patroni, profile="tight")).seconds == 20
+
+
+def test_there_is_none_without_a_watchdog() -> None:
+    patroni = find(stack="patroni", patroni=replace(CLUSTER.patroni, watchdog="off"))
+    for timeout in (patroni, find(fencing=Fencing(("device",)))):
+        assert timeout.seconds is None
+        assert describe_client_timeout(timeout).startswith("no safe client timeout is known (without a watchdog")
+
+
+def test_there_is_none_for_an_adopted_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Topology, "adopted", True)
+    assert find().seconds is None
