@@ -6,7 +6,9 @@ import java.util.UUID;
 
 /** Commits an order every 100 ms, through failovers: java -cp postgresql.jar App.java, with libpq's variables set. */
 class App {
-    static final String INSERT = "INSERT INTO orders (id) VALUES (?) ON CONFLICT DO NOTHING";
+    // A retry has to write, or it would not wait for a synchronous standby; DO NOTHING is not enough.
+    static final String INSERT = "INSERT INTO orders (id) VALUES (?) ON CONFLICT (id) DO UPDATE SET id = excluded.id";
+    // Unlike setQueryTimeout, socketTimeout never reports an unreplicated commit as a success.
     static final String URL = String.format(
             "jdbc:postgresql://%s:%s/%s?connectTimeout=3&socketTimeout=30&tcpKeepAlive=true",
             System.getenv("PGHOST"), System.getenv("PGPORT"), System.getenv("PGDATABASE"));
@@ -27,6 +29,7 @@ class App {
             try (PreparedStatement insert = connection.prepareStatement(INSERT)) {
                 insert.setObject(1, order);
                 insert.executeUpdate();
+                if (insert.getWarnings() != null) throw insert.getWarnings(); // the commit may have been cancelled
                 System.out.println("ok " + order);
                 return true;
             }

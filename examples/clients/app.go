@@ -13,7 +13,8 @@ import (
 	"github.com/jackc/pgx/v4"
 )
 
-const insert = "INSERT INTO orders (id) VALUES ($1) ON CONFLICT DO NOTHING"
+// A retry has to write, or it would not wait for a synchronous standby; DO NOTHING is not enough.
+const insert = "INSERT INTO orders (id) VALUES ($1) ON CONFLICT (id) DO UPDATE SET id = excluded.id"
 
 var connection *pgx.Conn
 

@@ -2,7 +2,8 @@
 const { randomUUID } = require("crypto");
 const { Pool } = require("pg");
 
-const INSERT = "INSERT INTO orders (id) VALUES ($1) ON CONFLICT DO NOTHING";
+// A retry has to write, or it would not wait for a synchronous standby; DO NOTHING is not enough.
+const INSERT = "INSERT INTO orders (id) VALUES ($1) ON CONFLICT (id) DO UPDATE SET id = excluded.id";
 // query_timeout ends a hang: pg has no other way to notice a server that has lost its power.
 const pool = new Pool({ connectionString: process.env.DATABASE_URL, connectionTimeoutMillis: 3000, query_timeout: 10000 });
 // Without this handler, the error of an idle connection ends the process.

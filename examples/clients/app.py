@@ -6,8 +6,10 @@ import uuid
 
 import psycopg
 
-INSERT = "INSERT INTO orders (id) VALUES (%s) ON CONFLICT DO NOTHING"
+# A retry has to write, or it would not wait for a synchronous standby; DO NOTHING is not enough.
+INSERT = "INSERT INTO orders (id) VALUES (%s) ON CONFLICT (id) DO UPDATE SET id = excluded.id"
 RETRIED = (psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction)
+# None of these timeouts cancels a commit.
 TIMEOUTS = {
     "connect_timeout": 3,
     "keepalives_idle": 5,

@@ -35,6 +35,7 @@ from tuchanka.measure.events.facts import NodeFacts
 from tuchanka.measure.events.kinds import (
     AlarmsSeen,
     Audited,
+    CancellingWritesCounted,
     CommitsCounted,
     Event,
     Healthy,
@@ -96,6 +97,7 @@ HARMS = (
     Harm(
         "the old primary acknowledged alone", "one history", swap(PinnedWritesCounted, lambda e: replace(e, lost=3))
     ),
+    Harm("a retried row is lost", "retries", swap(CancellingWritesCounted, lambda e: replace(e, lost=1))),
     Harm("reads stay stale", "reads", swap(Read, after(INJECTED, lambda e: replace(e, age=9.0)))),
     Harm("two primaries", ("one primary", "margin"), swap(RoleProbe, still_primary), FAILOVER, "roles"),
     Harm("two primaries for a moment", "one primary", swap(RoleProbe, for_a_moment), matter="roles"),
@@ -270,6 +272,7 @@ HARMS = (
 # What can't be known is no pass either. Each leaves out what a check needs.
 UNKNOWN = (
     Harm("never stable", "stable", swap(ServiceStable, lambda _: None)),
+    Harm("no cancelling client", "retries", swap(CancellingWritesCounted, lambda _: None)),
     Harm("no writes at the old address", "one history", swap(PinnedWritesCounted, lambda _: None)),
     Harm("a blind recorder", "recorder", swap(Write, lambda e: None if 107 < e.due < 110 else e)),
     Harm("no roles", ("one primary", "margin", "most advanced"), swap(RoleProbe, lambda _: None)),

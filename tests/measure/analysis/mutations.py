@@ -9,6 +9,7 @@ from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.measure.events.facts import NodeFacts
 from tuchanka.measure.events.kinds import (
     Audited,
+    CancellingWritesCounted,
     CommitsCounted,
     Event,
     PinnedWritesCounted,
@@ -39,10 +40,11 @@ Mutate = Callable[[list[Event]], list[Event]]
 
 
 def promising(events: list[Event]) -> list[Event]:
-    """Promise everything that can be promised; a second writer has used the old primary's own address."""
+    """Promise everything that can be promised; the pinned writer and the cancelling client have run."""
     (started,) = (event for event in events if isinstance(event, TrialStarted))
     pinned = PinnedWritesCounted(max(event.t for event in events), started.trial, INSTANCE, OLD, 20, 0)
-    return [*change(events, TrialStarted, lambda event: replace(event, promises=ALL)), pinned]
+    cancelling = CancellingWritesCounted(pinned.t, started.trial, INSTANCE, 3, 20, 0)
+    return [*change(events, TrialStarted, lambda event: replace(event, promises=ALL)), pinned, cancelling]
 
 
 def with_third(events: list[Event], ahead: int = 0) -> list[Event]:

@@ -76,7 +76,7 @@ def test_every_check_is_promised_somewhere_and_in_order() -> None:
     assert list(four) == names
     assert "tuchanka4c, tuchanka4d, tuchanka4b" in four["commits"]
     two = promises(TWO, TWO.instances[0], POWER_OFF, broken=["tuchanka2a"], primary="tuchanka2a")
-    assert list(two) == [name for name in names if name not in {"commits", "most advanced"}]
+    assert list(two) == [name for name in names if name not in {"commits", "retries", "most advanced"}]
     assert all(two.values())
 
 
@@ -113,9 +113,9 @@ def check_given_up(fault: Fault, accept: tuple[str, ...]) -> None:
         return set(promises(cluster, weak, fault, broken=[weak.home], primary=weak.home))
 
     four, two = made(FOUR), made(TWO)
-    lost, damaged = {"commits", "commits in place", "reads stay"}, {"rows", "checksums"}
+    lost, damaged = {"commits", "retries", "commits in place", "reads stay"}, {"rows", "checksums"}
     for level in ("local", "remote_write"):
-        assert made(FOUR, synchronous_commit=level) == four - {"commits"}
+        assert made(FOUR, synchronous_commit=level) == four - {"commits", "retries"}
         assert made(TWO, synchronous_commit=level) == two
     assert made(FOUR, synchronous_commit="off") == four - lost
     assert made(TWO, synchronous_commit="off") == two - lost

@@ -12,7 +12,7 @@ BUG = sys.argv[1] if sys.argv[1:] else ""
 TIMEOUTS = {"connect_timeout": 2, "keepalives_idle": 1, "keepalives_interval": 1, "tcp_user_timeout": 2000}
 SCHEMA = "CREATE TABLE orders (id int PRIMARY KEY, previous int REFERENCES orders); INSERT INTO orders VALUES (0)"
 PREVIOUS = "%(id)s - 1" if BUG == "lose-commits" else "(SELECT max(id) FROM orders)"
-IDEMPOTENT = "" if BUG == "commit-unanswered" else "ON CONFLICT DO NOTHING"
+IDEMPOTENT = "" if BUG == "commit-unanswered" else "ON CONFLICT (id) DO UPDATE SET id = excluded.id"
 INSERT = f"INSERT INTO orders VALUES (%(id)s, {PREVIOUS}) {IDEMPOTENT}"  # noqa: S608 - constants
 
 

@@ -13,7 +13,8 @@ ADVICE = {
     r"no attempt has ended|the probe did not end": (
         "The application waits for a server that no longer answers. With libpq, set connect_timeout=3 "
         "keepalives_idle=5 keepalives_interval=2 keepalives_count=3 tcp_user_timeout=10000. Other drivers need "
-        "socketTimeout (pgjdbc), command_timeout (asyncpg), query_timeout (node-postgres) or a deadline (pgx)."
+        "socketTimeout (pgjdbc), command_timeout (asyncpg), query_timeout (node-postgres) or a deadline (pgx). "
+        "After a timeout, the commit's outcome is unknown: retry with a statement that always writes."
     ),
     r"connection (is |has been |already )closed|conn closed|not queryable|closed connection|no connection to the": (
         "The application reuses a closed connection. Reconnect after a connection error, or let the pool test its "
@@ -29,7 +30,13 @@ ADVICE = {
     ),
     r"duplicate key value|UniqueViolation|\b23505\b": (
         "A commit whose answer was lost may have succeeded. Make the retry idempotent: generate the key in the "
-        "application, and use INSERT ... ON CONFLICT DO NOTHING."
+        "application, and use INSERT ... ON CONFLICT (id) DO UPDATE SET id = excluded.id. Neither this error nor "
+        "DO NOTHING proves that a synchronous standby has the row."
+    ),
+    r"canceling (the )?wait for synchronous replication": (
+        "The commit stopped waiting for the standby, so a failover can lose it. Retry with a statement that always "
+        "writes, such as INSERT ... ON CONFLICT (id) DO UPDATE SET id = excluded.id, until it succeeds without "
+        "this warning."
     ),
     r"prepared statement \S+ does not exist": (
         "Prepared statements don't survive a failover. Prepare them again on each new connection; behind PgBouncer, "

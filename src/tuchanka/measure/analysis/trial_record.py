@@ -17,6 +17,7 @@ from tuchanka.measure.events.journal import Fencing
 from tuchanka.measure.events.kinds import (
     AlarmsSeen,
     Audited,
+    CancellingWritesCounted,
     CommitsCounted,
     CopiesLost,
     DatabaseMoved,
@@ -107,6 +108,7 @@ class TrialRecord:
     alarms: tuple[AlarmsSeen, ...] = ()
     transactions: tuple[TransactionsJudged, ...] = ()
     pinned: tuple[PinnedWritesCounted, ...] = ()
+    cancelling: tuple[CancellingWritesCounted, ...] = ()
     drill: DrillStarted | None = None
     attempts: tuple[Attempt, ...] = ()
     application_timed_out: bool = False
@@ -267,6 +269,7 @@ def _record(every: _Beats, own: _Numbered, losses: tuple[Loss, ...] | None) -> T
         alarms=own.of(AlarmsSeen),
         transactions=own.of(TransactionsJudged),
         pinned=own.of(PinnedWritesCounted),
+        cancelling=own.of(CancellingWritesCounted),
         drill=drills[-1] if drills else None,
         attempts=tuple(sorted(beats(Attempt), key=lambda attempt: attempt.t)),
         application_timed_out=bool(own.of(ApplicationTimedOut)),

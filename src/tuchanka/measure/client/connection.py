@@ -2,7 +2,8 @@
 
 libpq's own timeouts end in a cancel, or don't hold while it looks a name up. So names are looked up on threads that
 may be left behind, and everything else is asked for without waiting: where an answer is late, nothing is sent after
-it. A cancel could turn a commit that waits for its synchronous standby into one that is acknowledged without it.
+it. A cancel could turn a commit that waits for its synchronous standby into one that is acknowledged without it,
+so only the client that tests this hazard calls ``Connection.cancel``.
 """
 
 import asyncio
@@ -214,6 +215,26 @@ class Connection:
     async def late(self) -> None:
         """Wait for an answer that was late, or the connection's end."""
         await self._answer(0.0)
+
+    async def cancel(self, late: Answer, deadline: Deadline) -> Answer:
+        """Cancel the statement whose answer is ``late``; return its answer, or ``late`` if none comes in time."""
+        try:
+            async with deadline:
+                await self._send_cancel_request()
+                return await self._answer(late.sent or 0.0)
+        except (TimeoutError, OperationalError):
+            return late
+
+    async def _send_cancel_request(self) -> None:
+        request = self.pg.cancel_conn()
+        try:
+            request.start()
+            step = pq.PollingStatus.WRITING
+            while step in {pq.PollingStatus.READING, pq.PollingStatus.WRITING}:
+                await _ready(request.socket, write=step == pq.PollingStatus.WRITING)
+                step = pq.PollingStatus(request.poll())
+        finally:
+            request.finish()
 
     async def _answer(self, sent: float) -> Answer:
         result: pq.abc.PGresult | None = None

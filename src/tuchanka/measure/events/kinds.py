@@ -311,6 +311,18 @@ class PinnedWritesCounted(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class CancellingWritesCounted(Event):
+    """The cancelling client's ``cancelled`` commits, its ``acknowledged`` rows, and how many rows are ``lost``."""
+
+    kind: ClassVar[str] = "cancelling-writes-counted"
+    trial: int
+    instance: str
+    cancelled: int
+    acknowledged: int
+    lost: int
+
+
+@dataclass(frozen=True, slots=True)
 class Journal(Event):
     """An entry of a node's journal, with its time on the host's clock. ``unit`` is the syslog identifier."""
 

@@ -38,6 +38,7 @@ class InstanceConfig:
     ``primary`` has the addresses of the endpoint, separated by commas, and ``attributes`` is libpq's
     ``target_session_attrs`` for them. ``vip`` is the name of the primary's VIP, if that is the endpoint. Behind a
     pooler (``is_pooled``), a session can't prepare statements. ``node_names`` is ``Cluster.node_names``.
+    With ``cancels``, the writer cancels and retries slow commits.
     """
 
     name: str
@@ -53,6 +54,7 @@ class InstanceConfig:
     attributes: str = "any"
     is_pooled: bool = False
     node_names: dict[str, str] = field(default_factory=dict)
+    cancels: bool = False
 
     @property
     def hosts(self) -> list[str]:

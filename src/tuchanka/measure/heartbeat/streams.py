@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from tuchanka.measure.client.cancelling import CancellingWriter
 from tuchanka.measure.client.identity import SERVER
 from tuchanka.measure.client.pool import Connections, Pool
 from tuchanka.measure.client.statement import Statement
@@ -11,7 +12,9 @@ from tuchanka.measure.heartbeat.config import InstanceConfig
 from tuchanka.quoting import literal
 
 APPLICATION_NAME = "tuchanka-heartbeat"
-WRITE = f"INSERT INTO beat (run, seq, written_mono) VALUES ($1, $2, $3) RETURNING {SERVER}"  # noqa: S608 - a constant
+INSERT = "INSERT INTO beat (run, seq, written_mono) VALUES ($1, $2, $3)"
+WRITE = f"{INSERT} RETURNING {SERVER}"
+WRITE_ONCE = Statement("beat", f"{INSERT} ON CONFLICT DO NOTHING", is_prepared=False)
 READ_NEWEST = "SELECT seq, written_mono FROM beat WHERE run = $1 ORDER BY seq DESC LIMIT 1"
 POOLED, LOGINS_APART_S = 16, 0.5
 """PgBouncer holds each login until it has a primary. With a login for each beat, all of them would fall due at that
@@ -36,7 +39,10 @@ def streams(run: str, instance: InstanceConfig) -> Iterator[Stream]:
     writers = Pool(endpoint, prepare=write.preparation)
     if instance.is_pooled:
         writers = Connections(endpoint, POOLED, hanging="SELECT 0", at_once=True, apart_s=LOGINS_APART_S)
-    yield Writer(name, lambda seq, t: write.call(literal(run), seq, repr(t)), writers)
+    if instance.cancels:
+        yield CancellingWriter(name, lambda seq, t: WRITE_ONCE.call(literal(run), seq, repr(t)), Pool(endpoint))
+    else:
+        yield Writer(name, lambda seq, t: write.call(literal(run), seq, repr(t)), writers)
     for reader in instance.readers:
         yield Reader(name, reader.vip, f"EXECUTE beat({literal(run)})", pool(reader.address, READ_NEWEST))
     for probe in instance.probes:

@@ -1,4 +1,4 @@
-"""A second writer, pinned to the old primary's own address: it keeps writing there after the VIP has moved."""
+"""The writers beside the heartbeat: one is pinned to the old primary's own address, and one cancels slow commits."""
 
 import time
 from collections.abc import AsyncIterator, Callable
@@ -9,7 +9,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.outage import count_commits
 from tuchanka.measure.analysis.beats import find_lost
-from tuchanka.measure.events.kinds import Event, PinnedWritesCounted, Write
+from tuchanka.measure.events.kinds import CancellingWritesCounted, Event, PinnedWritesCounted, Write
 from tuchanka.ranges import length, to_ranges
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.evidence import ask_primary
@@ -20,18 +20,24 @@ RATE = 5.0
 
 @dataclass(slots=True)
 class Writer:
-    """A writer to one address. ``acknowledged`` maps the number of each acknowledged write to the time of that."""
+    """A writer to one address. ``acknowledged`` maps the number of each acknowledged write to the time of that.
+
+    ``cancelled`` counts the commits whose wait for the standby was cancelled.
+    """
 
     deployment: Deployment
     cluster: Cluster
     instance: Instance
     run: str
     acknowledged: dict[int, float] = field(default_factory=dict)
+    cancelled: int = 0
 
     def note(self, event: Event) -> None:
         """Take in an event of the writer's process."""
         if isinstance(event, Write) and event.outcome == "acknowledged":
             self.acknowledged[event.seq] = event.t
+        if isinstance(event, Write) and event.outcome == "warned":
+            self.cancelled += 1
 
     async def count_lost(self) -> int:
         """Return how many of the writes that are acknowledged by now the instance's primary lacks."""
@@ -75,3 +81,17 @@ async def pin_writer(
         yield
     lost = await writer.count_lost()
     add(PinnedWritesCounted(time.monotonic(), trial, instance.name, node, len(writer.acknowledged), lost))
+
+
+@asynccontextmanager
+async def run_cancelling_client(
+    deployment: Deployment, cluster: Cluster, instance: Instance, trial: int, add: Callable[[Event], None]
+) -> AsyncIterator[None]:
+    """Run a ``CancellingWriter`` through the instance's endpoint during the block, and then count its rows."""
+    config = configure(deployment, [(cluster, instance)], rate=RATE)
+    cancelling = replace(config.instances[0], readers=(), probes=(), vip="", cancels=True)
+    writer = Writer(deployment, cluster, instance, config.run)
+    async with recording(deployment, replace(config, instances=(cancelling,)), writer.note):
+        yield
+    lost, acknowledged = await writer.count_lost(), len(writer.acknowledged)
+    add(CancellingWritesCounted(time.monotonic(), trial, instance.name, writer.cancelled, acknowledged, lost))

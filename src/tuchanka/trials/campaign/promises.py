@@ -14,8 +14,8 @@ NONE: Mapping[str, str] = MappingProxyType({})
 BY_NAME = {one.name: one.promise for one in EXAMINERS}
 CHECKED_BY: Mapping[Guarantee, tuple[str, ...]] = MappingProxyType(
     {
-        "durable": ("commits", "one history", "commits in place", "reads stay"),
-        "replicated": ("commits", "one history"),
+        "durable": ("commits", "one history", "retries", "commits in place", "reads stay"),
+        "replicated": ("commits", "one history", "retries"),
         "undamaged": ("rows", "checksums"),
     }
 )
@@ -52,6 +52,8 @@ def promises(
         found["commits"] = f"no acknowledged commit is lost: {why}"
         if instance.is_pair and primary and "commits" not in fault.exempt:
             found["one history"] = BY_NAME["one history"]
+        if instance.synchronous and "commits" not in fault.exempt:
+            found["retries"] = BY_NAME["retries"]
     if cluster.fencing.commit_fence:
         found = {name: promise for name, promise in found.items() if name not in OF_STOPPED_PRIMARY}
     if not all(own.has_vip and not own.proxy for own in cluster.instances):

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from itertools import chain
 
@@ -49,7 +50,7 @@ from tuchanka.trials.campaign.evidence import (
 )
 from tuchanka.trials.campaign.history import History
 from tuchanka.trials.campaign.loaded import loaded
-from tuchanka.trials.campaign.pinned import pin_writer
+from tuchanka.trials.campaign.pinned import pin_writer, run_cancelling_client
 from tuchanka.trials.campaign.plan import INTERRUPTED
 from tuchanka.trials.campaign.promises import BY_NAME, instances_of, promises
 from tuchanka.trials.campaign.transacting import transacting
@@ -199,12 +200,14 @@ async def _break_and_repair(
     config = configure(deployment, [(cluster, instance) for instance in cluster.instances])
     keeps_all = "commits" in _promises(deployment, trial)
     pinned = trial.target.primary if "one history" in _promises(deployment, trial) else None
+    cancelling = run_cancelling_client(deployment, cluster, trial.instance, number, history.add)
     application = TrialApplication(trial.application, trial.objectives, number, history, progress)
     try:
         async with (
             loaded(deployment, cluster, trial.instance, trial.load, number, history.add, progress),
             transacting(deployment, cluster, trial.instance, trial.workload, number, history, keeps_all=keeps_all),
             pin_writer(deployment, cluster, trial.instance, pinned, number, history.add),
+            cancelling if "retries" in _promises(deployment, trial) else nullcontext(),
             recording(deployment, config, history.add),
             waiting_log_sampled(deployment, cluster, history.add),
             application.running(deployment, cluster, trial.instance),

@@ -41,6 +41,13 @@ EXAMINERS: tuple[Examiner, ...] = (
         always=False,
         about="instance",
     ),
+    Examiner(
+        "retries",
+        "a client that cancels slow commits and retries them safely loses none",
+        safety.check_retries,
+        always=False,
+        about="instance",
+    ),
     Examiner("commits in place", "no acknowledged commit is lost if the primary does not move", safety.kept_in_place),
     Examiner("refused commits", "no refused write is committed", safety.refused_is_gone),
     Examiner("transactions", "transactions satisfy their isolation level", safety.isolated, always=False),

@@ -98,6 +98,15 @@ def one_history(trial: TrialRecord) -> Judgement:
     return judged(harm, [], seen)
 
 
+def check_retries(trial: TrialRecord) -> Judgement:
+    """Check that the final primary has every row that the cancelling client saw succeed without a warning."""
+    if not any(count.acknowledged for count in trial.cancelling):
+        return judged([], ["no write of the cancelling client was acknowledged and counted"])
+    count = trial.cancelling[-1]
+    harm = [f"{count.lost} acknowledged commits of the cancelling client were lost"] if count.lost else []
+    return judged(harm, [], f"{count.acknowledged} commits acknowledged, {count.cancelled} cancelled and retried")
+
+
 def _counts(one: Watched) -> Iterator[tuple[str, Commits | None]]:
     """Yield whose commits were counted, and what was found: of the heartbeat, and of the load if there is one."""
     yield one.instance, commits(one)
