@@ -12,6 +12,7 @@ import pexpect
 
 DOCS = Path(__file__).parents[2] / "docs"
 BLOCK = re.compile(r"((?:^(?!    ).+\n)+)\n((?:^    .+\n)+)", re.MULTILINE)
+IN_PSQL = "in `psql`, run"
 FINDS_SOMETHING = ("tuchanka alarms",)
 LONGEST_S = 900
 
@@ -73,7 +74,7 @@ class Reader:
     def follow(self, text: str) -> None:
         """Run every command of a text; none may fail, and what is left running still runs at the end."""
         found = list(commands(text))
-        statements = [command for paragraph, command in found if "In that `psql`" in paragraph]
+        statements = [command for paragraph, command in found if IN_PSQL in paragraph]
         with ExitStack() as terminals:
             beside = []
             for paragraph, command in found:

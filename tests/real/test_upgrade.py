@@ -77,7 +77,7 @@ def beside(lab: RealLab, statement: str, *, database: str = "shop") -> str:
 def test_a_way_back_that_would_take_too_long_is_not_gone(old: RealLab) -> None:
     beside(old, "alter subscription tuchanka_move disable")
     refused = old.run("move", "back", INSTANCE, "--budget", "0.5", status=3, seconds=UP_S).stderr
-    assert "would have taken longer than 0.5 s, so krogan2@17 serves on" in refused
+    assert "would have taken longer than 0.5 s, so krogan2@17 stays in service" in refused
     assert old.version == "17"
     assert old.sql(old.primary, "insert into kept values (1002, 'open') returning g", database="shop") == "1002"
     assert beside(old, "select slot_name from pg_replication_slots") == ""

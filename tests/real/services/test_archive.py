@@ -141,7 +141,7 @@ def test_everything_is_lost(pair: LabWithServices) -> None:
         list(both.map(lose, NODES))
     pair.execute(NODES[0], "install", "-D", "/dev/null", f"{DATA}/somebody-s")
     foreign = pair.run("restore", CLUSTER, "--from-archive", "--yes", status=3)
-    assert f"{DATA} isn't empty, and isn't a data directory; move it away" in foreign.stderr
+    assert f"{DATA} isn't empty, and isn't a data directory; move that directory away" in foreign.stderr
     pair.execute(NODES[0], "rm", "-r", DATA)
     pair.run("restore", CLUSTER, "--from-archive", "--yes")
     assert pair.sql(primary(pair), "select count(*) from shop") == "8"

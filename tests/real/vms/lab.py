@@ -40,7 +40,7 @@ def on_one_machine(place: RealLab, name: str, work: Callable[[Lab, Machine], Awa
         await lab.provider.make_image(lambda _: None)
         await lab.provider.prepare()
         machine = lab.machine(name)
-        await machines.create(lab, machine)
+        await machines.create(lab, machine, lambda _: None)
         await machine.snapshot("create")
         await make_ready(machine)
         try:

@@ -73,7 +73,7 @@ async def boot_servers(folder: Path, text: str) -> tuple[Lab, Path]:
         machine = TcoMachine(
             usual.lab, name, usual.address, boot=usual.boot, limits=usual.limits, kvm=usual.kvm, has_bmc=False
         )
-        await machines.create(lab, machine)
+        await machines.create(lab, machine, lambda _: None)
         await make_ready(machine)
         await machine.disconnect()
 
