@@ -2,7 +2,7 @@
 
 A landing must not fail by the luck of a draw, so that the examples follow from the test alone; to look for new ones,
 and to correct what they show, run the tests with ``--hypothesis-profile=explore``. Nor must it fail because the
-machine has other things to do. ``scripts/check`` tries a few examples of each (``quick``), ``scripts/test`` all.
+machine has other things to do. ``scripts/check`` tries a few examples (``quick``), ``scripts/test --labs`` all.
 """
 
 import gc

@@ -19,4 +19,4 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: sudo scripts/test
+      - run: sudo scripts/test --labs

@@ -9,6 +9,9 @@ os_release="${TUCHANKA_OS_RELEASE:-/etc/os-release}" # another file is for the t
 inotify_wanted=512
 # What .venv and the machines' image need: they are made while the rest is installed.
 needed_first="python3-venv ca-certificates mmdebstrap apt debian-archive-keyring util-linux"
+# What scripts/test needs without labs.
+needed_quick="python3-venv ca-certificates openssh-client openssl postgresql shellcheck"
+arguments="$*" # the script's own, for the advice to repeat it with sudo
 
 # The lists of what is needed: of all labs, and of each provider's.
 listed() { cat "$root/src/tuchanka/machines/doctor/packages.txt" "$root"/src/tuchanka/machines/providers/*/packages.txt; }
@@ -71,26 +74,31 @@ present() {
 }
 
 # One line for each missing piece: "package what what-for". missing first|run|test; each means those before it, too.
+# missing quick names only the pieces of $needed_quick.
 missing() {
     listed | while read -r when package what purpose; do
         case "$when" in '' | \#*) continue ;; esac
         # Virtual machines, like the tests' own tools, are for those who ask for them.
-        case "$when" in run | nspawn) ;; *) [ "$1" = test ] || continue ;; esac
-        case "$1 $needed_first " in first*" $package "* | run* | test*) ;; *) continue ;; esac
+        case "$when" in run | nspawn) ;; *) [ "$1" = test ] || [ "$1" = quick ] || continue ;; esac
+        case "$1" in first) wanted=$needed_first ;; quick) wanted=$needed_quick ;; *) wanted=$package ;; esac
+        case " $wanted " in *" $package "*) ;; *) continue ;; esac
         present "$what" || printf '%s %s %s\n' "$package" "$what" "$purpose"
     done
 }
 
 missing_packages() { missing "$1" | cut -d' ' -f1 | sort -u | tr '\n' ' '; }
 
-# Makes sure that everything is there, or says what to do: prepare_host first|run|test
+# Makes sure that everything is there, or says what to do: prepare_host quick|first|run|test
 prepare_host() {
+    [ "$1" != quick ] || [ -n "$(missing quick)" ] || return 0
     [ "$(uname -s)" = Linux ] || die "a lab needs Linux; this is $(uname -s)"
     whole=$1
     [ "$whole" != first ] || whole=run
     debian_like || refuse_other_host "$whole"
-    [ "$(id -u)" = 0 ] || die "making machines and installing packages needs root: sudo $0"
-    raise_inotify
+    work="making machines and installing packages "
+    [ "$1" != quick ] || work="installing $(missing_packages quick)"
+    [ "$(id -u)" = 0 ] || die "${work}needs root: sudo $0${arguments:+ $arguments}"
+    [ "$1" = quick ] || raise_inotify
     packages=$(missing_packages "$1")
     [ -n "$packages" ] || return 0
     say "this host lacks, and apt-get now installs: $packages"

@@ -56,9 +56,9 @@ def test_can_be_called(script: str):
     assert os.access(ROOT / script, os.X_OK)
 
 
-@pytest.mark.parametrize("script", ["scripts/demo", "scripts/test", ".ci/run"])
+@pytest.mark.parametrize("script", ["scripts/demo", "scripts/test --labs", ".ci/run"])
 def test_a_host_that_is_not_debian_like_gets_nothing_installed(script: str, other_host: str):
-    done = run(script, TUCHANKA_OS_RELEASE=other_host)
+    done = run(*script.split(), TUCHANKA_OS_RELEASE=other_host)
 
     assert done.returncode == 3
     assert "isn't Debian-like, so nothing is installed" in done.stderr
@@ -144,15 +144,56 @@ def readable_copy() -> Iterator[Path]:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody else")
 @pytest.mark.skipif(shutil.which("dpkg") is None, reason="this host isn't Debian-like")
-@pytest.mark.parametrize("script", ["demo", "test"])
+@pytest.mark.parametrize("script", ["demo", "test --labs", "test --long"])
 def test_somebody_else_than_root_is_told_what_to_do(script: str, readable_copy: Path):
     nobody = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 
-    done = run(*nobody, "sh", str(readable_copy / "scripts" / script))
+    done = run(*nobody, "sh", *f"{readable_copy}/scripts/{script}".split())
 
     assert done.returncode == 3
     assert len(done.stderr.splitlines()) == 1
-    assert "needs root: sudo" in done.stderr
+    assert f"needs root: sudo {readable_copy}/scripts/{script}" in done.stderr
+
+
+@pytest.mark.skipif(shutil.which("dpkg") is None, reason="this host isn't Debian-like")
+@pytest.mark.parametrize(("program", "status"), [("sh", 0), ("no-such-postgres", 3)])
+def test_the_quick_tests_need_root_only_for_their_own_missing_packages(program: str, status: int):
+    listed = f"echo test postgresql {program} x; echo test patroni no-such-1 y; echo nspawn nftables no-such-2 z"
+    done = in_library(f"listed() {{ {listed}; }}; id() {{ echo 1000; }}; prepare_host quick")
+    assert done.returncode == status
+    assert ("installing postgresql needs root" in done.stderr) == bool(status)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "host", "runs", "last", "left_out"),
+    [
+        ("", "quick", 1, "reports_a_crash", ["--labs", "--long"]),
+        ("--labs", "test", 4, "test_deploy_pair.py", ["--long"]),
+        ("--long", "test", 5, "-m long", []),
+        ("--long --labs", "test", 5, "-m long", []),
+        ("--long -k word", "test", 1, "pytest -k word", []),
+        ("-k word", "quick" if os.geteuid() else "test", 1, "pytest -k word", []),
+    ],
+)
+def test_each_tier_runs_its_tests_and_names_the_rest(
+    *, tmp_path: Path, arguments: str, host: str, runs: int, last: str, left_out: list[str]
+):
+    for name, text in {
+        "scripts/lib/host.sh": 'prepare_host() { echo "$1"; }; say() { echo "$1" >&2; }',
+        "scripts/lib/venv.sh": "settle_python() { :; }; make_venv() { :; }",
+        "scripts/check": "true",
+        ".venv/bin/pytest": 'echo pytest "$@"; exit "$STATUS"',
+    }.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    script = shutil.copy(ROOT / "scripts/test", tmp_path / "scripts")
+    for status in (0, 1):
+        done = run(script, *arguments.split(), STATUS=str(status))
+        prepared, *calls = done.stdout.splitlines()
+        assert (done.returncode, prepared, len(calls)) == (status, host, runs)
+        assert calls[-1].endswith(last)
+        assert [line.split()[-1] for line in done.stderr.splitlines()] == left_out
 
 
 def test_a_python_that_is_too_old_is_not_taken():

@@ -1,0 +1,63 @@
+"""The example for servers, a synchronous pair, is deployed to bare servers and survives a power loss."""
+
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.patience import HANGS_S
+from tests.real.lab import wait_for
+from tests.real.test_adopt import BED, Bed
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart]
+
+THROUGH_VIP = "host=10.77.0.101 user=app password=app dbname=postgres connect_timeout=3"
+SCHEMA = "create role app login password 'app'; create table orders (id int); alter table orders owner to app"
+ORDERS = 100
+
+
+@pytest.fixture
+def bed(tmp_path: Path) -> Iterator[Bed]:
+    if os.geteuid() != 0 or not shutil.which("socat"):
+        pytest.skip("the servers need root and socat")
+    made = Bed("deployed-pair", tmp_path / "my.toml")
+    example = (ROOT / "examples/servers.toml").read_text()
+    made.file.write_text(example.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
+    try:
+        made.run(*BED, "up", "pg1", "pg2", "qw")
+        made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 20\n")
+        yield made
+    finally:
+        made.run(*BED, "down")
+
+
+def run_sql(bed: Bed, *statements: str, check: bool = True) -> str:
+    """Commit each statement through the VIP, as a client in the servers' network."""
+    psql = ("timeout", str(HANGS_S), "psql", "-XAtq", "--set=ON_ERROR_STOP=1", THROUGH_VIP)
+    return bed.run(*BED, "inside", *psql, *(f"--command={text}" for text in statements), check=check).stdout.strip()
+
+
+def is_synchronous(bed: Bed) -> bool:
+    (cluster,) = bed.json("status")
+    return cluster["healthy"] and cluster["instances"][0]["pair"]["mode"] == "synchronous"
+
+
+def test_a_deployed_pair_keeps_every_commit_through_a_power_loss(bed: Bed) -> None:
+    bed.tuchanka("apply", "--yes", "prod", inside=True)
+    wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
+    bed.tuchanka("psql", "shop", "--", "-c", SCHEMA)
+    run_sql(bed, *["insert into orders values (1)"] * ORDERS)
+
+    bed.run(*BED, "off", "pg1")
+    wait_for(lambda: run_sql(bed, "select pg_is_in_recovery()", check=False) == "f", "the failover", every=1)
+    assert run_sql(bed, "insert into orders values (2)", "select count(*) from orders") == str(ORDERS + 1)
+
+    bed.run(*BED, "on", "pg1")
+    wait_for(lambda: not bed.tuchanka("exec", "pg1", "--", "true", check=False).returncode, "the boot", every=1)
+    bed.tuchanka("restore", "pg1", inside=True)
+    wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
+    count = "runuser -u postgres -- psql -p 5432 -Atc 'select pg_is_in_recovery(), count(*) from orders'"
+    wait_for(lambda: bed.on("pg1", count) == f"t|{ORDERS + 1}\n", "the rows on the old primary", every=1)
