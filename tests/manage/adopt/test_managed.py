@@ -1,5 +1,6 @@
 """What ``apply`` would change in the three recorded clusters, and what it refuses."""
 
+import asyncio
 import hashlib
 import subprocess
 from dataclasses import replace
@@ -8,17 +9,31 @@ from xml.etree.ElementTree import fromstring, tostring
 
 import pytest
 
+from tests.fake_machines import FakeProvider, Step
 from tests.manage.adopt.ours import with_our_timeouts
 from tests.manage.adopt.test_adoption import adopt, hosts_of
+from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.files import File
+from tuchanka.machines.base import Completed
 from tuchanka.manage.apply.managed import find_topology_obstacles, list_other_drift
 from tuchanka.quoting import with_variables
 from tuchanka.stacks.common.replacing import REPLACE
 from tuchanka.stacks.pacemaker import cib
 from tuchanka.stacks.pacemaker.adopt import editing
-from tuchanka.stacks.pacemaker.adopt.adjust import CibChange, NodeView, change_cib, find_helper_changes
+from tuchanka.stacks.pacemaker.adopt.adjust import (
+    NEEDED,
+    OF_POSTGRES,
+    CibChange,
+    NodeView,
+    change_cib,
+    compare,
+    find_helper_changes,
+)
 from tuchanka.stacks.pacemaker.adopt.cib import read_cib
 from tuchanka.stacks.pacemaker.adopt.corosync import read_corosync
-from tuchanka.stacks.pacemaker.helpers.files import AGENT, SETTINGS
+from tuchanka.stacks.pacemaker.helpers.files import AGENT, SETTINGS, UNKNOWN_PAF, render_paf_check
+from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.stacks.patroni.adopt.adjust import find_changes, find_short_watchdogs
@@ -130,6 +145,27 @@ def test_refusals(name: str, old: str, parameter: str, hint: str) -> None:
         asked=topology.overrides,
     )
     assert [hint in todo for _, todo in refusals] == [True] * bool(hint)
+
+
+@pytest.mark.parametrize("status", [0, UNKNOWN_PAF])
+def test_an_unknown_paf_is_refused_by_the_plan(status: int, tmp_path: Path) -> None:
+    topology, host = ours("pair"), hosts_of("pair")[0]
+
+    def answer(step: Step) -> Completed:
+        if step.stdin == render_paf_check():
+            return Completed(status, "", "PAF is unknown: install PAF\n")
+        if "pg_settings" in step.stdin:
+            return Completed(0, "".join(f"{name}|1\n" for name in OF_POSTGRES), "")
+        look = f"@@helpers\n@@cmap\n@@device\n@@digests\n@@programs\n{' '.join(NEEDED)}\n"
+        return Completed(0, f"<cib>{host['cib']}</cib>" if "cibadmin" in step.what else look, "")
+
+    provider, cluster = FakeProvider(answer), topology.clusters[0]
+    for node in cluster.nodes:
+        provider.machine(node.name).on = True
+        asyncio.run(provider.machine(node.name).put({COROSYNC: File(host["corosync"])}))
+    comparison = asyncio.run(compare(Lab(StateFolder(tmp_path), topology, provider), cluster, found("pair")))
+    expected = [f"on {node.name}, PAF is unknown" for node in cluster.nodes if status]
+    assert [what for what, _ in comparison.refusals] == expected
 
 
 def test_a_resource_from_a_template_is_refused() -> None:

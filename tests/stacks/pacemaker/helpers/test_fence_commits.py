@@ -2,12 +2,17 @@
 
 import shutil
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.node import Node
+from tests.stacks.pacemaker.views import CLUSTER, A, B
+from tuchanka.sections import side_by_side
+from tuchanka.stacks.pacemaker.observe import readiness
+from tuchanka.stacks.pacemaker.observe.reports import join_reports, read_report
 
 pytestmark = pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")
 LIVE = (Path(__file__).parents[3] / "manage/apply/recorded/live.xml").read_text().replace("krogan2", "db")
@@ -81,3 +86,23 @@ def test_a_cib_that_does_not_answer_completely_is_no_success(node: Node, script:
 def test_the_other_actions_ask_no_keeper(node: Node, action: str):
     done = fence(node, action)
     assert (done.returncode, "<resource-agent" in done.stdout) == (0, action == "metadata")
+
+
+def test_status_names_the_unprotected_resources_before_a_failover(node: Node):
+    assert "unprotected" not in readiness.sections(CLUSTER, A)
+    instances = (replace(CLUSTER.instances[0], name="db"),)
+    cluster = replace(CLUSTER, fencing=replace(CLUSTER.fencing, commit_fence=True), instances=instances)
+    command = readiness.sections(cluster, A)["unprotected"]
+    node.imitate("fence_commits", f"exec perl {node.folder}/fence_commits.pl")
+
+    def list_complaints() -> list[str]:
+        script = side_by_side({"unprotected": command})
+        report = read_report(subprocess.check_output(["sh"], input=script, env=node.environment, text=True))
+        return [*join_reports(cluster, {A: report, B: report}).complaints()]
+
+    assert list_complaints() == []
+    add_to_cib(node, ADDRESS.format("ip"))
+    (complaint,) = list_complaints()
+    assert complaint.startswith("the commit fence does not protect ip, so")
+    node.imitate("cibadmin", "exit 102")
+    assert list_complaints() == []

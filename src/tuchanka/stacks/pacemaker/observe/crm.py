@@ -17,6 +17,7 @@ CIB = "/var/lib/pacemaker/cib/cib.xml"
 # The name of the node attribute in which crm_attribute --promotion keeps a score.
 SCORE = "master-"
 DATA_STATUS = "-data-status"
+COMMIT_AGENT = "fence_commits"
 INFINITY = 1_000_000
 # Pacemaker 3.0.2 shows both names, and calls the old one deprecated; releases before it have the old one alone.
 FENCING_ENABLED = ("fencing-enabled", "stonith-enabled")

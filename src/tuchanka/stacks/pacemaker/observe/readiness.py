@@ -17,7 +17,7 @@ from tuchanka.postgres.replicator import trust_file, verifying, why_not_in
 from tuchanka.sections import knock, limited
 from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.readiness import places, read_places
-from tuchanka.stacks.pacemaker.observe.crm import CIB
+from tuchanka.stacks.pacemaker.observe.crm import CIB, COMMIT_AGENT
 from tuchanka.stacks.pacemaker.observe.state import Constraint, PacemakerCopy
 from tuchanka.topology.found import FoundInstance
 from tuchanka.topology.types import Cluster, Instance
@@ -89,6 +89,9 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
         "places": f"{places(WRITTEN, FILLED)}; [ ! -e {FULL} ] || echo 0 /dev/shm",
         "removes": f"[ $(id -u postgres) -le {LAST_SYSTEM_USER} ] || {limited(2, f'busctl get-property {LOGIND}')}",
     }
+    if cluster.fencing.commit_fence:
+        names = ",".join(instance.name for instance in cluster.instances)
+        asked["unprotected"] = f"printf '%s\\n' action=unprotected instances={names} | {COMMIT_AGENT}"
     for one in cluster.instances:
         if node in one.nodes:
             asked |= _of_instance(cluster, one, node)

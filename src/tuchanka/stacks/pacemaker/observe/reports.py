@@ -53,6 +53,7 @@ class NodeReport:
     why_silent: str = ""
     work: tuple[WorkState, ...] = ()
     keepers: dict[str, KeeperReport] = field(default_factory=dict)
+    unprotected: tuple[str, ...] = ()
 
 
 def read_report(
@@ -76,6 +77,7 @@ def read_report(
         work=read_running(sections.get("work", "")),
         inspected=read_inspected(sections),
         keepers=read_keepers(sections),
+        unprotected=tuple(sections.get("unprotected", "").split()),
         constraints=read_constraints(sections.get("constraints", "")),
         written=int(said) if (said := sections.get("written", "")).isdecimal() else 0,
     )
@@ -120,6 +122,7 @@ def join_reports(cluster: Cluster, looks: dict[str, NodeReport]) -> PacemakerSta
         devices=tuple(_device(device, view) for device in cluster.fencing.devices),
         fenced=recent_fencings(_in_our_names(look.fencing, cluster) for look in looks.values()),
         constraints=constraints,
+        unprotected=tuple(sorted({name for look in looks.values() for name in look.unprotected})),
         last_write=max(look.written for look in looks.values()) or None,
         unmanaged=() if view.maintenance else tuple(sorted(view.unmanaged)),
     )

@@ -84,20 +84,29 @@ class Constraint:
 
 @dataclass(frozen=True, slots=True)
 class PacemakerState(ClusterState):
-    """``constraints`` are those left behind; ``unmanaged`` the resources that Pacemaker leaves as they are."""
+    """``constraints`` are those left behind; ``unmanaged`` the resources that Pacemaker leaves as they are.
+
+    ``unprotected`` are the resources because of which the commit fence would fail.
+    """
 
     SOFTWARE: ClassVar[str] = "Pacemaker"
     COORDINATOR: ClassVar[str] = "DC"
-    FOUND: ClassVar[tuple[str, ...]] = ("constraints",)
+    FOUND: ClassVar[tuple[str, ...]] = ("constraints", "unprotected")
 
     nodes: tuple[PacemakerNode, ...]
     constraints: tuple[Constraint, ...] = ()
     unmanaged: tuple[str, ...] = ()
+    unprotected: tuple[str, ...] = ()
 
     def complaints(self) -> Iterator[str]:
         """Yield what commands have left behind."""
         for name in self.unmanaged:
             yield f"{name} is not managed, so Pacemaker won't recover it: run 'pcs resource manage {name}' on a node"
+        if self.unprotected:
+            yield (
+                f"the commit fence does not protect {', '.join(self.unprotected)}, so a failover waits for the next "
+                "fencing level: remove what is unprotected from the CIB, or set commit_fence = false"
+            )
         for one in self.constraints:
             does = "keeps" if one.forbids else "pulls"
             way = f"off {one.node}" if one.forbids else f"to {one.node}"

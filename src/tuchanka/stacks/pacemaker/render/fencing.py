@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from tuchanka.files import File
 from tuchanka.stacks.pacemaker.helpers.files import at_once
-from tuchanka.stacks.pacemaker.observe.crm import device_resource
+from tuchanka.stacks.pacemaker.observe import crm
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.templating import fill
 from tuchanka.topology.failover import IPMI_AGENTS, FencingDevice
@@ -16,7 +16,7 @@ from tuchanka.topology.types import Cluster
 
 PROGRAMS = "/usr/lib/tuchanka/fencing"
 SECRETS = "/etc/tuchanka/fencing"
-COMMIT_AGENT = "fence_commits"
+COMMIT_AGENT = crm.COMMIT_AGENT
 AT_ONCE_SLACK_S = 5
 """How much longer than the watchdog's time Pacemaker lets an agent run that waits for it."""
 
@@ -75,7 +75,7 @@ def script(cluster: Cluster, timing: Timing) -> str:
     devices = [
         {
             "node": device.node,
-            "resource": device_resource(device.node),
+            "resource": crm.device_resource(device.node),
             "agent": agent(device, timing),
             "parameters": parameters(device, cluster, timing),
         }
