@@ -1,0 +1,115 @@
+use strict;
+use warnings;
+use Table;
+
+# The agent's main file runs among outlines of its parts, whose functions return what a row gives. "paf" is PAF's exit status.
+my %parts = ( 'agent/patch_paf.pl' => '', 'agent/paf.pl' => q{exit Table::call('paf');} );
+for my $path ( 'pair/pair', map { "helpers/$_" } qw(server paf_shortcuts first_aid identity last_record switchover own_unit wal_slots follow_primary) ) {
+    my $source    = Table::read_file("$Table::SOURCES/$path.pl");
+    my $package   = $source =~ /^package (\w+);/m ? "$1::" : '';
+    my @functions = map { "sub $package$_ { Table::call( '$package$_', \@_ ) }\n" } $source =~ /^sub (\w+)/mg;
+    $parts{ $path =~ s{\w+}{agent}r . '.pl' } = "@functions 1;";
+}
+sub without { return map { ( "agent/$_.pl" => undef ) } @_ }
+sub settings { return ( './settings' => join '', map { "$_\n" } @_ ) }
+sub action { return ( args => [@_] ) }
+sub notify { return ( action('notify'), meta_notify_type => $_[0], meta_notify_operation => $_[1] ) }
+
+sub agent {
+    ( $0, @ARGV ) = ( Cwd::getcwd() . '/agent/pgsqlms', @_ );
+    return require "$Table::SOURCES/helpers/pgsqlms.pl";
+}
+my %node = ( TUCHANKA_HELPERS_CONF => 'settings', COROSYNC_PID => 'run/corosync.pid', 'run/db.lock' => '', output => "runtime.members.1.x\nruntime.members.2.x\n" );
+subject '', '', %parts, %node, paf => 0, tuchanka_strays => 0, acts => 'paf';
+my @monitor = ( action('monitor'), meta_interval => 1000 );
+my @copies  = settings('COPIES_db=1:a,2:b');
+my @pair    = ( 'pair_settings/db.json' => '' );
+my @alone   = without(qw(server paf_shortcuts first_aid identity last_record switchover own_unit wal_slots follow_primary pair));
+my $permit  = 'run/db.permit';
+
+table \&agent => { acts => 'paf system()', action('stop') },
+    [ 'check only checks',                     'system(* check *), exit 5',   action('check'), system => 5 << 8 ],
+    [ 'install only installs',                 'system(* install *), exit 0', action('install') ],
+    [ 'an archive needs the corrected order',  'exit 5, says *archive',       action('check-positions'), settings('PAF_ORDER=no') ],
+    [ 'a failed update keeps the old PAF',     'system(* install *), paf, exit 0', 'agent/paf.pl' => [ $parts{'agent/paf.pl'}, 60 ], system => 5 << 8 ],
+    [ 'without PAF nothing is installed',      'system(*), exit 5, says *missing*', without('paf') ],
+    ( map { [ "$_ needs no other part", 'paf, exit 0', @alone, action($_) ] } qw(start stop promote demote monitor) ),
+    [ 'an interrupted restore is not started', 'exit 1, says *restored*',     action('start'), './data.rewinding' => '' ];
+
+table \&agent => { paf => sub { tuchanka_skips_validation() ? 0 : 2 } },
+    [ 'a start validates',                     'paf, exit 2', action('start') ],
+    [ 'a promotion does not validate',         'paf, exit 0', action('promote') ],
+    [ 'a recurring monitor does not validate', "paf, exit 0, +$permit", @monitor ];
+
+table \&agent => { meta_notify_stop_uname => 'a', meta_notify_start_uname => 'a', acts => 'paf system() fork' },
+    [ 'PAF holds the election',                'paf, exit 0', notify(qw(pre promote)) ],
+    [ 'a promotion flushes the ARP entry',     'system(ip neigh flush to vip), paf, exit 0', notify(qw(pre promote)), settings('PRIMARY_ADDRESS_db=vip') ],
+    [ 'PAF is told of a recovery',             'paf, exit 0', notify(qw(pre stop)), settings('PRIMARY_ADDRESS_db=vip') ],
+    [ 'but not of a plain stop',               'exit 0',      notify(qw(pre stop)), meta_notify_start_uname => '' ],
+    [ 'the clean-up is not awaited',           'fork, exit 0',      notify(qw(post promote)) ],
+    [ 'a child cleans up',                     'fork, paf, exit 0', notify(qw(post promote)), fork => 0 ],
+    [ 'without shortcuts it is awaited',       'paf, exit 0', notify(qw(post promote)), settings('PAF_SHORTCUTS=no') ],
+    [ 'a switchover holds no election',        'exit 0',      notify(qw(pre promote)), @copies, 'Switchover::notify' => 1 ],
+    [ 'no other action is a notification',     'paf, exit 0', notify(qw(post stop)), action('stop') ];
+
+table \&agent => { @monitor, $permit => '', acts => 'paf pause FirstAid::run tuchanka_note_successors WalSlots::keep_aside()' },
+    [ 'a healthy standby gets a permit',       "FirstAid::run, paf, exit 0, +$permit" ],
+    [ 'the first monitor lets the VIP go first', "pause, FirstAid::run, paf, exit 0, +$permit", $permit => undef ],
+    [ 'a primary notes its successors',        "FirstAid::run, paf, tuchanka_note_successors, exit 8, +$permit", paf => 8 ],
+    [ 'slots are kept for the other nodes',    "FirstAid::run, paf, WalSlots::keep_aside(*) b:y), exit 0, +$permit", settings('SLOTS_db=a:x,b:y') ],
+    [ 'a failed monitor is repeated',          'FirstAid::run, paf, exec(* monitor)', paf => 1 ],
+    [ 'but only once',                         'FirstAid::run, paf, exit 1', paf => 1, TUCHANKA_BEGAN => 1 ],
+    [ 'first aid can end the monitor',         'FirstAid::run, exit 4', 'FirstAid::run' => list( 1, 4 ) ],
+    [ 'another server ends the permit',        "exit 4, -$permit", 'Identity::check' => 4 ],
+    [ 'a probe gives no first aid',            "paf, exit 0, -$permit", meta_interval => 0 ],
+    [ 'a switchover pauses the monitor',       'exit 0', 'run/db.switchover.quiet' => '', 'Switchover::skips_monitor' => 1 ],
+    [ 'the pause ends',                        "FirstAid::run, paf, exit 0, +$permit", 'run/db.switchover.quiet' => '' ],
+    [ 'a second primary fails its monitor',    'FirstAid::run, exit 1, says *second primary*', tuchanka_strays => 1 ],
+    [ 'a possible one gets no score from PAF', 'FirstAid::run, exit 0', tuchanka_strays => undef ],
+    [ 'a second primary is not started',       "exit 1, -$permit, says *second primary*", action('start'), tuchanka_is_stray => 1 ],
+    [ 'a stop waits for first aid',            "pause, FirstAid::run, paf, exit 0, -$permit", action('stop'), flock => [ 0, 1 ] ],
+    [ 'a stop also works without the lock',    'FirstAid::run, paf, exit 0, says WARNING*', action('stop'), TUCHANKA_RUN => 'no/run' ];
+
+my $prepares = 'OwnUnit::move_in_background tuchanka_make_socket_folder tuchanka_forget_election FirstAid::begin_anew_if_it_hangs tuchanka_see_through';
+table \&agent => { acts => $prepares },
+    [ 'what precedes a monitor',               "OwnUnit::*, *socket_folder, *forget_election, *if_it_hangs, exit 0, +$permit", @monitor ],
+    [ 'what precedes a stop',                  '*socket_folder, *forget_election, *see_through, exit 0', action('stop') ],
+    [ 'a promotion keeps its election',        '*socket_folder, *see_through, exit 0', action('promote') ];
+
+table \&agent => { action('start'), acts => 'tuchanka_follow_address() FollowPrimary::follow' },
+    [ 'a start follows the VIP',               'tuchanka_follow_address(a vip), exit 0', settings('PRIMARY_ADDRESS_db=vip') ],
+    [ 'a stop changes no setting',             'exit 0', settings('PRIMARY_ADDRESS_db=vip'), action('stop') ],
+    [ 'an adopted cluster keeps its setting',  'exit 0' ],
+    [ 'without a VIP the primary is named',    'FollowPrimary::follow, *(a no VIP), exit 0', settings( 'NO_VIP_db=yes', 'SLOTS_db=a:x,b:y,c:z' ) ];
+
+table \&agent => { action('stop'), OCF_RESKEY_maxlag => 3, paf => sub { $ENV{OCF_RESKEY_maxlag} } },
+    [ 'the parameter maxlag stays',            'paf, exit 3' ],
+    [ 'unless the settings have their own',    'paf, exit 7', settings('MAX_LAG_db=7') ];
+
+table \&agent => { action('demote'), tuchanka_moves => 1, paf => sub { our $tuchanka_hands_over ? 0 : 1 } },
+    [ 'a demotion knows of its successor',     'paf, exit 0' ];
+
+my @waiting = ( @monitor, 'run/db.alone' => "b\n" );
+table \&agent => { @copies, action('start'), acts => 'system()', output => [ "runtime.members.1.x\n", '' ] },
+    [ 'a copy that starts alone has no score', 'system(*--delete), exit 0, +run/db.alone, says WARNING*' ],
+    [ 'a start with the others keeps it',      'exit 0', output => $node{output} ],
+    [ 'an agreed start keeps it',              'exit 0', 'run/start-agreed' => '' ],
+    [ 'the sole copy keeps it',                'exit 0', @pair, 'Pair::is_sole' => 1 ],
+    [ 'a stop keeps it',                       'exit 0', action('stop') ],
+    [ 'the copy goes on waiting',              "exit 0, +$permit", @waiting ],
+    [ 'the others end the wait',               "system(*--update=1), exit 0, +$permit, -run/db.alone", @waiting, output => [ $node{output}, '' ] ],
+    [ 'a score from a primary ends it',        "exit 0, +$permit, -run/db.alone", @waiting, output => [ '', 1000 ] ],
+    [ 'only a waiting copy gets a score',      "exit 0, +$permit", @monitor, output => [ $node{output}, '' ] ];
+
+my $guards = 'paf Switchover::promote LastRecord::begin_demotion Pair::allow_promotion Pair::note_demotion() Pair::note_stop Pair::offer_standby';
+table \&agent => { @copies, action('promote'), acts => $guards, 'Switchover::promote' => 0, 'LastRecord::end_demotion' => list( 1, 200 ) },
+    [ 'PAF promotes',                          'paf, exit 0', @pair ],
+    [ 'not without free space',                'exit 4', 'FirstAid::allow_promotion' => 4 ],
+    [ 'not without the last record',           'exit 1, says *lacks', 'LastRecord::refusal' => 'it lacks' ],
+    [ 'a switchover promotes without PAF',     'Switchover::promote, exit 0', 'Switchover::begin_action' => 1 ],
+    [ 'but not without the keeper of a pair',  'Pair::allow_promotion, Switchover::promote, exit 0', @pair, 'Switchover::begin_action' => 1 ],
+    [ 'a demotion notes the last record',      'LastRecord::begin_demotion, paf, exit 0', action('demote') ],
+    [ 'the keeper is told of a demotion',      'LastRecord::begin_demotion, paf, Pair::note_demotion(1 200), exit 0', @pair, action('demote') ],
+    [ 'the keeper is told of a stop',          'paf, Pair::note_stop, exit 0', @pair, action('stop') ],
+    [ 'but not of a failed stop',              'paf, exit 1', @pair, action('stop'), paf => 1 ],
+    [ 'a monitor offers the standby',          "paf, Pair::offer_standby, exit 0, +$permit", @pair, @monitor ];
