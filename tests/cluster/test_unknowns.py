@@ -22,7 +22,7 @@ from tuchanka.sections import MARK_TIMEOUT, TIMED_OUT
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
-from tuchanka.stacks.pacemaker.restore import bring_up, offers
+from tuchanka.stacks.pacemaker.restore import bring_up, offers, repair
 from tuchanka.stacks.pacemaker.restore.needs import may_serve, to_restore
 from tuchanka.stacks.patroni import operate, reports
 from tuchanka.topology.types import Cluster
@@ -139,3 +139,14 @@ def test_an_etcd_member_that_starts_slowly_keeps_its_data(tmp_path: Path, monkey
     with pytest.raises(DeploymentError, match="etcd did not start in time"):
         clock.run(operate.start_etcd(replace(made.lab, topology=patroni.TOPOLOGY), patroni.CLUSTER))
     assert not [step for step in made.provider.steps if "rm -rf" in step.what]
+
+
+@pytest.mark.parametrize("node", [A, B])
+def test_a_standby_is_not_restored_because_a_server_is_slow(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, node: str
+):
+    looks = healthy() | {node: replace(healthy()[node], sql=NO_ANSWER)}
+    made = world(tmp_path, monkeypatch, join_reports(CLUSTER, looks))
+    monkeypatch.setattr(repair, "observe", made.observe)
+    with pytest.raises(DeadlineExceeded, match="it is unknown whether"):
+        clock.run(repair.plan(made.lab, CLUSTER, B, None, force=True))

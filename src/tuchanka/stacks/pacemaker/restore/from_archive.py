@@ -93,6 +93,8 @@ async def _stop(deployment: Deployment, cluster: Cluster, refills: Sequence[Refi
         with progress.step("power cycle", cluster.name):
             await together(*(node.power_off() for node in switched))
             await together(*map(make_ready, nodes))
-    elif running := [node.name for node in (await observe(deployment, cluster)).nodes if node.stack_running]:
-        what = "Pacemaker runs there, and can't stop a server whose data is gone"
+    elif running := [
+        node.name for node in (await observe(deployment, cluster)).nodes if node.stack_running or node.silent
+    ]:
+        what = "Pacemaker may be running there, and can't stop a server whose data is gone"
         raise RestoreRefused(what, where=", ".join(running), hint="reset the machine, then run the command again")

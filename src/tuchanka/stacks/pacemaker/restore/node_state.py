@@ -22,7 +22,7 @@ from tuchanka.postgres.controldata import parse_history
 from tuchanka.postgres.identity import refuse_other_server
 from tuchanka.postgres.psql import AS_POSTGRES, command
 from tuchanka.postgres.replicator import tablespaces
-from tuchanka.sections import limited, read_sections, side_by_side
+from tuchanka.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
 from tuchanka.stacks.pacemaker.observe.crm import CrmView, parse, read_quorum
 from tuchanka.stacks.pacemaker.restore.copy_facts import (
     has_other_log,
@@ -120,6 +120,14 @@ class Here:
     crm: CrmView | None
     quorum: QuorumState
     servers: dict[str, Server]
+    timed_out: frozenset[str] = frozenset()
+
+    def is_unknown(self, instance: str) -> bool:
+        """Say whether a probe without an answer leaves open if the instance's copy needs a restore."""
+        if self.timed_out & {"stack", "crm", "quorum"}:
+            return True
+        is_started = self.crm is not None and (instance, self.node) in self.crm.roles
+        return f"sql {instance}" in self.timed_out and is_started and instance not in self.failed
 
     @property
     def primaries(self) -> list[str]:
@@ -151,7 +159,7 @@ def script(settings: NodeSettings) -> str:
         f"sql {kept.name}": limited(5, f"{AS_POSTGRES} {shlex.join(command(kept.port))} <<'END'\n{SQL}\nEND")
         for kept in settings.instances
     }
-    return side_by_side(sections)
+    return side_by_side({name: f"{probe}\n{MARK_TIMEOUT}" for name, probe in sections.items()})
 
 
 def read_here(settings: NodeSettings, text: str) -> Here:
@@ -163,6 +171,7 @@ def read_here(settings: NodeSettings, text: str) -> Here:
         crm=parse(sections.get("crm", "")),
         quorum=read_quorum(sections.get("quorum", ""), witness=settings.witness),
         servers={kept.name: _server(sections.get(f"sql {kept.name}", "")) for kept in settings.instances},
+        timed_out=frozenset(name for name, body in sections.items() if TIMED_OUT in body),
     )
 
 
@@ -182,6 +191,9 @@ async def look_at_instance(
     machine: Runner, settings: NodeSettings, kept: KeptInstance, here: Here, tried: Mapping[str, frozenset[Method]]
 ) -> Seen:
     """See one instance here, and then on its primary, so that the primary can only seem further on."""
+    if here.is_unknown(kept.name):
+        what = f"the state of {kept.name} is unknown: Pacemaker or PostgreSQL did not answer in time"
+        raise DeploymentError(what, where=settings.node, hint="check the node's load, then repeat the command")
     await refuse_other_server(machine, kept.paths, kept.port)
     copy = await look_at_copy(machine, kept.paths)
     server = here.servers.get(kept.name, NO_SERVER)

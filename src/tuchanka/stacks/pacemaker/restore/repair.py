@@ -13,6 +13,7 @@ from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
+from tuchanka.cluster.unknowns import find_node_unknowns, observe_until_known
 from tuchanka.errors import DeadlineExceeded, UnknownName
 from tuchanka.machines.base import Node, Runner, make_ready
 from tuchanka.postgres import replicator, trial_start
@@ -257,7 +258,7 @@ async def plan(
     if attaching := await able.plan_attaching(deployment.machine(node), (one.paths for one in chosen)):
         return attaching
     await end_wait(cluster, deployment.machine(node))
-    state = await observe(deployment, cluster)
+    state = await observe_until_known(partial(observe, deployment, cluster), partial(find_node_unknowns, node=node))
     seen = tuple([await look_at_instance(deployment, one, node, state, tried or {}) for one in chosen])
     here = state.node(node)
     steps = make_plan(
@@ -405,7 +406,7 @@ async def _streams(
         state = await observe(deployment, cluster)
         here = state.node(node)
         await servers.measure(state)
-        if here.power == "on" and not here.stack_running and not here.unclean:
+        if here.power == "on" and not (here.stack_running or here.silent or here.unclean):
             note("Pacemaker has exited, and is started again")
             await start_node(cluster, deployment.machine(node))
         watch.look(time.monotonic(), {name: _standby(state, name, node) for name in names})
