@@ -1,5 +1,6 @@
 """A simulated pair with the profile ``fast``, whose invariants hold throughout a test; and a copy in real files."""
 
+import os
 import struct
 from collections.abc import Iterator
 from contextlib import closing
@@ -40,3 +41,10 @@ def copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LocalCopy:
     Path("data/global").mkdir(parents=True)
     Path("data/global/pg_control").write_bytes(struct.pack("=Q8xi28xI", 7, 6, 3))
     return LocalCopy("data", PairFiles("shop", "run", "kept"))
+
+
+@pytest.fixture(autouse=True)
+def no_signal_to_a_group(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Fail in place of signalling process 0, which stands for no server, and would hit pytest's process group."""
+    kill = os.kill
+    monkeypatch.setattr(os, "kill", lambda pid, number: kill(pid, number) if pid > 0 else pytest.fail("no process"))
