@@ -1,8 +1,12 @@
-"""Random faults on synchronous pairs: ``sudo .venv/bin/python benchmarks/pair_trials.py --out DIR --trials 200``.
+"""Random faults on synchronous pairs: ``sudo .venv/bin/python benchmarks/pair_trials.py --out DIR``.
 
 Each pair has one writer at its VIP, and one at each node's own address. A third of the trials have two overlapping
 faults. After every trial, the primary must have every commit that any of the three writers saw acknowledged, so no
-two nodes have acknowledged different histories. A run goes on with what ``--out`` has; runs with other seeds add up.
+two nodes have acknowledged different histories. After a single fault, the pair must acknowledge commits by itself,
+both while the fault lasts and after it has ended. A bad trial leaves its journals in ``DIR/seed-N/evidence``.
+
+A run goes on with what ``--out`` has, and ends after the current trial if the file ``DIR/seed-N/stop`` exists. Each
+seed has its own lab, so several seeds can run at once; ``--trials 0`` adds their results up and records them.
 """
 
 import argparse
@@ -31,6 +35,7 @@ from tuchanka.machines.base import Cut, make_ready
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.events.kinds import TransactionsJudged
 from tuchanka.measure.transactions.work import Wanted
+from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign.evidence import keep_evidence
 from tuchanka.trials.campaign.history import History
@@ -64,6 +69,10 @@ synchronous = {{ fallback = true }}
 settings = {{ max_connections = 400 }}
 """
 VIP_RATE, PINNED_RATE = 15.0, 3.0
+SINGLE, DOUBLE, BLACKOUT = "one fault", "two overlapping faults", "blackout"
+SERVES_S = 2.0
+SINGLE_FAULT_S = 60.0
+"""A slow recovery is a long outage; only after this time does a pair count as left without a primary."""
 WORKLOAD = Wanted("append", 20, "serializable")
 START = ["systemctl", "start", "corosync", "corosync-qdevice", "pacemaker"]
 CHECKPOINTER = 'kill -{} $(pgrep -P "$(head -n 1 {}/postmaster.pid)" -f checkpointer)'
@@ -71,7 +80,7 @@ CHECKPOINTER = 'kill -{} $(pgrep -P "$(head -n 1 {}/postmaster.pid)" -f checkpoi
 
 @dataclass
 class Result:
-    """One trial. ``waited`` says why there was no service while the faults lasted, ``failed`` why ``up`` failed."""
+    """One trial. ``waited`` says why there was no service before the repair, ``failed`` why the trial broke off."""
 
     number: int
     pair: str
@@ -85,6 +94,24 @@ class Result:
     transactions: int = 0
     anomalies: list[str] = field(default_factory=list)
     seconds: float = 0.0
+    primary: str = ""
+    evidence: str = ""
+
+    @property
+    def kind(self) -> str:
+        """A blackout takes both nodes and the witness, so it is no single fault."""
+        if len(self.faults) > 1:
+            return DOUBLE
+        return BLACKOUT if any(fault.startswith(BLACKOUT) for fault in self.faults) else SINGLE
+
+    @property
+    def is_stranded(self) -> bool:
+        """Whether a single fault left the pair without a primary that acknowledges commits."""
+        return self.kind == SINGLE and bool(self.waited)
+
+    @property
+    def is_bad(self) -> bool:
+        return bool(self.lost or self.failed or self.anomalies or self.is_stranded)
 
 
 @dataclass
@@ -128,9 +155,21 @@ class Trial:
         self.result.faults.append("link between the nodes")
         await self.cut(both_ways([self.primary], [self.standby]))
 
-    async def split_one_way(self) -> None:
-        node, peer = self.choose("packets to the peer")
-        await self.cut(one_way([node], [peer]))
+    async def cut_to_primary(self) -> None:
+        self.result.faults.append("packets from the standby to the primary")
+        await self.cut(one_way([self.standby], [self.primary]))
+
+    async def cut_to_standby(self) -> None:
+        self.result.faults.append("packets from the primary to the standby")
+        await self.cut(one_way([self.primary], [self.standby]))
+
+    async def deafen(self) -> None:
+        node, peer = self.choose("packets from peer and witness")
+        await self.cut(one_way([peer, "witness"], [node]))
+
+    async def mute(self) -> None:
+        node, peer = self.choose("packets to peer and witness")
+        await self.cut(one_way([node], [peer, "witness"]))
 
     async def isolate(self) -> None:
         """Clients still reach the node."""
@@ -211,7 +250,10 @@ LOSSES = (
     "power",
     "unlink",
     "split",
-    "split_one_way",
+    "cut_to_primary",
+    "cut_to_standby",
+    "deafen",
+    "mute",
     "isolate",
     "isolate",
     "pause",
@@ -221,25 +263,53 @@ LOSSES = (
 WEAKNESSES = ("witness", "dead_watchdog", "checkpointer", "keeper")
 
 
-def draw_faults(random: Random, number: int) -> tuple[str, ...]:
-    """Return the faults of a trial: every third has two."""
-    if number % 3:
-        return (random.choice((*LOSSES, *LOSSES, *WEAKNESSES, *["blackout"] * 4)),)
-    return random.choice((*WEAKNESSES, *WEAKNESSES, *LOSSES)), random.choice(LOSSES)
+def draw_faults(random: Random, seed: int, number: int) -> tuple[str, ...]:
+    """Return the faults of a trial: every third has two. The others are dealt from a shuffled deck."""
+    if number % 3 == 0:
+        return random.choice((*WEAKNESSES, *WEAKNESSES, *LOSSES)), random.choice(LOSSES)
+    deck = [*LOSSES, *LOSSES, *WEAKNESSES, BLACKOUT, BLACKOUT]
+    turn, place = divmod(number - number // 3 - 1, len(deck))
+    Random(f"{seed} deck {turn}").shuffle(deck)  # noqa: S311 - repeatable
+    return (deck[place],)
 
 
-async def wait_for_service(trial: Trial, writer: Writer, since: float) -> bool:
-    """Say whether commits are acknowledged, and have been for two seconds, once the cluster has had time to react."""
-    settled = time.monotonic() + 2.5 * trial.scale
+async def wait_for_service(trial: Trial, writer: Writer, *, after_s: float) -> None:
+    """Wait until commits are acknowledged steadily, but at least ``after_s``; note in the result if they are not."""
+    settled = time.monotonic() + after_s
 
     def serves() -> bool:
         times, now = [*writer.acknowledged.values()][-int(VIP_RATE) :], time.monotonic()
-        return now > settled and len(times) == int(VIP_RATE) and times[0] > max(since, now - 2)
+        return now > settled and len(times) == int(VIP_RATE) and times[0] > now - SERVES_S
 
+    deadline_s = SINGLE_FAULT_S if trial.result.kind == SINGLE else 14 * trial.scale
     try:
-        return await wait_until(truth(serves), deadline_s=14 * trial.scale, what="the service")
+        await wait_until(truth(serves), deadline_s=deadline_s, what="the service")
     except DeadlineExceeded:
-        return False
+        trial.result.waited = await describe_wait(trial.lab, trial.cluster)
+
+
+async def count_lost(writers: list[Writer]) -> int:
+    return sum(await together(*(writer.count_lost() for writer in writers)))
+
+
+async def judge_and_undo(trial: Trial, writers: list[Writer], since: float, folder: Path) -> None:
+    """Judge what the pair does by itself, and end the faults. No machine is switched on, and nothing is repaired."""
+    result, timing = trial.result, timing_of(trial.lab.topology, trial.cluster)
+    # A primary that is doomed may serve until its watchdog fires.
+    last_reset_s = (timing.token_ms + timing.consensus_ms + timing.decision_ms + timing.reset_ms) / 1000
+    after_s = last_reset_s + SERVES_S if result.kind == SINGLE else 2.5 * trial.scale
+    await wait_for_service(trial, writers[0], after_s=after_s)
+    times = [since, *(t for t in writers[0].acknowledged.values() if t > since), time.monotonic()]
+    result.outage_s = round(max(b - a for a, b in pairwise(times)), 1)
+    if result.is_stranded:
+        await keep_evidence(trial.lab, trial.cluster, folder, result.number, "during-fault")
+    for undo in trial.undo:
+        await undo()
+    if result.kind == SINGLE and not result.waited:
+        await wait_for_service(trial, writers[0], after_s=SERVES_S if trial.undo else 0)
+        result.lost = 0 if result.waited else await count_lost(writers)
+        if result.is_bad:
+            await keep_evidence(trial.lab, trial.cluster, folder, result.number, "before-repair")
 
 
 async def describe_wait(lab: Lab, cluster: Cluster) -> str:
@@ -248,11 +318,13 @@ async def describe_wait(lab: Lab, cluster: Cluster) -> str:
     return "the cluster runs on no node" if not state.running or pair is None else pair.says
 
 
-async def run_trial(trial: Trial, faults: tuple[str, ...], writers: list[Writer], history: History | None) -> None:
-    lab, cluster, result, began = trial.lab, trial.cluster, trial.result, time.monotonic()
+async def run_trial(
+    trial: Trial, faults: tuple[str, ...], writers: list[Writer], history: History, *, with_workload: bool
+) -> None:
+    lab, cluster, result = trial.lab, trial.cluster, trial.result
     instance, before = cluster.instances[0], sum(len(writer.acknowledged) for writer in writers)
     async with AsyncExitStack() as stack:
-        if history:
+        if with_workload:
             await stack.enter_async_context(
                 transacting(lab, cluster, instance, WORKLOAD, result.number, history, keeps_all=True)
             )
@@ -261,27 +333,17 @@ async def run_trial(trial: Trial, faults: tuple[str, ...], writers: list[Writer]
         for index, fault in enumerate(faults):
             await asyncio.sleep(index * trial.random.uniform(0, 2.5 * trial.scale))
             await getattr(trial, fault)()
-        if not await wait_for_service(trial, writers[0], since):
-            result.waited = await describe_wait(lab, cluster)
-        times = [since, *(t for t in writers[0].acknowledged.values() if t > since)]
-        result.outage_s = round(max((b - a for a, b in pairwise(times)), default=0.0), 1)
-        for undo in trial.undo:
-            await undo()
-        try:
-            await bring_up(lab, cluster, Silent())
-        except TuchankaError as error:
-            result.failed = str(error)
-            return
+        await judge_and_undo(trial, writers, since, history.folder)
+        await bring_up(lab, cluster, Silent())
     result.failover = (await lab.stack_of(cluster).read_roles(lab, cluster, instance))[trial.primary] != "primary"
-    result.lost = sum(await together(*(writer.count_lost() for writer in writers)))
+    result.lost = max(result.lost, await count_lost(writers))
     result.acknowledged = sum(len(writer.acknowledged) for writer in writers) - before
-    for event in history.events if history else ():
+    for event in history.events if with_workload else ():
         if isinstance(event, TransactionsJudged) and event.trial == result.number:
             result.transactions, result.lost = event.transactions, result.lost + event.lost
             result.anomalies = [anomaly["name"] for anomaly in event.anomalies] + [event.problem] * bool(
                 event.problem
             )
-    result.seconds = round(time.monotonic() - began)
 
 
 def read_results(out: Path) -> list[Result]:
@@ -306,22 +368,27 @@ async def try_pair(
             roles = await stack.read_roles(lab, cluster, instance)
             primary, standby = sorted(roles, key=lambda node: roles[node] != "primary")
             trial = Trial(lab, cluster, primary, standby, random, result, 1 if wanted.profile == "fast" else 2.2)
-            faults = wanted.fault or draw_faults(random, number)
+            faults = wanted.fault or draw_faults(random, wanted.seed, number)
             judged = sum(bool(done.transactions and done.failover) for done in read_results(wanted.out))
             with_workload = judged < wanted.workloads and {*faults} & {"power", "unlink", "isolate"}
-            await run_trial(trial, tuple(faults), writers, history if with_workload else None)
+            result.primary, began = primary, time.monotonic()
+            try:
+                await run_trial(trial, tuple(faults), writers, history, with_workload=bool(with_workload))
+            except TuchankaError as error:
+                result.failed = str(error)
+            result.seconds = round(time.monotonic() - began)
+            if result.is_bad:
+                result.evidence = str(history.folder / await keep_evidence(lab, cluster, history.folder, number))
             with (history.folder / "trials.jsonl").open("a", encoding="utf-8") as file:
                 file.write(json.dumps(asdict(result)) + "\n")
             print(time.strftime("%T"), {key: value for key, value in asdict(result).items() if value}, flush=True)
             if result.lost or result.failed or result.anomalies:
-                print("evidence:", await keep_evidence(lab, cluster, history.folder, number), flush=True)
                 return
 
 
 def summarize(results: list[Result]) -> dict[str, dict[str, str]]:
     """Return the rows of the table in Figures."""
-    groups = {"one fault": [done for done in results if len(done.faults) == 1]}
-    groups["two overlapping faults"] = [done for done in results if len(done.faults) > 1]
+    groups = {kind: [done for done in results if done.kind == kind] for kind in (SINGLE, DOUBLE, BLACKOUT)}
     return {
         name: {
             "trials": str(len(group)),
@@ -338,46 +405,63 @@ def summarize(results: list[Result]) -> dict[str, dict[str, str]]:
 def run_trials(wanted: argparse.Namespace) -> None:
     folder = wanted.out / f"seed-{wanted.seed}"
     folder.mkdir(parents=True, exist_ok=True)
-    pairs = (PAIR.format(n=n, fence=str(n % 2 == 1).lower()) for n in range(1, wanted.pairs + 1))
+    pairs = (PAIR.format(n=n, fence=str(n % 2 == wanted.seed % 2).lower()) for n in range(1, wanted.pairs + 1))
     (folder / "topology.toml").write_text(
         TOP.format(name=f"pairs{wanted.seed}", profile=wanted.profile) + "".join(pairs)
     )
     lab = [str(COMMAND), "--lab", str(folder / "lab")]
     done = {json.loads(line)["number"] for file in folder.glob("trials.jsonl") for line in file.open()}
     numbers = [number for number in range(1, wanted.trials + 1) if number not in done]
+    (folder / "stop").unlink(missing_ok=True)
+
+    def destroy_lab() -> None:
+        if (folder / "lab/lab.json").exists():
+            subprocess.run([*lab, "destroy", "--yes"], check=True)
+
     try:
-        subprocess.run([*lab, "--topology", str(folder / "topology.toml"), "up"], check=True)
-        with lock_lab(Call(lab=folder / "lab")) as opened, History(folder / "history.jsonl") as history:
-            workers = (try_pair(opened, cluster, numbers, wanted, history) for cluster in opened.topology.clusters)
-            asyncio.run(together(*workers))
+        while numbers and not (folder / "stop").exists():
+            destroy_lab()  # a killed run leaves its faults behind, and a bad trial a broken pair
+            subprocess.run([*lab, "--topology", str(folder / "topology.toml"), "up"], check=True)
+            with lock_lab(Call(lab=folder / "lab")) as opened, History(folder / "history.jsonl") as history:
+                workers = (try_pair(opened, pair, numbers, wanted, history) for pair in opened.topology.clusters)
+                asyncio.run(together(*workers))
+            if wanted.keep:
+                break
     finally:
         if not wanted.keep:
-            subprocess.run([*lab, "destroy", "--yes"], check=False)
+            destroy_lab()
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
-    parser.add_argument("--trials", type=int, default=200, help="0 only shows and records the results")
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--profile", choices=("fast", "steady"), default="fast")
-    parser.add_argument("--pairs", type=int, default=2, help="side by side; every second has no commit fence")
+    parser.add_argument("--trials", type=int, default=100, help="for this seed; 0 only shows and records the results")
+    parser.add_argument("--seed", type=int, default=1, help="the first pair has the commit fence if this is odd")
+    parser.add_argument("--profile", choices=("fast", "steady"), default="steady")
+    parser.add_argument(
+        "--pairs", type=int, default=1, help="side by side, with and without the commit fence in turn"
+    )
     parser.add_argument("--workloads", type=int, default=20, help="failovers with serializable transactions")
     parser.add_argument("--fault", action="append", choices=sorted({*LOSSES, *WEAKNESSES, "blackout"}))
-    parser.add_argument("--keep", action="store_true", help="leave the lab running")
+    parser.add_argument("--keep", action="store_true", help="leave the lab running, and don't replace a broken lab")
     wanted = parser.parse_args()
     if wanted.trials:
         run_trials(wanted)
     results = read_results(wanted.out)
-    for done in (done for done in results if done.waited or done.failed):
-        print(f"{' + '.join(done.faults)}: {done.failed or done.waited}")
+    for done in (done for done in results if done.waited or done.is_bad):
+        print(f"{' + '.join(done.faults)}: {done.failed or done.waited or f'{done.lost} lost'}", done.evidence)
     judged = [done for done in results if done.transactions and done.failover]
     anomalies = Counter(name for done in results for name in done.anomalies)
     print(f"{len(judged)} failovers with serializable transactions; anomalies: {dict(anomalies)}")
     print(json.dumps(summarize(results), indent=2))
-    if not wanted.trials:
+    print(
+        f"{len(results)} trials: {sum(done.lost for done in results)} commits lost, "
+        f"{sum(done.is_stranded for done in results)} single faults left no primary, "
+        f"{sum(bool(done.failed) for done in results)} trials broke off before their last count of commits"
+    )
+    if results and not wanted.trials:
         record("pair trials", "benchmarks/pair_trials.py", summarize(results))
-    return int(any(done.lost or done.failed or done.anomalies for done in results))
+    return int(not results or any(done.is_bad for done in results))
 
 
 if __name__ == "__main__":

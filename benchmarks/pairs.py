@@ -3,6 +3,7 @@
 Pacemaker has the profile ``steady`` and the commit fence, and Patroni its shortest timeouts. Each loses the power of
 its primary and of its standby. The Pacemaker pair is also paused and cut off for almost 4 s, and runs pgbench
 with and without waiting for the standby. Takes about ten minutes, and removes its labs.
+``--only-failover`` compares the power loss of the primary alone, and records nothing.
 """
 
 import argparse
@@ -11,6 +12,7 @@ import json
 import re
 import statistics
 import sys
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Literal
@@ -32,12 +34,13 @@ INTERRUPTIONS: tuple[tuple[Literal["pause", "cut"], float], ...] = (
 )
 AS_POSTGRES = ("--", "runuser", "-u", "postgres", "--")
 GOALS_S = {"primary": 7.0, "standby": 6.0}
+GOAL_SHARE = 1 / 4
 
 
-def measure_outages(folder: Path, rounds: int) -> dict[str, list[float]]:
+def measure_outages(folder: Path, roles: Iterable[str], rounds: int) -> dict[str, list[float]]:
     """Return role → the write outages after the power loss of that node. A failed trial ends the program."""
     found = {}
-    for role in GOALS_S:
+    for role in roles:
         how = ("--fault=power-off", f"--target={role}", f"--rounds={rounds}", f"--out={folder / role}")
         tuchanka(folder / "lab", "test", *how, seconds=3600)
         trials = json.loads((folder / role / "summary.json").read_text(encoding="utf-8"))["trials"]
@@ -77,6 +80,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--only-failover", action="store_true")
     wanted = parser.parse_args()
     lab, consequences = wanted.out / "Pacemaker/lab", []
 
@@ -85,9 +89,9 @@ def main() -> int:
         folder.mkdir(parents=True)
         (folder / "topology.toml").write_text(TOPOLOGIES[stack], encoding="utf-8")
         tuchanka(folder / "lab", "--topology", str(folder / "topology.toml"), "up")
-        found = measure_outages(folder, wanted.rounds)
+        found = measure_outages(folder, ["primary"] if wanted.only_failover else GOALS_S, wanted.rounds)
         print(stack, found, flush=True)
-        if stack == "Pacemaker":
+        if stack == "Pacemaker" and not wanted.only_failover:
             consequences.append(count_consequences(lab))
         return found
 
@@ -101,15 +105,18 @@ def main() -> int:
             stack: {f"power loss of the {role}": f"{s:.1f} s" for role, s in of.items()}
             for stack, of in medians.items()
         }
-        record("synchronous pairs", "benchmarks/pairs.py", rows)
-        tuchanka(wanted.out / "Patroni/lab", "destroy", "--yes")
-        record("synchronous commits", "benchmarks/pairs.py", measure_commits(lab))
+        if not wanted.only_failover:
+            record("synchronous pairs", "benchmarks/pairs.py", rows)
+            tuchanka(wanted.out / "Patroni/lab", "destroy", "--yes")
+            record("synchronous commits", "benchmarks/pairs.py", measure_commits(lab))
     finally:
         for stack in TOPOLOGIES:
             tuchanka(wanted.out / stack / "lab", "destroy", "--yes")
     ours, share = medians["Pacemaker"], medians["Pacemaker"]["primary"] / medians["Patroni"]["primary"]
-    print(f"{rows}\n{share:.2f} of Patroni's outage; {consequences[0]} interruptions below 4 s had consequences")
-    return int(share > 1 / 3 or any(ours[role] > most for role, most in GOALS_S.items()) or any(consequences))
+    print(f"{rows}\n{share:.3f} of Patroni's outage")
+    for count in consequences:
+        print(f"{count} interruptions below 4 s had consequences")
+    return int(share > GOAL_SHARE or any(ours[role] > GOALS_S[role] for role in ours) or any(consequences))
 
 
 if __name__ == "__main__":
