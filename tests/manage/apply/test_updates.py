@@ -14,7 +14,7 @@ from tuchanka.errors import DeploymentError
 from tuchanka.files import File
 from tuchanka.manage.apply import words
 from tuchanka.manage.apply.compare import compare_files, compare_shared_keys
-from tuchanka.manage.apply.model import Plan
+from tuchanka.manage.apply.model import Difference, Plan
 from tuchanka.manage.apply.observe import Observed, ObservedFile
 from tuchanka.manage.apply.steps import Work, decide_steps
 from tuchanka.manage.apply.wanted import render_wanted
@@ -133,5 +133,20 @@ def test_the_record_tells_an_older_value_in_the_cib_from_an_administrators(live:
 def test_a_pair_that_is_running_alone_gets_its_programs_and_restarts_nothing():
     plan = plan_for(AGENT, SBD, COROSYNC, alone=("prod",), unseen=(("prod", "the settings on pg2"),))
     work = decide_steps(plan, PROD, PROD)
-    assert (steps(work), work.clusters, work.serving) == (["update pg2", "update pg1"], ("prod",), ())
-    assert {difference.subject for difference in work.left} == {SBD, COROSYNC}
+    assert (steps(work), work.clusters, work.serving) == (
+        ["update pg2", "update pg1", "reload stack prod"],
+        ("prod",),
+        (),
+    )
+    assert {difference.subject for difference in work.left} == {SBD}
+
+
+def test_a_lone_node_gets_the_fencing_timeout_before_corosync_or_gets_neither():
+    plan = plan_for(COROSYNC, alone=("prod",), silent={"pg2": "is off"})
+    own = [difference for difference in plan.differences if difference.where == "pg1"]
+    key = Difference("prod", "shared", "property stonith-watchdog-timeout", "version", "nothing", outdated=True)
+    work = decide_steps(replace(plan, differences=(*own, key)), PROD, PROD)
+    assert (steps(work), work.steps[-1].nodes, work.left) == (["share prod", "reload stack prod"], ("pg1",), ())
+    restarting = replace(plan, differences=(*own, replace(key, consequence="restart")))
+    unread = replace(plan, unseen=(("prod", "the CIB of prod: cannot be read on pg1"),))
+    assert decide_steps(restarting, PROD, PROD).steps == decide_steps(unread, PROD, PROD).steps == ()

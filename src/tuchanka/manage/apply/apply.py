@@ -247,6 +247,8 @@ async def _take_step_in_place(transition: Transition, step: Step, plan: Plan, wo
     elif step.action == "equip":
         await machines.equip_machine(deployment, [*transition.earlier.values()], step.where, step.subjects)
         await activate_files(deployment.machine(step.where), deployment.topology, step.subjects)
+    elif step.action == "reload stack" and step.nodes:
+        await _reload_lone_stack(deployment, step)
     elif step.action == "reload stack":
         await _reload_stack(deployment, lasting, step, note)
     elif step.action == "share":
@@ -283,6 +285,16 @@ async def _reload_stack(deployment: Deployment, lasting: Deployment, step: Step,
         await activate_files(node, deployment.topology, step.subjects)
         pending.mark_done(deployment.path, node.name, step.subjects)
         await stack.wait_healthy(lasting, cluster, note)
+
+
+async def _reload_lone_stack(deployment: Deployment, step: Step) -> None:
+    """Write the files on the nodes that answer; a node whose stack is stopped reads them when it starts."""
+    topology, cluster = deployment.topology, deployment.topology.cluster(step.where)
+    await together(*(write_files(deployment.machine(name), topology, step.subjects) for name in step.nodes))
+    for node in (await stack_of(cluster).observe(deployment, cluster)).nodes:
+        if node.name in step.nodes and (node.stack_running or node.silent):
+            await activate_files(deployment.machine(node.name), topology, step.subjects, together=True)
+            await activate_files(deployment.machine(node.name), topology, step.subjects)
 
 
 async def _restart_stack(deployment: Deployment, lasting: Deployment, step: Step, progress: Progress) -> None:

@@ -72,7 +72,7 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
         warnings += find_reverts(history, partial(changes.parse_topology, deployment), deployment.topology, topology)
     migrations, unknown = await _find_migrations(deployment, seen, skipped={*new, *idle})
     alone = await _find_alone(deployment, found.primaries)
-    what = "is running alone, so apply only updates the programs on the machines that it can reach"
+    what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
     warnings += (Obstacle(name, what, f"run 'tuchanka restore {name}', and then apply again") for name in alone)
     return replace(
         found,

@@ -53,7 +53,8 @@ class Step:
     takes ``resets`` (file, parameter) out of others, and reloads; a ``switchover`` leads away from the machine.
     For a cluster are ``share``; ``reload stack``, which all nodes do together; and ``restart stack``, for which one
     node after the other leaves it. ``make`` has bare machines as its subjects, ``migrate`` a title. Where ``nodes``
-    are named, only these leave for ``restart stack``.
+    are named, only these leave for ``restart stack``, or take part in the ``reload stack`` of a pair that is running
+    alone.
     """
 
     action: Literal[
@@ -144,7 +145,7 @@ def decide_steps(
     files = _select_asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
     alone, joint = updates.split_paths(now, updates.find_outdated_paths(plan, taken))
     if plan.alone and not (keys or plan.bare):
-        return _plan_lone_update(plan, now, taken, alone)
+        return _plan_lone_update(plan, now, taken, alone, joint)
     files = {name: {**joint.get(name, {}), **files.get(name, {})} for name in {**files, **joint}}
     steps = [
         *_plan_updates(plan, now, taken, left, alone),
@@ -212,11 +213,16 @@ def _plan_updates(
 
 
 def _plan_lone_update(
-    plan: Plan, now: Topology, taken: Sequence[Difference], files: Mapping[str, tuple[str, ...]]
+    plan: Plan,
+    now: Topology,
+    taken: Sequence[Difference],
+    files: Mapping[str, tuple[str, ...]],
+    joint: Mapping[str, Mapping[str, ChangeImpact]],
 ) -> Work:
-    """Return the work while a pair is running alone: the files that each machine gets by itself, while it serves."""
+    """Return the work while a pair is running alone: what the machines can get while they serve."""
     steps = [step for step in _plan_updates(plan, now, taken, (), files) if step.action != "migrate"]
-    written = {(step.where, path) for step in steps for path in step.subjects}
+    steps += (step for name in plan.alone for step in _plan_lone_timeouts(plan, now.cluster(name), taken, joint))
+    written = {(place, path) for step in steps for place in step.nodes or [step.where] for path in step.subjects}
     ended = [
         difference
         for difference in taken
@@ -225,6 +231,21 @@ def _plan_lone_update(
     left = [difference for difference in plan.differences if difference not in ended]
     work = _assemble_work(replace(plan, unseen=()), now, steps, ended, left)
     return replace(work, serving=tuple(name for name in work.serving if name not in plan.alone))
+
+
+def _plan_lone_timeouts(
+    plan: Plan, cluster: Cluster, taken: Sequence[Difference], joint: Mapping[str, Mapping[str, ChangeImpact]]
+) -> Iterator[Step]:
+    """Yield this version's shared keys, and then the reload that relies on them; neither if a key has to wait."""
+    shared = [difference for difference in taken if (difference.kind, difference.where) == ("shared", cluster.name)]
+    if any(name == cluster.name and configuration_of(cluster).shared_name in what for name, what in plan.unseen):
+        return
+    if any(difference.consequence != "nothing" or difference.instance for difference in shared):
+        return
+    yield from _plan_share(cluster, shared)
+    nodes = tuple(node.name for node in cluster.nodes if node.name not in plan.silent)
+    if paths := {path for node in nodes for path, usage in joint.get(node, {}).items() if usage.together}:
+        yield Step("reload stack", cluster.name, subjects=tuple(sorted(paths)), nodes=nodes)
 
 
 def _plan_renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[Renewable]) -> Work:

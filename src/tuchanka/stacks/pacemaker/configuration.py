@@ -4,6 +4,7 @@ import hashlib
 import re
 import shlex
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from types import MappingProxyType
@@ -11,7 +12,7 @@ from types import MappingProxyType
 from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Part
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeploymentError
+from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.files import File, write_atomically
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import as_tar
@@ -63,12 +64,13 @@ OF_HELPERS = (
 )
 RELOAD_HELPERS = ChangeImpact("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)
 RESTART_QNETD = ChangeImpact("qdevice", activation="systemctl daemon-reload; systemctl try-restart corosync-qnetd")
-RESTART_QDEVICE = ChangeImpact(
-    "qdevice", activation="systemctl daemon-reload; systemctl try-restart corosync-qdevice"
-)
+QDEVICE_SCRIPT = Path(__file__).with_name("restart_qdevice.sh").read_text(encoding="utf-8")
+RESTART_QDEVICE = ChangeImpact("qdevice", activation=with_variables(QDEVICE_SCRIPT, verb="try-restart"))
 USAGES = {
     # Nodes with different tokens lose each other. The device keeps its heartbeat until it is restarted.
-    COROSYNC: ChangeImpact("qdevice", together=RELOAD, activation="systemctl restart corosync-qdevice", fences=True),
+    COROSYNC: ChangeImpact(
+        "qdevice", together=RELOAD, activation=with_variables(QDEVICE_SCRIPT, verb="restart"), fences=True
+    ),
     **dict.fromkeys((QNETD_OPTIONS, QNETD_PRIORITY), RESTART_QNETD),
     **dict.fromkeys((QDEVICE_OPTIONS, QDEVICE_PRIORITY), RESTART_QDEVICE),
     "/etc/corosync/": ChangeImpact("stack"),
@@ -241,8 +243,9 @@ async def _contact(deployment: Deployment, cluster: Cluster) -> Node:
     """Return the last node that runs Pacemaker and has the cluster's CIB: one that comes begins with an empty one."""
     first, *others = deployment.nodes(cluster)
     for node in reversed(others):
-        if not (await node.run(["sh", "-c", HAS_CIB, "cibadmin"], check=False)).status:
-            return node
+        with suppress(MachineError, DeadlineExceeded):  # the peer of a node that is running alone may be off
+            if not (await node.run(["sh", "-c", HAS_CIB, "cibadmin"], check=False)).status:
+                return node
     return first
 
 
