@@ -10,7 +10,7 @@ import tuchanka
 from tuchanka.errors import DeploymentError
 from tuchanka.files import printable, write_atomically
 
-REVISION = 11
+REVISION = 12
 """Revision 1 is every version that recorded none."""
 KEPT = "revision"
 """The file in the state folder that names the newest version that has changed any machine."""

@@ -6,7 +6,7 @@ from dataclasses import replace
 from tuchanka.stacks.pacemaker.helpers.files import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import timing_of, timing_with_exact_watchdogs, unfenced
 from tuchanka.stacks.pacemaker.timing.predict import predict_lost_standby_s, predict_power_off
-from tuchanka.stacks.pacemaker.timing.rules import LEVELS, least_fencing_ms, rules
+from tuchanka.stacks.pacemaker.timing.rules import LEVELS, PAIR_RULES, least_fencing_ms, rules
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.remarks import Remark, counted, describe_fallback, instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -251,9 +251,12 @@ def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[R
     said = set()
     for cluster in clusters:
         yield from _late_watchdogs(topology, cluster)
-        for rule in rules(timing_with_exact_watchdogs(topology, cluster)):
+        timing = timing_with_exact_watchdogs(topology, cluster)
+        of_pairs = {check(timing) for check in PAIR_RULES}
+        for rule in rules(timing):
             if not rule.holds and rule not in said:
                 said.add(rule)
                 what = f'the rule "{rule.name}" doesn\'t hold: {rule.text} ({rule.source})'
                 key = rule.key.replace("CLUSTER", cluster.name) if rule.key == LEVELS else f"timing.{rule.key}"
-                yield Remark("warning" if topology.adopted and rule.key in SLOW else "error", key, what, rule.instead)
+                is_tolerable = rule in of_pairs or (topology.adopted and rule.key in SLOW)
+                yield Remark("warning" if is_tolerable else "error", key, what, rule.instead)

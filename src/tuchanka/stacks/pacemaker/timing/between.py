@@ -14,7 +14,12 @@ from tuchanka.errors import DeploymentError
 from tuchanka.prediction import RuleResult
 from tuchanka.stacks.pacemaker.helpers.files import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import KEYS
-from tuchanka.stacks.pacemaker.timing.rules import asked, quorum_device_decides_in_time, stale_vote_expires_in_time
+from tuchanka.stacks.pacemaker.timing.rules import (
+    PAIR_RULES,
+    asked,
+    quorum_device_decides_in_time,
+    stale_vote_expires_in_time,
+)
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 
 OF_COROSYNC = ("token_ms", "consensus_ms", "qdevice_timeout_ms", "qdevice_sync_timeout_ms")
@@ -60,7 +65,7 @@ def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
 
     def broken_rules(states: Iterable[Timing], reset_factor: float) -> list[RuleResult]:
         late = (replace(state, reset_factor=reset_factor) for state in states)
-        results = (rule(state) for state in late for rule in asked(state) if rule not in OF_THE_VOTE)
+        results = (rule(state) for state in late for rule in asked(state) if rule not in {*OF_THE_VOTE, *PAIR_RULES})
         return [rule for rule in results if not rule.holds]
 
     ends = {rule.name for rule in broken_rules((was, now), factor)}
@@ -70,9 +75,11 @@ def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
         if _has_its_agents(was, now, parts)
     }
 
-    def count_broken(parts: Sequence[Part]) -> tuple[int, int]:
+    def count_broken(parts: Sequence[Part]) -> tuple[int, int, bool]:
         slower = broken_rules(_states(was, now, parts), now.reset_factor) if now.reset_factor > factor else []
-        return len(broken[tuple(parts)]), len(slower)
+        # A pair of an earlier version may run with shorter timeouts than ``was``; its fencing has to grow first.
+        is_fencing_late = was.has_pairs and parts.index("quorum") < parts.index("shared")
+        return len(broken[tuple(parts)]), len(slower), is_fencing_late
 
     best = min(broken, key=count_broken)
     if broken[best]:

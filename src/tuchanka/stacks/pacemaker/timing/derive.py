@@ -11,8 +11,9 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.errors import DeadlineExceeded, MachineError, TopologyError
 from tuchanka.stacks.pacemaker.adopt.cib import seconds
 from tuchanka.stacks.pacemaker.observe.crm import CIB
+from tuchanka.stacks.pacemaker.timing.one_way import compute_least_sync_timeout_ms
 from tuchanka.stacks.pacemaker.timing.qdevice import longest_heartbeat_ms
-from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms
+from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms, rules
 from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES, STEADY, STEADY_WITH_WITNESS, Timing
 from tuchanka.topology.failover import IPMI_AGENTS, Fencing, FencingDevice
 from tuchanka.topology.types import Cluster, Topology
@@ -45,6 +46,29 @@ def timing_of(topology: Topology, cluster: Cluster) -> Timing:
 
 def timing_with_exact_watchdogs(topology: Topology, cluster: Cluster) -> Timing:
     """Return the timeouts that the cluster would have if its watchdogs reset exactly at their timeout.
+
+    A pair's ``qdevice_sync_timeout_ms`` grows as far as a one-way cut requires, also in an existing deployment, and
+    ``stonith_watchdog_timeout_ms`` grows with it. Both stay if that would change a value in ``[timing]``, or violate
+    another rule; the lint then warns.
+    Raises TopologyError like ``derive``.
+    """
+    timing, overrides = _fit_profile_to_cluster(topology, cluster), topology.overrides
+    missing_ms = compute_least_sync_timeout_ms(timing) - timing.qdevice_sync_timeout_ms
+    if not timing.has_pairs or missing_ms <= 0 or "qdevice_sync_timeout_ms" in overrides:
+        return timing
+    longer = replace(timing, qdevice_sync_timeout_ms=timing.qdevice_sync_timeout_ms + missing_ms)
+    if "stonith_watchdog_timeout_ms" not in overrides:
+        longer = replace(longer, stonith_watchdog_timeout_ms=timing.stonith_watchdog_timeout_ms + missing_ms)
+    longer = _derive_vote_timeout(topology, longer)
+    return longer if _find_violations(longer) <= _find_violations(timing) else timing
+
+
+def _find_violations(timing: Timing) -> set[str]:
+    return {rule.name for rule in rules(timing) if not rule.holds}
+
+
+def _fit_profile_to_cluster(topology: Topology, cluster: Cluster) -> Timing:
+    """Return the profile's timeouts and the overrides, with the cluster's witness, fencing and helpers.
 
     ``stonith_watchdog_timeout_ms`` depends on the cluster, unless the topology says what it is. Without a quorum
     device nothing waits for its vote: it is shorter by the profile's ``qdevice_sync_timeout_ms``, as far as the other
@@ -130,11 +154,14 @@ def derive(topology: Topology, *, needs_witness: bool = False, only_pairs: bool 
         key: _value(topology.source, key, value) for key, value in topology.overrides.items()
     }
     values = _as_made(topology, needs_witness=needs_witness) | overrides
-    timing = replace(base, helpers=topology.helpers, only_pairs=only_pairs, **values)
-    if "qdevice_timeout_ms" in overrides:
+    return _derive_vote_timeout(topology, replace(base, helpers=topology.helpers, only_pairs=only_pairs, **values))
+
+
+def _derive_vote_timeout(topology: Topology, timing: Timing) -> Timing:
+    """Set ``qdevice_timeout_ms`` from the other timeouts alone, so that ``apply`` brings a kept value up to date."""
+    if "qdevice_timeout_ms" in topology.overrides:
         return timing
-    # Not kept as a deployment was made: it follows from the other timeouts, and ``apply`` brings it up to date.
-    return replace(timing, qdevice_timeout_ms=2 * longest_heartbeat_ms(timing))
+    return replace(timing, qdevice_timeout_ms=2 * longest_heartbeat_ms(replace(timing, qdevice_timeout_ms=0)))
 
 
 def _as_made(topology: Topology, *, needs_witness: bool) -> dict[str, Any]:

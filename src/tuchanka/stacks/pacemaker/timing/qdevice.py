@@ -41,6 +41,9 @@ def longest_heartbeat_ms(timing: Timing) -> int:
     lost_ms, sync_ms = timing.token_ms + timing.consensus_ms, timing.qdevice_sync_timeout_ms
     heartbeats = COEFFICIENT if timing.helpers.pacemaker_watch else COEFFICIENT + 1
     delay_ms = min(sync_ms / 2, PAIR_VOTE_DELAY_MS) if timing.only_pairs else sync_ms / 2
+    if timing.only_pairs and timing.is_short_steady:
+        # The vote is ready with the membership, unless a long timeout in [timing] needs a longer heartbeat.
+        delay_ms = min(delay_ms, max(0, heartbeats * (timing.qdevice_timeout_ms - sync_ms) - lost_ms))
     return max(int(min(lost_ms, sync_ms, (lost_ms + delay_ms) / heartbeats)), HEARTBEAT_LEAST_MS)
 
 

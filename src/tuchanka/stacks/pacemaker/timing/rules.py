@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from tuchanka.prediction import RuleResult
-from tuchanka.stacks.pacemaker.timing import qdevice
+from tuchanka.stacks.pacemaker.timing import one_way, qdevice
 from tuchanka.stacks.pacemaker.timing.predict import SBD_LOOP_S, SLACK_S, safety_margin_s
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 
@@ -182,7 +182,7 @@ def rules(timing: Timing) -> tuple[RuleResult, ...]:
 
     The SUSE formula is asked only of the profile that promises it, the quorum device's rules only where there is one,
     the watchdog's only where it is counted on, those of levels only where there are two, first aid's only where
-    it is on, and the archive's only where there is one.
+    it is on, and the archive's and a pair's only where there is one.
     """
     return tuple(rule(timing) for rule in asked(timing))
 
@@ -199,6 +199,7 @@ def asked(timing: Timing) -> tuple[Callable[[Timing], RuleResult], ...]:
     )
     without = without if timing.archive else (*without, *ARCHIVE_RULES)
     without = without if timing.synchronous else (*without, silent_standby_is_dropped)
+    without = without if timing.has_pairs else (*without, *PAIR_RULES)
     promised = SUSE_RULES if timing.profile == "cautious" else ()
     return tuple(rule for rule in (*RULES, *promised) if rule not in without)
 
@@ -279,6 +280,43 @@ def stale_vote_expires_in_time(timing: Timing) -> RuleResult:
         source="Corosync: votequorum.c, qdevice_timer_fn",
         key="qdevice_timeout_ms",
         instead=f"set it to at most {timing.qdevice_sync_timeout_ms + heartbeat:g}",
+    )
+
+
+def one_way_link_goes_down_in_time(timing: Timing) -> RuleResult:
+    """The token's hold + the time until knet declares a link down < token + consensus.
+
+    Otherwise, after a cut in one direction, a node hears its peer form a membership, and forms two memberships in a
+    row. That node's keeper then cannot go on alone.
+    Source: Corosync's totemsrp.c, memb_join_process; measured.
+    """
+    lifetime, lost = one_way.compute_link_lifetime_ms(timing), timing.token_ms + timing.consensus_ms
+    return RuleResult(
+        name="one-way link goes down in time",
+        holds=lifetime < lost,
+        text=f"hold + knet's timeout = {lifetime} ms < token + consensus = {lost} ms",
+        source="Corosync: totemsrp.c, memb_join_process; measured with a one-way cut",
+        key="consensus_ms",
+        instead=f"set it to more than {lifetime - timing.token_ms}, or a one-way cut can leave no primary",
+    )
+
+
+def vote_outlasts_a_one_way_cut(timing: Timing) -> RuleResult:
+    """sync_timeout >= the time between the two nodes' memberships + 1 s.
+
+    After a cut in one direction, that time is one token, or several tokens if the link stays up for more than two
+    tokens. The witness waits for the later node, and both nodes can be reset if the earlier node gives up first.
+    Source: Corosync's totemsrp.c, timer_function_orf_token_timeout; qnetd-algo-ffsplit.c; measured.
+    """
+    least = one_way.compute_least_sync_timeout_ms(timing)
+    return RuleResult(
+        name="vote outlasts a one-way cut",
+        holds=timing.qdevice_sync_timeout_ms >= least,
+        text=f"sync_timeout {timing.qdevice_sync_timeout_ms} ms "
+        f">= {one_way.compute_membership_skew_ms(timing)} ms between the memberships + {one_way.VOTE_MS} ms",
+        source="Corosync: totemsrp.c; corosync-qnetd: qnetd-algo-ffsplit.c; measured with a one-way cut",
+        key="qdevice_sync_timeout_ms",
+        instead=f"set it to at least {least}, or a one-way cut can reset both nodes",
     )
 
 
@@ -436,10 +474,13 @@ def device_before_watchdog(timing: Timing) -> RuleResult:
     )
 
 
+PAIR_RULES: tuple[Callable[[Timing], RuleResult], ...] = (one_way_link_goes_down_in_time, vote_outlasts_a_one_way_cut)
+"""A violation can cost the service but no commit, so the lint only warns, and ``apply`` may pass through it."""
 RULES: tuple[Callable[[Timing], RuleResult], ...] = (
     consensus_over_token,
     quorum_device_decides_in_time,
     stale_vote_expires_in_time,
+    *PAIR_RULES,
     sbd_trusts_the_quorum,
     fencing_outlasts_the_watchdog,
     safety_margin,

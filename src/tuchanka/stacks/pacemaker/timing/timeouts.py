@@ -16,6 +16,9 @@ from tuchanka.topology.failover import ALL, WATCHDOG, Fencing, Helpers
 
 NOTED_MS = 300
 STEADY_LINK_MS = 5000
+KNET_ROUND_MS = 200
+"""knet sends pings and checks its links at this interval. Source: libknet.h, KNET_THREADS_TIMER_RES."""
+LEAST_PAIR_LINK_MS, LONGEST_PAIR_HOLD_MS = 500, 180
 LEAST_STANDBY_PATIENCE_S = 2.0
 MONITOR_BUSY = 3
 """With first aid Pacemaker gives a monitor so many times its timeout."""
@@ -175,12 +178,23 @@ class Timing:
         return self.device_monitor_s + self.device_start_s + 5
 
     @property
-    def knet_ping_interval_ms(self) -> int:
-        """How often corosync's transport pings each other node: once a round of its thread, however short the token.
+    def is_short_steady(self) -> bool:
+        """Whether the profile is ``steady`` with its short token."""
+        return self.profile == STEADY.profile and self.token_ms <= STEADY.token_ms
 
-        Source: libknet.h, KNET_THREADS_TIMER_RES.
+    @property
+    def token_hold_ms(self) -> int:
+        """How long an idle ring holds the token; the token's timeout can therefore begin that long before a fault.
+
+        A short hold gives a pair's link the time to come back after a cut. Source of the default: totemconfig.c.
         """
-        return max(self.token_ms // 4, 200)
+        default = int(int(self.token_ms / 4.2) * 0.8 - 10)
+        return min(default, LONGEST_PAIR_HOLD_MS) if self.has_pairs and self.is_short_steady else default
+
+    @property
+    def knet_ping_interval_ms(self) -> int:
+        """How often knet pings each other node. A pair's link goes down early, so it has to come back quickly."""
+        return KNET_ROUND_MS if self.has_pairs else max(self.token_ms // 4, KNET_ROUND_MS)
 
     @property
     def knet_ping_timeout_ms(self) -> int:
@@ -190,9 +204,13 @@ class Timing:
         is lost. There is one link. Under a short token that is one round of the thread that compares, and one that
         wakes up 10 ms late cuts a healthy node off. So it is five pings. With the short token of ``steady`` the link
         also outlasts token and consensus, since a link that was given up needs two seconds to come back.
+
+        A pair's link goes down before the token is lost, so that both nodes treat a one-way cut as a complete
+        cut (see ``one_way``), but never after a single lost ping.
         """
-        is_short = self.profile == STEADY.profile and self.token_ms <= STEADY.token_ms
-        return max(5 * self.knet_ping_interval_ms, STEADY_LINK_MS if is_short else 0)
+        if self.has_pairs:
+            return max(self.token_ms * 7 // 10, LEAST_PAIR_LINK_MS)
+        return max(5 * self.knet_ping_interval_ms, STEADY_LINK_MS if self.is_short_steady else 0)
 
     @property
     def watch_patience_s(self) -> float:
@@ -256,7 +274,7 @@ STEADY = Timing(
     token_ms=2000,
     consensus_ms=2400,
     qdevice_timeout_ms=5900,
-    # After a cut in one direction, the nodes report to the witness up to consensus_ms apart. Both wait for its vote.
+    # After a cut in one direction, a pair's nodes report to the witness at most token_ms apart; see ``one_way``.
     qdevice_sync_timeout_ms=3000,
     watchdog_s=5,
     sbd_servant_s=2,

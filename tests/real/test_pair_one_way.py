@@ -1,0 +1,57 @@
+"""A pair keeps its primary when the link between its nodes fails in one direction, whichever node has which role."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.real import client
+from tests.real.conftest import Watched
+from tests.real.lab import ADDRESSES, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+PAIR = (Path(__file__).parents[2] / "examples/pair.toml").read_text().replace("192.168.88.", "192.168.89.")
+PEERS = dict(zip(NODES, reversed(NODES), strict=True))
+DROP = """\
+add table inet cut
+add chain inet cut in {{ type filter hook input priority -10; }}
+add rule inet cut in ip saddr {} drop"""
+
+
+@pytest.fixture(scope="module", params=["steady", "fast", "cautious"])
+def pair(
+    request: pytest.FixtureRequest, watched: Watched, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[RealLab]:
+    assert watched
+    topology = tmp_path_factory.mktemp("pair") / "pair.toml"
+    topology.write_text(PAIR.replace('"steady"', f'"{request.param}"'))
+    with new_lab() as lab:
+        lab.run("--topology", str(topology), "up", seconds=UP_S)
+        client.make_database(lab, NODES[0], "select")
+        yield lab
+
+
+@pytest.mark.parametrize(("primary", "deaf"), [(primary, deaf) for primary in NODES for deaf in NODES])
+def test_the_primary_goes_on_alone_after_a_one_way_cut(pair: RealLab, primary: str, deaf: str) -> None:
+    def count_boots(node: str) -> int:
+        return pair.supervisor_said(node).count("booted")
+
+    def count_commits() -> int:
+        return int(pair.sql(primary, "select count(*) from written", database=client.DATABASE))
+
+    pair.up()
+    if pair.primary != primary:
+        pair.run("switchover", INSTANCE, "--to", primary)
+    wait_for(pair.is_healthy, "a synchronous pair", every=1)
+    standby, boots = PEERS[primary], {node: count_boots(node) for node in NODES}
+    with client.client(pair, [VIPS[INSTANCE]]) as writer:
+        pair.execute(deaf, "nft", DROP.format(ADDRESSES[PEERS[deaf]]))
+        try:
+            wait_for(lambda: count_boots(standby) > boots[standby], "the standby's reset", every=0.5)
+            assert count_boots(primary) == boots[primary]
+            before = count_commits()
+            wait_for(lambda: count_commits() > before + 10, "commits without the standby", every=0.5)
+        finally:
+            pair.execute(primary, "nft", "destroy table inet cut", status=None)
+        assert not writer.lost(primary, least=10)
