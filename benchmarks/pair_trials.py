@@ -307,7 +307,7 @@ async def judge_and_undo(trial: Trial, writers: list[Writer], since: float, fold
         await undo()
     if result.kind == SINGLE and not result.waited:
         await wait_for_service(trial, writers[0], after_s=SERVES_S if trial.undo else 0)
-        result.lost = 0 if result.waited else await count_lost(writers)
+        result.lost = 0 if result.is_stranded else await count_lost(writers)
         if result.is_bad:
             await keep_evidence(trial.lab, trial.cluster, folder, result.number, "before-repair")
 
