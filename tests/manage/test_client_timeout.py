@@ -8,6 +8,7 @@ from tests.conftest import ROOT
 from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
 from tuchanka.prediction import ClientTimeout
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
+from tuchanka.stacks.pacemaker.timing.one_way import compute_membership_skew_ms
 from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES
 from tuchanka.topology.failover import Fencing
 from tuchanka.topology.load import load
@@ -18,16 +19,15 @@ PAIR = load(ROOT / "examples/pair.toml")
 
 
 def find(topology: Topology = PAIR, **changes: object) -> ClientTimeout:
-    timeout = find_client_timeout(topology, replace(CLUSTER, **changes), CLUSTER.instances)
-    assert timeout
-    return timeout
+    return find_client_timeout(topology, replace(CLUSTER, **changes))
 
 
 @pytest.mark.parametrize("profile", PROFILES)
 def test_it_outlasts_the_reset_and_the_fallback(profile: str) -> None:
     topology = replace(PAIR, profile=profile)
     timing, seconds = timing_of(topology, CLUSTER), find(topology).seconds
-    assert 1000 * seconds > timing.token_ms + timing.consensus_ms + timing.decision_ms + timing.reset_ms
+    membership_ms = timing.token_ms + timing.consensus_ms + compute_membership_skew_ms(timing)
+    assert 1000 * seconds > membership_ms + timing.decision_ms + timing.reset_ms
     assert seconds > timing.standby_patience_s
     assert seconds == find(topology, fencing=replace(CLUSTER.fencing, commit_fence=False)).seconds
 

@@ -1,16 +1,12 @@
 """The shortest timeout after which a client may cancel a synchronous commit, under any stack. Pure."""
 
-from collections.abc import Iterable
-
 from tuchanka.cluster.contract.blueprint import blueprint_of
 from tuchanka.prediction import ClientTimeout
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 
-def find_client_timeout(topology: Topology, cluster: Cluster, instances: Iterable[Instance]) -> ClientTimeout | None:
-    """Return the timeout for the clients of these instances; None if none of their commits waits for a standby."""
-    if not any(instance.synchronous for instance in instances):
-        return None
+def find_client_timeout(topology: Topology, cluster: Cluster) -> ClientTimeout:
+    """Return the timeout for the clients of the cluster's synchronous instances."""
     if topology.adopted:
         return ClientTimeout(None, "tuchanka has not configured how a cut-off primary of an adopted cluster stops")
     return blueprint_of(cluster.stack).derive_client_timeout(topology, cluster)

@@ -4,6 +4,7 @@ import math
 
 from tuchanka.prediction import ClientTimeout
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
+from tuchanka.stacks.pacemaker.timing.one_way import compute_membership_skew_ms
 from tuchanka.stacks.pacemaker.timing.predict import SLACK_S
 from tuchanka.stacks.pacemaker.timing.rules import frozen_lives_ms
 from tuchanka.topology.types import Cluster, Topology
@@ -18,7 +19,7 @@ def derive_client_timeout(topology: Topology, cluster: Cluster) -> ClientTimeout
     timing = timing_of(topology, cluster)
     if not timing.fencing.watchdog:
         return ClientTimeout(None, "without a watchdog, a cut-off primary may run until a fencing device answers")
-    # After a cut in one direction, the primary's node may need a second round to form its membership.
-    membership_ms = 2 * (timing.token_ms + timing.consensus_ms)
+    # After a cut in one direction, the primary's node may form its membership later than its peer.
+    membership_ms = timing.token_ms + timing.consensus_ms + compute_membership_skew_ms(timing)
     reset_ms = max(membership_ms + timing.decision_ms + timing.reset_ms, frozen_lives_ms(timing))
     return ClientTimeout(math.ceil(reset_ms / 1000 + SLACK_S), "by then, the watchdog has reset a cut-off primary")

@@ -54,7 +54,7 @@ def uri(
     elif read:
         hosts, attributes = list_nodes(topology, found).addresses[::-1], "prefer-standby"
     place = Place(",".join(hosts), found.port, database, user, attributes)
-    timeout = None if read else find_client_timeout(topology, cluster, [found])
+    timeout = find_client_timeout(topology, cluster) if found.synchronous and not read else None
     if settings(context).json:
         show_json(
             {

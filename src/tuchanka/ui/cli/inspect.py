@@ -55,11 +55,11 @@ def timing(context: typer.Context) -> None:
         for name, clusters in group_clusters_by_stack(read).items()
         for sheet in blueprint_of(name).make_timing_sheets(read, clusters, reactions(name))
     ]
-    of_clients = {cluster.name: find_client_timeout(read, cluster, cluster.instances) for cluster in read.clusters}
+    of_clients = {cluster.name: find_client_timeout(read, cluster) for cluster in read.clusters}
     if settings(context).json:
         data = {name: as_data(sheet) for sheet in sheets for name in sheet.clusters}
         for name, timeout in of_clients.items():
-            data[name]["safe_client_timeout_s"] = timeout.seconds if timeout else None
+            data[name]["safe_client_timeout_s"] = timeout.seconds
         show_json(next(iter(data.values())) | {"clusters": data})
     else:
         for sheet in sheets:
@@ -68,8 +68,8 @@ def timing(context: typer.Context) -> None:
             for line in sheet.margins:
                 show(line)
             for name in sheet.clusters:
-                if timeout := of_clients[name]:
-                    show(f"{name}: {describe_client_timeout(timeout)}")
+                if any(instance.synchronous for instance in read.cluster(name).instances):
+                    show(f"{name}: {describe_client_timeout(of_clients[name])}")
             for node, why in sheet.no_failover.items():
                 show(Text(f"no failover after the loss of {node}: {why}", "bold red"))
             for entry in sheet.unknown:
