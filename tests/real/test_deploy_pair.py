@@ -3,6 +3,7 @@
 import os
 import shutil
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -19,19 +20,26 @@ SCHEMA = "create role app login password 'app'; create table orders (id int); al
 ORDERS = 100
 
 
-@pytest.fixture
-def bed(tmp_path: Path) -> Iterator[Bed]:
+@contextmanager
+def new_pair_bed(name: str, folder: Path, *more: str) -> Iterator[Bed]:
+    """Give the example's topology, with its bare servers and ``more``."""
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
-    made = Bed("deployed-pair", tmp_path / "my.toml")
+    made = Bed(name, folder / "my.toml")
     example = (ROOT / "examples/servers.toml").read_text()
     made.file.write_text(example.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
     try:
-        made.run(*BED, "up", "pg1", "pg2", "qw")
+        made.run(*BED, "up", "pg1", "pg2", "qw", *more)
         made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 20\n")
         yield made
     finally:
         made.run(*BED, "down")
+
+
+@pytest.fixture
+def bed(tmp_path: Path) -> Iterator[Bed]:
+    with new_pair_bed("deployed-pair", tmp_path) as made:
+        yield made
 
 
 def run_sql(bed: Bed, *statements: str, check: bool = True) -> str:
