@@ -1,0 +1,152 @@
+"""A cold start on imitated nodes: what it reads, what it refuses, and which marks it sets."""
+
+import asyncio
+import json
+from dataclasses import asdict, replace
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.fake_machines import FakeProvider, Step
+from tests.made import make
+from tests.stacks.pacemaker.test_cold_plan import FOUR, TOPOLOGY, TWO, at
+from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.errors import DeploymentError, RestoreRefused
+from tuchanka.machines.base import Completed
+from tuchanka.postgres.controldata import ControlData
+from tuchanka.stacks.pacemaker.pair.marks import EPOCH_LEAP, Marks
+from tuchanka.stacks.pacemaker.restore import cold_start
+from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan, Found, make_cold_plan
+from tuchanka.stacks.pacemaker.restore.pair_marks import KEEPER, find_lost_copy
+from tuchanka.stacks.pacemaker.restore.plan import CopySeen
+from tuchanka.topology.load import load
+
+A, B = "tuchanka2a", "tuchanka2b"
+PAIR = load(ROOT / "examples/pair.toml")
+COPY = CopySeen(ControlData("shut down", 1, "0/5000000", "7"))
+PAIRED = Marks(complete=True, known=True, epoch=4, watched_timeline=0)
+SOLE = replace(PAIRED, sole=True)
+
+
+class Nodes:
+    """Two nodes with equal copies. ``done`` lists the stops, the changes of marks, and the starts."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.topology, self.is_running = PAIR, False
+        self.copies, self.marks, self.hashes = {A: COPY, B: COPY}, {A: PAIRED, B: PAIRED}, {A: "x", B: "x"}
+        self.done: list[str] = []
+        effects = {
+            "look_at_copy": lambda node, *_: self.copies[node.name],
+            "hash_log": lambda node, *_: self.hashes[node.name],
+            "stop_node": lambda _, node: self.done.append(f"{node.name} stop"),
+            "start_node": lambda _, node: self.done.append(f"{node.name} start"),
+        }
+        for name in (*effects, "end_wait", "refuse_other_server", "keep_scores"):
+            monkeypatch.setattr(cold_start, name, AsyncMock(side_effect=effects.get(name)))
+
+    def answer(self, step: Step) -> Completed:
+        if not step.what.startswith(" ".join(KEEPER)):
+            return Completed(int("is-active" in step.what and not self.is_running), "", "")
+        if (verb := step.what.partition("krogan2 ")[2]) != "show":
+            self.done.append(f"{step.machine} {verb}")
+        return Completed(0, json.dumps(asdict(self.marks[step.machine])), "")
+
+    def open_lab(self) -> Lab:
+        provider = FakeProvider(self.answer)
+        make(provider, A, B)
+        return Lab(StateFolder(Path("/nowhere")), self.topology, provider)
+
+    def plan(self, *away: str) -> ColdPlan:
+        return asyncio.run(cold_start.plan(self.open_lab(), self.topology.cluster_of(A), away))
+
+    def carry_out(self, plan: ColdPlan) -> None:
+        asyncio.run(cold_start.carry_out(self.open_lab(), self.topology.cluster_of(A), plan, Silent()))
+
+
+@pytest.fixture
+def nodes(monkeypatch: pytest.MonkeyPatch) -> Nodes:
+    return Nodes(monkeypatch)
+
+
+def test_marks_count_only_for_a_pair(nodes: Nodes):
+    nodes.marks[B] = SOLE
+    plan = nodes.plan()
+    assert (plan.best["krogan2"], "was running alone" in plan.why["krogan2"]) == (B, True)
+    nodes.topology = TOPOLOGY
+    assert nodes.plan().best["krogan2"] == A
+
+
+def test_a_half_rewound_copy_does_not_go_first_and_its_wal_is_not_compared(nodes: Nodes):
+    nodes.copies[A], nodes.hashes = replace(COPY, half_rewound=True), {}
+    assert nodes.plan().best["krogan2"] == B
+
+
+def test_two_histories_of_one_timeline_are_noticed(nodes: Nodes):
+    nodes.hashes[B] = "y"
+    assert nodes.plan().parted == ("krogan2",)
+
+
+@pytest.mark.parametrize(("example", "remedy"), [("pair", "rollback"), ("archive", "--from-archive")])
+def test_nothing_is_started_without_data(nodes: Nodes, example: str, remedy: str):
+    nodes.topology, nodes.copies = load(ROOT / f"examples/{example}.toml"), dict.fromkeys((A, B), CopySeen(None))
+    with pytest.raises(DeploymentError, match=f"has no data .*{remedy}"):
+        nodes.plan()
+
+
+def test_a_pair_is_not_started_without_the_copy_that_may_have_run_alone(nodes: Nodes):
+    nodes.marks[A] = Marks()
+    with pytest.raises(RestoreRefused, match=f"{B} cannot be reached.*bring that copy back"):
+        nodes.plan(B).refuse_losses("pair")
+    nodes.copies[B], nodes.marks[B] = CopySeen(None), replace(SOLE, complete=False)
+    with pytest.raises(RestoreRefused, match=f"{B} no longer has its data"):
+        nodes.plan().refuse_losses("pair")
+
+
+def test_two_unconfirmed_copies_may_both_lack_commits():
+    assert find_lost_copy(dict.fromkeys((A, B), Marks(known=True)), A) == A
+
+
+@pytest.mark.parametrize(("epoch", "verb"), [(4, "declare 4"), (None, "declare")])
+def test_the_marks_are_set_between_the_stop_and_the_start(nodes: Nodes, epoch: int | None, verb: str):
+    nodes.is_running, nodes.marks = True, dict.fromkeys((A, B), replace(PAIRED, epoch=epoch))
+    nodes.carry_out(nodes.plan())
+    assert nodes.done == [f"{A} stop", f"{B} stop", f"{A} {verb}", f"{B} resign", f"{A} start", f"{B} start"]
+
+
+def test_a_forced_start_outdates_the_absent_copy(nodes: Nodes):
+    nodes.carry_out(nodes.plan(B))
+    assert nodes.done == [f"{A} declare {4 + EPOCH_LEAP}", f"{A} start"]
+
+
+def test_a_copy_that_has_gone_on_alone_since_the_plan_keeps_its_mark(nodes: Nodes):
+    plan = nodes.plan()
+    nodes.is_running, nodes.marks[B] = True, SOLE
+    with pytest.raises(RestoreRefused, match="since the start was planned"):
+        nodes.carry_out(plan)
+    assert nodes.done == [f"{A} stop", f"{B} stop"]
+
+
+@pytest.mark.parametrize(("count", "has_witness", "needed"), [(3, False, 2), (4, False, 3), (4, True, 2)])
+def test_only_as_many_stale_nodes_are_started_as_quorum_needs(count: int, has_witness: bool, needed: int):
+    names = tuple(node.name for node in FOUR.nodes[:count])
+    instance = replace(FOUR.instances[0], nodes=names)
+    cluster = replace(FOUR, nodes=FOUR.nodes[:count], witness=has_witness, instances=(instance,))
+    found = {(instance.name, name): at(2 if name == names[0] else 1, "0/1") for name in names}
+    assert make_cold_plan(cluster, found).start == names[:needed]
+
+
+@pytest.mark.parametrize(
+    ("other", "words"),
+    [
+        (Found(), "has no data that can be trusted"),
+        (at(2, "0/5000028"), "is level"),
+        (at(2, "0/4000100"), "is less than a WAL file behind"),
+    ],
+)
+def test_the_plan_compares_the_other_copy_with_the_first(other: Found, words: str):
+    plan = make_cold_plan(TWO, {("krogan2", A): at(2, "0/5000028"), ("krogan2", B): other})
+    assert plan.why["krogan2"].endswith(f"{B} {words}")

@@ -1,0 +1,87 @@
+"""Which WAL a restore saves, and what its plan tells the administrator who has to confirm it."""
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from tests.stacks.pacemaker.test_restore_method import BEHIND, DATA, DIVERGED, FORK, GIB, NODE
+from tests.stacks.pacemaker.views import changed
+from tuchanka.errors import DeploymentError, RestoreRefused
+from tuchanka.postgres.wal import Log
+from tuchanka.postgres.written import Tail
+from tuchanka.stacks.pacemaker.restore.plan import Mode, Room, Seen, choose, make_plan
+
+FOREIGN = changed(DIVERGED, data=replace(DATA, system="8", timeline=3), history={2: FORK})
+COPIED = changed(DIVERGED, tried=frozenset({"rewind"}))
+SAME_TIMELINE = changed(DIVERGED, data=replace(DATA, timeline=2))
+LATER_TIMELINE = changed(DIVERGED, data=replace(DATA, timeline=3))
+COMMITS = Tail(2, 1000, last="2026-12-20 20:25:18")
+
+
+@pytest.mark.parametrize(
+    ("seen", "begins"),
+    [
+        pytest.param(DIVERGED, [FORK], id="from the fork"),
+        pytest.param(FOREIGN, ["0/0"], id="all of another database"),
+        pytest.param(changed(SAME_TIMELINE, other_log=True), ["0/0"], id="all of another history"),
+        pytest.param(changed(BEHIND, tried=frozenset({"restart"})), [], id="none that the primary has"),
+    ],
+)
+def test_the_wal_that_only_this_copy_has_is_saved(seen: Seen, begins: list[str]):
+    assert [step.wal.begin for step in make_plan((seen,), NODE, force=True) if step.wal] == begins
+
+
+@pytest.mark.parametrize(
+    ("seen", "method", "why"),
+    [
+        (FOREIGN, "base-backup", "shares no history with the primary's"),
+        (changed(SAME_TIMELINE, other_log=True), "base-backup", "its WAL differs from the primary's"),
+        (changed(SAME_TIMELINE, log=Log("0/7000000")), "base-backup", "which the primary has not reached"),
+        (SAME_TIMELINE, "restart", "the primary's history; [^;]* remain to be replayed"),
+        (changed(BEHIND, primary_segments=None), "restart", "if the primary still has that WAL"),
+        (changed(DIVERGED, primary_segments=None), "base-backup", "has the access that pg_rewind needs"),
+        (DIVERGED, "rewind", "both have the WAL .*"),
+    ],
+)
+def test_the_method_has_its_true_reason(seen: Seen, method: str, why: str):
+    choice = choose(seen)
+    assert choice.method == method
+    assert re.search(f"{why}$", choice.why)
+
+
+@pytest.mark.parametrize(
+    ("seen", "words"),
+    [
+        (COPIED, f"after {FORK}); the old data is kept until"),
+        (changed(COPIED, tail=COMMITS), f"after {FORK}, with 2 transactions"),
+        (changed(COPIED, data=None), "has no data to keep"),
+        (changed(COPIED, kept=True), "is still kept"),
+        (changed(COPIED, kept=True, room=Room(50 * GIB, 20 * GIB, 50 * GIB)), "is still kept"),
+    ],
+)
+def test_a_base_backup_says_what_becomes_of_the_old_data(seen: Seen, words: str):
+    (step,) = (step for step in make_plan((seen,), NODE, force=True) if step.action == "base-backup")
+    assert words in step.text
+
+
+@pytest.mark.parametrize(
+    ("seen", "words"),
+    [
+        (changed(COPIED, primary=None), "to copy from;"),
+        (changed(COPIED, primary=None, written="noon"), "last written at noon"),
+        (LATER_TIMELINE, "the primary on 2, so it"),
+        (changed(LATER_TIMELINE, tail=COMMITS), "and took 2 transactions"),
+        (changed(COPIED, room=Room(1, 1, GIB)), "free disk space$"),
+        (changed(COPIED, room=Room(1, 1, GIB, wal=GIB)), "when the primary writes less$"),
+    ],
+)
+def test_a_refusal_has_the_facts_that_are_known(seen: Seen, words: str):
+    with pytest.raises((DeploymentError, RestoreRefused), match=words):
+        make_plan((seen,), NODE, force=False)
+
+
+@pytest.mark.parametrize("mode", ["standby", "maintenance"])
+def test_no_data_is_replaced_on_a_node_that_would_not_start_it(mode: Mode):
+    with pytest.raises(DeploymentError, match=f"it is in {mode}"):
+        make_plan((DIVERGED,), NODE, force=True, mode=mode)
