@@ -10,10 +10,12 @@ parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__
 parser.add_argument("--seed", type=int, default=0, help="the first seed (default: 0)")
 parser.add_argument("--schedules", type=int, default=100_000, help="the number of seeds (default: 100000)")
 arguments = parser.parse_args()
-failures = 0
-for failure in search(range(arguments.seed, arguments.seed + arguments.schedules)):
-    failures += 1
-    sys.stdout.write(f"{failure}\n\n")
+seeds, failures = range(arguments.seed, arguments.seed + arguments.schedules), 0
+for first in range(0, len(seeds), 1000):
+    for failure in search(seeds[first : first + 1000]):
+        failures += 1
+        sys.stdout.write(f"{failure}\n\n")
+    done = min(first + 1000, len(seeds))
+    sys.stdout.write(f"{done} schedules, {failures} failures, {time.process_time():.0f} s of CPU time\n")
     sys.stdout.flush()
-sys.stdout.write(f"{arguments.schedules} schedules, {failures} failures, {time.process_time():.0f} s of CPU time\n")
 sys.exit(bool(failures))

@@ -147,10 +147,22 @@ def run_by_hand(node: Node, _seconds: float) -> None:
 
 
 def revert(node: Node, _seconds: float) -> None:
-    if node.snapshot:
-        node.world.judge.trusts_marks = False
-        node.revert()
-        start_cold(node.world)
+    """Revert a node, and start the cluster.
+
+    A sole standby can go on confirming its old primary's commits. If it is reverted within that epoch, the marks
+    and the data are those of an ordinary failover, so those commits are not promised.
+    """
+    if not node.snapshot:
+        return
+    judge, peer = node.world.judge, node.peer
+    judge.trusts_marks = False
+    node.world.close()
+    node.revert()
+    own, other = node.read_marks(), peer.read_marks()
+    has_followed = node.data.is_standby and other.watched_timeline == node.data.wal[-1].timeline
+    if own.sole and has_followed and own.epoch >= other.epoch:
+        judge.commits = [*filter(node.data.has, judge.commits)]
+    start_cold(node.world)
 
 
 ACTIONS: dict[str, Action] = {
