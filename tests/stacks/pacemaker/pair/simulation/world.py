@@ -15,7 +15,7 @@ from tests.stacks.pacemaker.pair.simulation.node import Node
 from tests.stacks.pacemaker.pair.simulation.witness import Qnetd
 from tuchanka.stacks.pacemaker.pair.settings import find_settings_file, read_settings
 from tuchanka.stacks.pacemaker.render.pairs import render_pair_files
-from tuchanka.stacks.pacemaker.timing import qdevice
+from tuchanka.stacks.pacemaker.timing import one_way, qdevice
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.load import parse
 
@@ -41,7 +41,7 @@ class Setup:
         }
         self.token_s = timing.token_ms / 1000
         self.membership_s = (timing.token_ms + timing.consensus_ms) / 1000
-        self.one_way_skew_s = self.token_s
+        self.one_way_skew_s = one_way.compute_membership_skew_ms(timing) / 1000
         self.heartbeat_s = qdevice.heartbeat_ms(timing) / 1000
         self.dead_peer_s = qdevice.dead_peer_ms(timing) / 1000
         self.vote_timeout_s = timing.qdevice_timeout_ms / 1000
