@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from tests import clock
+from tests.fake_machines import FakeProvider
 from tests.stacks.pacemaker.test_bring_up import world
-from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, view
+from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen, view
 from tests.stacks.patroni import test_reports as patroni
 from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.deployment.progress import Silent
@@ -22,7 +23,8 @@ from tuchanka.sections import MARK_TIMEOUT, TIMED_OUT
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
-from tuchanka.stacks.pacemaker.restore import bring_up, offers, repair
+from tuchanka.stacks.pacemaker.render.files import node_settings
+from tuchanka.stacks.pacemaker.restore import bring_up, node_state, offers, repair
 from tuchanka.stacks.pacemaker.restore.needs import may_serve, to_restore
 from tuchanka.stacks.patroni import operate, reports
 from tuchanka.topology.types import Cluster
@@ -150,3 +152,11 @@ def test_a_standby_is_not_restored_because_a_server_is_slow(
     monkeypatch.setattr(repair, "observe", made.observe)
     with pytest.raises(DeadlineExceeded, match="it is unknown whether"):
         clock.run(repair.plan(made.lab, CLUSTER, B, None, force=True))
+
+
+@pytest.mark.parametrize("probe", ["stack", "crm", "quorum", "sql krogan2"])
+def test_a_node_does_not_restore_itself_after_a_timeout(probe: str):
+    settings = node_settings(CLUSTER, B)
+    here = node_state.read_here(settings, f"@@crm\n{seen('healthy.xml')}\n@@{probe}\n{TIMED_OUT}")
+    with pytest.raises(DeploymentError, match="the state of krogan2 is unknown"):
+        clock.run(node_state.look_at_instance(FakeProvider().machine(B), settings, settings.instances[0], here, {}))
