@@ -134,21 +134,22 @@ def figures(
         if instance.pair:
             yield from _of_pair(instance, instance.pair, state.name)
         for copy in instance.copies:
-            yield from _measure_copy(copy, {"cluster": state.name, "copy": f"{instance.name} on {copy.node}"})
+            yield from _measure_copy(state, instance.name, copy)
     for name, count in state.counts.items():
         yield Figure(f"tuchanka_cluster_{name}", {"cluster": state.name}, count)
     for vip in (vip for vip in state.vips if not state.is_vip_unknown(vip)):
         yield Figure("tuchanka_vip_nodes", {"cluster": state.name, "vip": vip.name}, len(vip.nodes))
 
 
-def _measure_copy(copy: Copy, where: dict[str, str]) -> Iterator[Figure]:
+def _measure_copy(state: ClusterState, instance: str, copy: Copy) -> Iterator[Figure]:
+    where = {"cluster": state.name, "copy": f"{instance} on {copy.node}"}
     yield Figure("tuchanka_copy_lost_commits", where, float(any(one.kind == "lost" for one in copy.found)))
     if copy.in_recovery is not None or copy.refused:
         slots = sum(one.kind == "slot" for one in copy.found)
         hindered = any(one.kind not in {"slot", *NO_HINDRANCE} for one in copy.found)
         yield Figure("tuchanka_copy_ready", where, float(not copy.refused and not hindered))
         yield Figure("tuchanka_copy_slots_failing", where, slots)
-    elif copy.silent and copy.role != "stopped":
+    elif copy.silent and copy.role != "stopped" and not state.node(copy.node).why_silent:  # SSH has its own alarm
         yield Figure("tuchanka_copy_ready", where, 0)
 
 
