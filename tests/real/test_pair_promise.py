@@ -1,0 +1,104 @@
+"""A synchronous pair keeps its commits and its service despite what administrators do to it."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.real.conftest import Watched
+from tests.real.lab import AS_POSTGRES, CLUSTER, DATA, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
+from tests.real.runbooks import read_commands
+from tests.real.test_pair import PAIR, START, lose_standby, read_pair
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+CONFIG, PROGRAMS = f"/etc/postgresql/17/{INSTANCE}", "/usr/lib/postgresql/17/bin"
+MARKS = "var/lib/tuchanka/pair"
+PGPASS = "/var/lib/postgresql/.pgpass"
+COMMIT = "select pg_logical_emit_message(true, 'test', '')"
+
+
+@pytest.fixture(scope="module")
+def made(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
+    assert watched
+    topology = tmp_path_factory.mktemp("pair") / "pair.toml"
+    topology.write_text(PAIR.replace('"fast"', '"steady"'))
+    with new_lab() as lab:
+        lab.run("--topology", str(topology), "up", seconds=UP_S)
+        yield lab
+
+
+@pytest.fixture
+def pair(made: RealLab) -> RealLab:
+    made.up()
+    return made
+
+
+def wait_for_words(pair: RealLab, words: str) -> None:
+    wait_for(lambda: words in read_pair(pair)["says"], f"a pair that says {words!r}", every=1)
+
+
+def test_a_commit_that_waits_for_replay_returns_although_the_keeper_cannot_log_in(pair: RealLab) -> None:
+    primary, standby = pair.primary, pair.standby
+    pair.sql(standby, "select pg_wal_replay_pause()")
+    pair.sql(primary, "alter database postgres allow_connections false", database="template1")
+    end_session = "select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'pair-keeper'"
+    pair.sql(primary, f"{end_session}; set synchronous_commit = remote_apply; {COMMIT}", database="template1")
+    pair.execute(primary, "test", "-e", f"/{MARKS}/{INSTANCE}.sole")
+    pair.sql(primary, "alter database postgres allow_connections true", database="template1")
+    wait_for_words(pair, f"{standby} is catching up")
+    pair.sql(standby, "select pg_wal_replay_resume()")
+    wait_for_words(pair, "is synchronous")
+
+
+def test_a_replica_with_the_name_of_the_standby_ends_the_pairing(pair: RealLab) -> None:
+    standby, copy = pair.standby, "/var/lib/postgresql/reporting"
+    script = f"""
+    {PROGRAMS}/pg_basebackup -c fast -D {copy} -d 'host={VIPS[INSTANCE]} user=replicator passfile={PGPASS}'
+    grep -v -e ^data_directory -e ^external_pid_file {CONFIG}/postgresql.conf > {copy}/postgresql.conf
+    touch {copy}/standby.signal"""
+    pair.execute(standby, *AS_POSTGRES, "sh", "-ec", script)
+    pair.execute(
+        standby, "systemd-run", "--unit=copy", "--uid=postgres", f"{PROGRAMS}/postgres", f"-D{copy}", "-p5544"
+    )
+    wait_for_words(pair, f"uses the name {standby}")
+    assert read_pair(pair)["mode"] == "alone"
+    pair.execute(standby, "sh", "-ec", f"systemctl stop copy; rm -r {copy}")
+    wait_for_words(pair, "is synchronous")
+
+
+def test_commits_return_despite_a_rejected_reload_and_deleted_marks(pair: RealLab) -> None:
+    pair.execute(pair.primary, "sh", "-c", f"echo work_men = 1 >> {CONFIG}/postgresql.conf")
+    primary, _ = lose_standby(pair)
+    wait_for_words(pair, f"{CONFIG}/postgresql.conf:")
+    assert "CommitsBlocked" in pair.run("alarms", "--json", status=None).stdout
+    pair.execute(primary, "sed", "-i", "/^work_men/d", f"{CONFIG}/postgresql.conf")
+    wait_for(lambda: not read_pair(pair)["blocked"], "a reload that works", every=1)
+    pair.execute(primary, "mv", f"/{MARKS}", "/root/deleted")
+    wait_for(lambda: ".sole" in pair.execute(primary, "ls", f"/{MARKS}", status=None), "a new mark")
+    assert "WARNING" not in pair.sql(primary, COMMIT)
+
+
+def test_a_reverted_sole_copy_is_promoted_neither_by_up_nor_by_pacemaker(pair: RealLab) -> None:
+    primary, standby = lose_standby(pair)
+    pair.run("power-off", primary)
+    pair.run("power-on", primary)
+    wait_for(lambda: pair.is_booted(primary), "the boot", every=0.5)
+    pair.execute(primary, "tar", "-C/", "-cf", "/root/snapshot.tar", DATA, MARKS)
+    pair.up()
+    pair.sql(primary, "insert into alone values (2)")
+    pair.run("cluster", "stop", CLUSTER)
+    pair.execute(primary, "sh", "-ec", f"cd /; rm -r {DATA} {MARKS}; tar -xf /root/snapshot.tar")
+    assert f"{primary} was running alone, but {standby}" in pair.run("up", status=3, seconds=UP_S).stderr
+    for node in NODES:
+        pair.execute(node, *START)
+    wait_for_words(pair, "is waiting for a decision")
+    ask = f'require "/usr/lib/ocf/resource.d/tuchanka/pair.pl"; print Pair::ask("{INSTANCE}", "promote", 60)'
+    assert [pair.execute(node, "perl", "-e", ask) for node in NODES] == ["no", "no"]
+    pair.run("restore", CLUSTER, "--force", "--yes", seconds=UP_S)
+    assert (pair.primary, pair.sql(standby, "select count(*) from alone")) == (standby, "2")
+
+
+def test_the_loss_of_a_site_can_be_practised(pair: RealLab) -> None:
+    for words in read_commands("site-loss.md", "Practise in a lab"):
+        pair.run(*words, seconds=UP_S)
+    wait_for_words(pair, "is synchronous")
