@@ -1,6 +1,7 @@
 """When a simulated primary goes on alone, how its fallback is enforced, and when it pairs again."""
 
-from itertools import pairwise
+from itertools import chain, pairwise
+from unittest.mock import Mock
 
 import pytest
 
@@ -254,7 +255,8 @@ def test_pairing_waits_for_a_late_checkpointer_and_a_lagging_standby(world: Worl
         (NO_STANDBY, "stalled receiver", False, "has not confirmed its WAL"),
         (NO_STANDBY, "namesake", True, "has not confirmed its WAL"),
         (NO_STANDBY, "power cut", False, "has not confirmed its WAL"),
-        ("removes", "no login", True, "has not confirmed its WAL"),
+        (".conf", "no login", True, "the checkpointer does not reload settings"),
+        ("removes /run/tuchanka-pair/krogan2.conf", "no login", True, "has not confirmed its WAL"),
         ("sends 'confirmed", "kill keeper", False, "has not confirmed the standby's WAL"),
         ("sends 'confirmed", "no login", False, "has not confirmed the standby's WAL"),
         ("sends 'confirmed", "replace data", False, "has not confirmed the standby's WAL"),
@@ -288,7 +290,9 @@ def test_commits_do_not_wait_while_the_peers_keeper_is_silent(world: World, prim
     world.wait_until(lambda: primary.is_sole, 3)
     inject("kill keeper", standby)
     world.run(6)
+    world.trace.clear()
     assert measure_outage(world, 10) < 0.11
+    assert not list_times(primary, NO_STANDBY)
     assert read_report(primary)["why"] == f"pair-keeper does not answer on {standby.name}"
 
 
@@ -303,3 +307,41 @@ def test_an_old_release_keeps_running_alone(world: World, primary: Node):
 def test_the_first_safe_releases():
     assert not any(map(is_too_old, (130021, 140018, 150013, 160009, 170005, 180000)))
     assert all(map(is_too_old, (120022, 130020, 140017, 150012, 160008, 170004)))
+
+
+def test_a_pairing_ends_if_the_peers_announcement_expires(world: World, primary: Node, standby: Node):
+    go_alone(primary)
+    reconnect(primary)
+    assert world.run_to_effect(3, text=f"removes {primary.files.names}")
+    inject("kill keeper", standby)
+    inject("stall keeper", primary, 4)
+    world.run(4.01)
+    assert read_report(primary)["why"] == f"pair-keeper does not answer on {standby.name}"
+
+
+def test_a_probe_that_waits_is_not_sent_again(world: World, primary: Node):
+    go_alone(primary)
+    reconnect(primary)
+    assert world.run_to_effect(2, 3, "commits a probe")
+    inject("stall keeper", primary, 0.1)
+    world.timers.call_later(
+        0.05,
+        setattr,
+        primary.keeper.server,
+        "look",
+        Mock(side_effect=chain([None], iter(primary.keeper.server.look, 0))),
+    )
+    world.wait_until(world.is_synchronous, 1)
+
+
+def test_only_the_sole_copy_commits_alone(primary: Node):
+    primary.keeper.commits.commit_alone()
+    assert primary.files.names not in primary.disk.files
+
+
+def test_a_healthy_primary_takes_five_cheap_turns_a_second(world: World, primary: Node):
+    keeper = primary.keeper
+    keeper.server.look = Mock(wraps=keeper.server.look)
+    keeper.host.list_children = keeper.host.list_data_files = Mock(side_effect=AssertionError)
+    world.run(2)
+    assert 10 <= keeper.server.look.call_count <= 13

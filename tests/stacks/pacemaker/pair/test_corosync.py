@@ -124,3 +124,11 @@ def test_a_vote_is_cast_for_the_newest_ring(libraries: Libraries, *, vote: bool)
     corosync.cast_vote(vote=vote)
     _, device, cast, ring = libraries.calls["votequorum_qdevice_poll"]
     assert (corosync.coming_members, device, cast, ring.node, ring.sequence) == (1, b"Qdevice", vote, 2, 40)
+
+
+@pytest.mark.usefixtures("libraries")
+def test_the_list_of_all_connections_is_read_only_for_a_new_socket(monkeypatch: pytest.MonkeyPatch):
+    corosync = Corosync("pair")
+    corosync.find_session()
+    monkeypatch.delattr(Host, "list_connections")
+    assert corosync.find_session() == "first"

@@ -158,3 +158,20 @@ def test_a_primary_that_may_have_been_replaced_does_not_take_the_vote(
     answers = iter((False, True))
     node.wait_for(lambda: next(answers), 600)  # as while it asks a peer that has left
     assert Path(node.copy.files.preferred).exists() == is_preferred
+
+
+def test_a_late_answer_is_not_taken_for_the_next_question(pair: tuple[Election, Election]):
+    a, _ = pair
+    a.corosync.send = lambda text: a.corosync.mail.extend((f"no {text.split()[1]}", "yes earlier"))
+    assert not a.become_sole("test")
+
+
+def test_a_consent_brings_the_peers_epoch(pair: tuple[Election, Election]):
+    a, b = pair
+    b.copy.record_epoch(5)
+    assert a.become_sole("test")
+    assert a.copy.read_epoch() == 5
+
+
+def test_the_question_of_a_later_release_is_refused(pair: tuple[Election, Election]):
+    assert not pair[0].ask_peer("dance")

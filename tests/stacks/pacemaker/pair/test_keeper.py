@@ -138,6 +138,7 @@ def test_a_demoted_copy_hands_over_only_to_a_standby_with_all_wal(
     primary.stop_server(cleanly=True)
     wal = primary.data.wal
     standby.data.wal = wal[: len(wal) - missing]
+    standby.server.received = standby.data.wal[-1].end
     assert ask(primary, f"demoted 2 {wal[-1].start}") == "no"
     assert ask(primary, f"demoted 1 {wal[-1].start}") == answer
     assert (standby.read_marks().epoch < primary.read_marks().epoch) == (answer == "yes")
@@ -275,3 +276,38 @@ def test_the_keeper_does_not_vote_for_a_qdevice_that_it_has_not_ended(world: Wor
     primary.corosync.end_qdevice()
     world.run(12)
     assert not primary.corosync.quorate
+
+
+def test_no_ticket_is_asked_of_a_peer_that_is_sole_or_absent(world: World, primary: Node, standby: Node):
+    go_alone(primary)
+    world.trace.clear()
+    world.run(2)
+    inject("power cut", primary)
+    world.run(3)
+    assert not list_times(standby, "ticket")
+
+
+def test_a_standby_that_is_not_sole_removes_a_leftover_override(world: World, standby: Node):
+    standby.disk.files[standby.files.names] = "synchronous_standby_names = ''\n"
+    world.run(0.3)
+    assert standby.files.names not in standby.disk.files
+
+
+def test_a_promotion_does_not_wait_twice_for_a_silent_keeper(world: World, primary: Node, standby: Node):
+    demote(primary)
+    inject("kill keeper", primary)
+    world.run(4)
+    assert ask(standby, "promote", 6) == "no"
+
+
+def test_a_copy_that_is_promoted_during_its_handover_keeps_the_mark(world: World, primary: Node):
+    world.is_adversarial = True
+    go_alone(primary)
+    inject("no login", primary)
+    reconnect(primary)
+    world.run(1)
+    inject("demote", primary)
+    assert world.run_to_effect(1, text="sends 'yes")
+    primary.server.promote()
+    world.run(1)
+    assert not list_times(primary, f"removes {primary.files.sole}")

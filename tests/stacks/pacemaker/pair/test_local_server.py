@@ -159,3 +159,10 @@ def test_both_nodes_see_the_same_port_and_position_of_the_standby(stack: ExitSta
     assert on_standby.read_received() >= flushed
     assert (primary_copy.is_primary(), standby_copy.is_primary()) == (True, False)
     assert standby_copy.identify_data()[:-1] == primary_copy.identify_data()
+    primary.stop()
+    until(lambda: not on_standby.is_streaming())
+    assert on_standby.read_received() >= flushed
+    on_standby.close()
+    standby.stop()
+    standby.start()
+    assert on_standby.read_received() < flushed, "WAL that was only replayed may be the copy's own"

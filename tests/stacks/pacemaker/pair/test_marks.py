@@ -116,6 +116,7 @@ def test_a_sole_copy_writes_its_deleted_marks_again(world: World, primary: Node,
 
 def test_a_standby_without_its_marks_catches_up_again(world: World, primary: Node, standby: Node):
     inject("delete state", standby)
+    standby.restart_keeper()
     world.wait_until(lambda: primary.is_sole, 1)
     world.wait_until(world.is_synchronous, 2)
 
@@ -143,3 +144,43 @@ def test_neither_a_sole_nor_an_unknown_copy_has_waited():
     assert Marks(known=True).has_waited_on(2)
     assert not Marks(known=True, sole=True, watched_timeline=2).has_waited_on(2)
     assert not Marks(watched_timeline=2).has_waited_on(2)
+
+
+@pytest.mark.parametrize("is_new_pair", [False, True])
+def test_a_primary_without_a_record_becomes_sole_before_it_gives_a_ticket(
+    world: World, primary: Node, *, is_new_pair: bool
+):
+    go_alone(primary)
+    for node in world.nodes[: 1 + is_new_pair]:
+        node.disk.files.clear()
+        node.disk.flush()
+        node.restart_keeper(0.1)
+    world.wait_until(lambda: primary.is_sole, 2)
+    assert primary.read_marks().must_lead
+    assert "no record" in read_report(primary)["why"]
+    reconnect(primary)
+    world.wait_until(world.is_synchronous, 3)
+
+
+def test_replaced_data_that_is_promoted_by_hand_stays_incomplete(world: World, primary: Node, standby: Node):
+    demote(primary)
+    standby.data.label = b"restored"
+    inject("promote by hand", standby)
+    world.run(3)
+    assert not standby.read_marks().complete
+    assert not standby.is_sole
+
+
+def test_a_primary_with_a_streaming_standby_stays_complete_under_a_new_label(world: World, primary: Node):
+    primary.data.label = b"exclusive backup"
+    world.run(0.3)
+    assert primary.read_marks().complete
+
+
+def test_data_that_is_replaced_during_the_consent_stays_incomplete(world: World, primary: Node, standby: Node):
+    demote(primary)
+    inject("promote", standby)
+    assert world.run_to_effect(1, text="consent")
+    standby.data.label = b"restored"
+    world.run(5)
+    assert not standby.is_primary

@@ -62,7 +62,6 @@ class Commits:
 
     def keep_primary(self) -> None:
         """Go on alone if the standby is lost, and pair again when the standby has caught up."""
-        self.copy.record_complete()
         self.election.reserved = False
         has_left = f"{self.settings.peer} has left the cluster"
         # The claim comes before the look, which takes seconds if the server does not answer.
@@ -70,6 +69,9 @@ class Commits:
             self.commit_alone()
         look = self.server.look()
         self.fallback.note_waiters(look)
+        # A server that was promoted by hand may lack commits, and a copy without a record may have been sole.
+        if self.copy.is_sole() or (self.copy.is_known() and self._find_standby(look)):
+            self.copy.record_complete()
         self._record_run(look)
         if not self.copy.is_sole():
             self._watch_standby(look)
@@ -191,6 +193,8 @@ class Commits:
         peer, role = self.settings.peer, self.election.peer
         if self.election.corosync.members == 1:
             return f"{peer} has left the cluster"
+        if not self.copy.is_known():
+            return "this node has no record of the pair"
         if role and not role.complete:
             return f"the data on {peer} is new, and has not caught up"
         if look and look.standby_names not in {self.settings.standby_names, NO_STANDBY}:

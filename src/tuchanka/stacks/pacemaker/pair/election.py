@@ -204,8 +204,12 @@ class Election:
     def ask_consent(self, why: str) -> bool:
         """Become sole with the peer's consent, and say whether that was given."""
         asker = "primary" if self.copy.is_primary() else "standby"
-        if self.corosync.members == 2 and self.copy.is_complete() and self.ask_peer("consent", asker):
+        is_new_primary = asker == "primary" and not self.copy.is_known()
+        may_ask = self.corosync.members == 2 and (is_new_primary or self.copy.is_complete())
+        if may_ask and self.ask_peer("consent", asker):
             self._take_sole(why)
+            if is_new_primary:
+                self.copy.record_complete()
         return self.copy.is_sole()
 
     def become_sole(self, why: str) -> bool:

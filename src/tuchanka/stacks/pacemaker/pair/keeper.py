@@ -155,7 +155,7 @@ class Keeper:
     def hand_over(self, timeline: int, checkpoint: int) -> bool:
         """After a clean shutdown of a sole primary, give up the mark if the standby has the shutdown checkpoint."""
         may = self.copy.is_sole() and not self.copy.is_primary() and self.corosync.members == 2
-        if may and self.election.ask_peer("received", timeline, checkpoint + 1):
+        if may and self.election.ask_peer("received", timeline, checkpoint + 1) and not self.copy.is_primary():
             self.election.give_up_sole(f"{self.settings.peer} has all WAL of the stopped primary")
         return not self.copy.is_sole()
 

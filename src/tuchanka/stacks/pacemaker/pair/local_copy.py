@@ -54,13 +54,13 @@ class LocalCopy:
         self._was_sole = sole
 
     def repair_marks(self) -> None:
-        """Write the epoch, and the marks of the sole copy, again if their files were deleted."""
+        """Write the marks again if their files were deleted."""
         if self._was_sole and not self.host.exists(self.files.sole):
             LOG.warning("%s was deleted, and is written again", self.files.sole)
             self.set_sole(sole=True)
         self.record_epoch(0)
         self._record = self.host.read_file(self.files.record) or self._record
-        if self._was_sole and self._record and not self.is_known():
+        if self._record and not self.is_known():
             self.host.replace_file(self.files.record, self._record, durable=True)
 
     def flush_marks(self) -> None:

@@ -25,7 +25,8 @@ where error is not null and error <> 'setting could not be applied'"""
 PROBE = "select pg_backend_pid(), pg_logical_emit_message(true, 'tuchanka', '')"
 """A commit that waits for the standby like any other, and changes no table."""
 STREAMS = "select 1 from pg_stat_wal_receiver where status = 'streaming'"
-RECEIVED = "select greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0' where pg_is_in_recovery()"
+RECEIVED = "select pg_last_wal_receive_lsn() - '0/0' where pg_is_in_recovery()"
+"""Replayed WAL does not count: a copy that was promoted by hand may have its own timeline of the same number."""
 SSL_REQUEST = struct.pack("!II", 8, 80877103)
 
 Waiter = tuple[int, str]
@@ -111,7 +112,7 @@ class LocalServer:
         return bool(self._ask_value(STREAMS))
 
     def read_received(self) -> int:
-        """Return the LSN up to which the standby has WAL; 0 for a primary, or without an answer."""
+        """Return the LSN up to which the standby has streamed WAL; 0 for a primary, or without an answer."""
         return int(self._ask_value(RECEIVED) or 0)
 
     def close(self) -> None:

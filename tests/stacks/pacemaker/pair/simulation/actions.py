@@ -124,7 +124,8 @@ def delete_state(node: Node, _seconds: float) -> None:
 
 
 def promote_by_hand(node: Node, _seconds: float) -> None:
-    if node.server and not node.is_primary:
+    """Nothing is promised for a promotion between the keeper's reload and the checkpointer's reading of it."""
+    if node.server and not node.is_primary and node.server.waits:
         node.server.promote()
 
 

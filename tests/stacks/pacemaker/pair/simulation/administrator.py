@@ -118,6 +118,7 @@ def restore_node(node: Node) -> None:
 
 def heal(world: World) -> None:
     """End all faults, and require that ``restore`` leads to a synchronous pair."""
+    may_need_cold_start = world.is_adversarial or world.injected & REASONS_TO_ASK
     world.is_adversarial, world.lag_s, world.checkpointer_s = False, 0.002, 0.005
     for node in world.nodes:
         node.faults.clear()
@@ -125,11 +126,14 @@ def heal(world: World) -> None:
         if node.server:
             node.server.update_checkpointer()
     world.follow_network()
-    for _ in range(HEAL_S):
+    for second in range(HEAL_S):
         for node in world.nodes:
             restore_node(node)
         if world.clock.run(1, world.is_synchronous):
             return
-        if world.injected & REASONS_TO_ASK and not any(node.is_sole or node.is_primary for node in world.nodes):
+        is_unserved = not any(
+            node.is_primary and (node.is_sole or node.peer.data.wal[-1] in node.data.wal) for node in world.nodes
+        )
+        if second == 10 and may_need_cold_start and is_unserved:
             start_cold(world)
     raise Violation("the pair does not become synchronous again")

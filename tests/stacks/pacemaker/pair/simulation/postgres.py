@@ -77,7 +77,7 @@ class Server:
         self.names, self.names_source = self._read_names()
         self.waits = bool(self.names)
         self.has_keeper_seen_namesake = False
-        self._connect_at, self._reloads = 0.0, 0
+        self._connect_at, self._reloads, self.received = 0.0, 0, 0
         self.data.started = int(self.world.clock.now)
         self.data.state = "in archive recovery" if self.data.is_standby else "in production"
 
@@ -188,7 +188,7 @@ class Server:
 
     def _receive(self, stream: Stream | None, wal: tuple[Record, ...]) -> None:
         if self._can_stream(stream) and len(wal) >= len(stream.standby.data.wal):
-            stream.standby.data.wal = wal
+            stream.standby.data.wal, stream.standby.received = wal, wal[-1].end
             self.node.timers.call_later(self.world.latency_s, self._confirm, stream, wal[-1].end)
 
     def _confirm(self, stream: Stream, position: int) -> None:
@@ -254,6 +254,7 @@ class Sessions:
         if self._probe not in server.probes:
             self._probe = next(self.node.world.serials)
             server.probes.add(self._probe)
+        assert self._probe not in server.waiters, "a session runs one query at a time"
         server.commit(self._probe)
         return True
 
@@ -269,7 +270,7 @@ class Sessions:
 
     def read_received(self) -> int:
         server = self._log_in()
-        return server.data.wal[-1].end if server and server.data.is_standby else 0
+        return server.received if server and server.data.is_standby else 0
 
     def close(self) -> None:
         """Do nothing, because every question logs in anew."""
