@@ -184,3 +184,11 @@ def test_data_that_is_replaced_during_the_consent_stays_incomplete(world: World,
     standby.data.label = b"restored"
     world.run(5)
     assert not standby.is_primary
+
+
+def test_marks_that_are_deleted_during_a_turn_return_with_the_sole_mark_first(world: World, primary: Node):
+    inject("power cut", primary.peer)
+    assert world.run_to_effect(2, text="SIGHUP")
+    inject("delete state", primary)
+    assert world.run_to_effect(1, text=primary.files.record)
+    assert primary.files.sole in primary.disk.flushed

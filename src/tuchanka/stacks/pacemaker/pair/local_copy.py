@@ -55,10 +55,10 @@ class LocalCopy:
 
     def repair_marks(self) -> None:
         """Write the marks again if their files were deleted."""
+        self.record_epoch(0)
         if self._was_sole and not self.host.exists(self.files.sole):
             LOG.warning("%s was deleted, and is written again", self.files.sole)
             self.set_sole(sole=True)
-        self.record_epoch(0)
         self._record = self.host.read_file(self.files.record) or self._record
         if self._record and not self.is_known():
             self.host.replace_file(self.files.record, self._record, durable=True)
@@ -119,6 +119,7 @@ class LocalCopy:
         """Record that the data directory has every acknowledged commit; false if it has no usable data."""
         found = self.identify_data()
         if found and not self.is_complete():
+            self.repair_marks()  # a record without the deleted mark would say that this copy was not sole
             self.host.replace_file(self.files.record, " ".join(found) + "\n", durable=True)
         return bool(found)
 
