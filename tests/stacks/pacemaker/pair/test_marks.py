@@ -192,3 +192,17 @@ def test_marks_that_are_deleted_during_a_turn_return_with_the_sole_mark_first(wo
     inject("delete state", primary)
     assert world.run_to_effect(1, text=primary.files.record)
     assert primary.files.sole in primary.disk.flushed
+
+
+@pytest.mark.parametrize("effects", range(1, 5))
+@pytest.mark.parametrize("is_new_pair", [False, True])
+def test_an_interrupted_cold_start_does_not_ask(
+    world: World, primary: Node, standby: Node, effects: int, *, is_new_pair: bool
+):
+    world.close()
+    standby.data.wal, standby.data.label = primary.data.wal, b"base backup"
+    for node in world.nodes if is_new_pair else ():
+        node.disk.files.clear()
+        node.disk.flush()
+    start_cold(world, effects)
+    assert standby.read_marks().must_lead

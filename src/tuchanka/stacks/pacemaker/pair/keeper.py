@@ -249,6 +249,8 @@ def change_marks(copy: LocalCopy, verb: str, epoch: int = 0) -> Marks:
         copy.note_unwatched_run()
     elif verb == "declare":
         copy.record_epoch(epoch)
+        if copy.is_known():  # after an interruption, a mark beside an old record would pass for lost data
+            copy.record_complete()
         copy.set_sole(sole=True)
         copy.record_complete()
     elif copy.is_sole():

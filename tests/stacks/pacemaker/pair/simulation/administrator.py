@@ -136,4 +136,12 @@ def heal(world: World) -> None:
         )
         if second == 10 and may_need_cold_start and is_unserved:
             start_cold(world)
+        # An old primary that regains its quorum before its reset can outlive its successor, and commits nothing.
+        has_outlived = any(
+            node.is_primary and node.peer.is_sole and not node.peer.server.upstream
+            for node in world.nodes
+            if node.peer.server
+        )
+        if second == HEAL_S // 2 and has_outlived:
+            start_cold(world)
     raise Violation("the pair does not become synchronous again")
