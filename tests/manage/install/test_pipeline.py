@@ -339,8 +339,8 @@ class StoppedStack:
     def __init__(self, stopped: list[list[str]]) -> None:
         self.stopped = stopped
 
-    async def observe(self, *_: object) -> Any:
-        return SimpleNamespace(running=True)
+    async def observe(self, _lab: Lab, cluster: Any) -> Any:
+        return SimpleNamespace(name=cluster.name, running=True)
 
     async def stop(self, _lab: Lab, _cluster: Any, nodes: list[Any]) -> None:
         self.stopped.append([node.name for node in nodes])

@@ -39,7 +39,7 @@ def refusal() -> str:
 
 @pytest.mark.usefixtures("room")
 def test_a_name_alone_is_no_stack():
-    assert refusal().startswith("stacks/third/blueprint.py: BLUEPRINT lacks fencing_files, ")
+    assert refusal().startswith("stacks/third/blueprint.py: BLUEPRINT lacks derive_client_timeout, fencing_files, ")
 
 
 @pytest.mark.parametrize("lacking", ["lint_votes", "units_on_boot", "fencing_files", "journal_rules", "observe"])
