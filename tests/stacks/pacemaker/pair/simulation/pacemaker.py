@@ -142,6 +142,7 @@ class Pacemaker:
         if not self._has_quorum():
             return
         node.start_server()
+        node.has_vip = node.has_vip and node.is_primary
         if node.is_primary:
             if node.corosync.members == 2 and node.peer.is_primary and node.peer.pacemaker:
                 node.peer.pacemaker.order("demote")
