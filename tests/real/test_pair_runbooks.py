@@ -1,0 +1,136 @@
+"""The commands of the emergency runbooks, on a deployed synchronous pair with an archive."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.real.lab import wait_for
+from tests.real.runbooks import read_commands
+from tests.real.test_adopt import BED, Bed
+from tests.real.test_deploy_archive import ON_HOST, wait_until_whole
+from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
+from tests.real.test_deploy_upgrade import APPLY, as_lab, primary
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+CONFIRMATIONS = {"restore": ["--yes"], "apply": ["--yes", "prod"]}
+REFUSED = 3
+
+
+@pytest.fixture(scope="module")
+def deployed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bed]:
+    with new_pair_bed("runbooks", tmp_path_factory.mktemp("runbooks"), "vault") as bed:
+        bed.file.with_name("passphrase").write_text("only the owner knows it\n")
+        bed.file.write_text(bed.file.read_text() + ON_HOST)
+        bed.tuchanka(*APPLY, inside=True)
+        yield bed
+
+
+@pytest.fixture
+def bed(deployed: Bed) -> Bed:
+    """The pair with its primary on pg1, and with the row ``both``."""
+    wait_for(lambda: is_synchronous(deployed), "a synchronous pair", every=1)
+    if primary(deployed) != "pg1":
+        deployed.tuchanka("switchover", "shop", inside=True)
+    as_lab(deployed).sql("pg1", "drop table if exists kept; create table kept as select 'both' as place")
+    return deployed
+
+
+def read(page: str, heading: str) -> list[list[str]]:
+    return read_commands(page, heading, tuchanka2="prod", tuchanka2b="pg2", krogan2="shop")
+
+
+def run(bed: Bed, words: list[str], status: int = 0) -> str:
+    done = bed.tuchanka(*words, *CONFIRMATIONS.get(words[0], []), inside=True, check=False)
+    assert done.returncode == status, (words, done.stdout, done.stderr)
+    return " ".join((done.stdout + done.stderr).split())
+
+
+def power_on(bed: Bed, *machines: str) -> None:
+    bed.run(*BED, "on", *machines)
+    answers = lambda: not any(bed.tuchanka("exec", name, "--", "true", check=False).returncode for name in machines)  # noqa: E731
+    wait_for(answers, "the boot", every=1)
+
+
+def read_rows(bed: Bed, node: str) -> set[str]:
+    return set(as_lab(bed).sql(node, "select place from kept").split())
+
+
+def lose_the_sole_copy(bed: Bed) -> None:
+    bed.run(*BED, "off", "pg2")
+    as_lab(bed).sql("pg1", "insert into kept values ('pg1')")
+    bed.run(*BED, "off", "pg1")
+    power_on(bed, "pg2")
+
+
+def test_the_last_node_runs_by_hand_and_keeps_its_commits(bed: Bed) -> None:
+    start, promote, stop, up = read("site-loss.md", "Run the last node without Pacemaker")
+    preview, force = read("restore.md", "Choose between the copies of a pair")
+    lose_the_sole_copy(bed)
+    run(bed, start)
+    run(bed, promote)
+    as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
+    power_on(bed, "pg1")
+    run(bed, stop)
+    assert "pg1 was running alone, but pg2" in run(bed, up, REFUSED)
+    assert "bring pg2 up first" in run(bed, preview)
+    run(bed, force)
+    assert read_rows(bed, "pg1") == read_rows(bed, "pg2") == {"both", "pg2"}
+    assert bed.on("pg1", "find /var/lib/postgresql/discarded-wal -type f")
+
+
+def test_the_loss_of_the_sole_copy_is_accepted_and_its_node_returns(bed: Bed) -> None:
+    lose_the_sole_copy(bed)
+    for words in read("site-loss.md", "If the cluster has lost quorum"):
+        assert "--force" in run(bed, words, REFUSED)
+    preview, force = read("site-loss.md", "If a pair waits for the lost node")
+    assert "after WAL position" in run(bed, preview)
+    run(bed, force)
+    as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
+    power_on(bed, "pg1")
+    assert "it was running alone" in run(bed, ["restore", "pg1"], REFUSED)
+    run(bed, ["restore", "pg1", "--force"])
+    assert read_rows(bed, "pg1") == {"both", "pg2"}
+
+
+def test_a_site_returns(bed: Bed) -> None:
+    status, restore, switchover = read("site-loss.md", "Rejoin the machines when the site returns")
+    bed.run(*BED, "off", "pg1")
+    wait_for(lambda: as_lab(bed).sql("pg2", "select pg_is_in_recovery()") == "f", "the failover", every=1)
+    as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
+    power_on(bed, "pg1")
+    assert "running alone on pg2" in run(bed, status, 1)
+    run(bed, restore)
+    run(bed, switchover)
+    assert (primary(bed), read_rows(bed, "pg1")) == ("pg1", {"both", "pg2"})
+
+
+@pytest.mark.parametrize(
+    "section", [("trouble.md", "The cluster has no quorum"), ("restore.md", "Start a cluster that has no primary")]
+)
+def test_a_stopped_pair_starts_from_its_sole_copy(bed: Bed, section: tuple[str, str]) -> None:
+    lose_the_sole_copy(bed)
+    power_on(bed, "pg1")
+    for words in read(*section):
+        run(bed, words)
+    assert (primary(bed), read_rows(bed, "pg1")) == ("pg1", {"both", "pg1"})
+
+
+def test_a_lost_machine_is_replaced(bed: Bed) -> None:
+    (apply,) = read("site-loss.md", "Replace the lost machines")
+    bed.run(*BED, "wipe", "pg1")
+    run(bed, apply)
+    assert (primary(bed), read_rows(bed, "pg1")) == ("pg2", {"both"})
+
+
+def test_all_data_is_recovered_from_the_archive(bed: Bed) -> None:
+    restore = read("archive.md", "Recover after the loss of all nodes")[0]
+    as_lab(bed).sql("pg1", "select pg_switch_wal()")
+    wait_until_whole(bed)
+    bed.run(*BED, "off", "pg1", "pg2")
+    power_on(bed, "pg1", "pg2")
+    for node in ("pg1", "pg2"):
+        bed.on(node, "rm -r /var/lib/postgresql/17/shop")
+    run(bed, restore)
+    wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
+    assert read_rows(bed, "pg1") == read_rows(bed, "pg2") == {"both"}
