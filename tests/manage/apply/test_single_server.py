@@ -71,12 +71,14 @@ class Here(Executor):
     def __init__(self, sockets: Path) -> None:
         self.sockets = str(sockets)
 
+    async def command(self, argv: Sequence[str]) -> list[str]:
+        return ["env", "PGUSER=postgres", *(self.sockets if word == PG_SOCKETS else word for word in argv)]
+
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
-        words = [self.sockets if word == PG_SOCKETS else word for word in argv]
         done = await ThisMachine(self.name).run(
-            ["env", "PGUSER=postgres", *words], stdin=stdin, user=user, timeout=timeout, check=False
+            await self.command(argv), stdin=stdin, user=user, timeout=timeout, check=False
         )
         return done.status, done.stdout.encode(), done.stderr.encode()
 
