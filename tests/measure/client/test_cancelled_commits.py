@@ -137,18 +137,22 @@ async def time_out_with_asyncpg(url: str, statement: str, seconds: float) -> Non
     try:
         await connection.execute(statement)
     finally:
-        await connection.close(timeout=HANGS_S)
+        await connection.close(timeout=10 * seconds)
 
 
 @pytest.mark.parametrize("client", [time_out_with_psycopg, time_out_with_asyncpg])
 def test_python_drivers_cancel_and_report_the_timeout(primary: Server, client: Callable) -> None:
-    def leave_visible_row() -> bool:
+    def leave_visible_row(seconds: int) -> bool:
         with pytest.raises(TimeoutError):
-            asyncio.run(client(find_url(primary), SAFE, 0.5))
-        return bool(primary.sql("TABLE orders"))
+            asyncio.run(client(find_url(primary), SAFE, seconds))
+        # The server ignores a cancel request that overtakes its statement, and that commit then keeps the row locked.
+        uncancelled = primary.sql(WAITING)
+        for (pid,) in uncancelled:
+            os.kill(pid, signal.SIGINT)
+        return not uncancelled and bool(primary.sql("TABLE orders"))
 
-    until(leave_visible_row, "a cancelled commit")
-    assert leave_visible_row()
+    for attempt in ("the first attempt", "the retry"):
+        assert any(map(leave_visible_row, (1, 10, 100))), attempt
     asyncio.run(client(find_url(primary), DO_NOTHING, HANGS_S))
 
 
