@@ -145,7 +145,7 @@ def test_python_drivers_cancel_and_report_the_timeout(primary: Server, client: C
     def leave_visible_row(seconds: int) -> bool:
         with pytest.raises(TimeoutError):
             asyncio.run(client(find_url(primary), SAFE, seconds))
-        # The server ignores a cancel request that overtakes its statement, and that commit then keeps the row locked.
+        # asyncpg gives its cancel request up after the same timeout, and the commit then keeps the row locked.
         uncancelled = primary.sql(WAITING)
         for (pid,) in uncancelled:
             os.kill(pid, signal.SIGINT)
