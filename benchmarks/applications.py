@@ -28,12 +28,12 @@ from results import read, record
 
 from tuchanka import api
 from tuchanka.api.failovers import Failovers
-from tuchanka.errors import DeadlineExceeded
+from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.measure.application.environment import environment_for
 from tuchanka.measure.application.program import Application, run_application
 from tuchanka.measure.events.drill import Attempt
 from tuchanka.trials.pair.faults import FAULTS
-from tuchanka.waiting import truth, wait_until
 
 SOURCES = Path(__file__).with_name("clients")
 PYTHON = {"psycopg_pool": "psycopg-pool", "SQLAlchemy": "sqlalchemy", "Django": "django", "asyncpg": "asyncpg"}

@@ -28,9 +28,10 @@ from results import record
 
 from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_lab
+from tuchanka.base.errors import DeadlineExceeded, MachineError, TuchankaError
+from tuchanka.base.waiting import together, truth, wait_until
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeadlineExceeded, MachineError, TuchankaError
 from tuchanka.machines.base import Cut, make_ready
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.events.kinds import TransactionsJudged
@@ -42,7 +43,6 @@ from tuchanka.trials.campaign.history import History
 from tuchanka.trials.campaign.pinned import Writer, write_to
 from tuchanka.trials.campaign.transacting import transacting
 from tuchanka.trials.faults.network import both_ways, one_way
-from tuchanka.waiting import together, truth, wait_until
 
 COMMAND = Path(sys.executable).with_name("tuchanka")
 TOP = """\

@@ -19,15 +19,16 @@ from pathlib import Path
 
 from results import record
 
+from tuchanka.base.errors import CommandFailed
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import ENVIRONMENT
+from tuchanka.base.waiting import at_pace, paced, together
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import CommandFailed
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import ENVIRONMENT, Machine, make_ready
+from tuchanka.machines.base import Machine, make_ready
 from tuchanka.machines.providers import registry
 from tuchanka.manage.install import machines
 from tuchanka.topology.load import load
-from tuchanka.waiting import at_pace, paced, together
 
 WRITE_S = 10.0
 SERVER_S = 120.0

@@ -10,9 +10,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from urllib.parse import quote, unquote
 
-from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName, in_words
-from tuchanka.files import File
-from tuchanka.machines.base import BmcBehaviour, Completed, Cut, Missing, PowerState, WatchdogState
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName, in_words
+from tuchanka.base.files import File
+from tuchanka.base.runner import Completed
+from tuchanka.machines.base import BmcBehaviour, Cut, Missing, PowerState, WatchdogState
 from tuchanka.machines.systems.debian_image import Recipe
 
 

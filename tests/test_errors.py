@@ -2,7 +2,7 @@
 
 import pytest
 
-from tuchanka.errors import CommandFailed, in_words
+from tuchanka.base.errors import CommandFailed, in_words
 
 SECRET = "host=10.0.0.1 port=5432 user=replicator passfile=/var/lib/postgresql/.pgpass"
 

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import HostError, InputError
-from tuchanka.files import decoded, printable, read_text, write_atomically
+from tuchanka.base.errors import HostError, InputError
+from tuchanka.base.files import decoded, printable, read_text, write_atomically
 
 TEXT = "name = 'Москва'\n\nlast = 1\n"
 SAVED = {
@@ -61,7 +61,7 @@ def test_a_pipe_that_says_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     for name in ("LOOK_S", "OPEN_S", "PIPE_S"):
-        monkeypatch.setattr(f"tuchanka.files.{name}", 0.01)
+        monkeypatch.setattr(f"tuchanka.base.files.{name}", 0.01)
     with pytest.raises(InputError, match="is not a regular file"):
         read_text(pipe, hint="")
     reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)

@@ -7,10 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka import logbook
-from tuchanka.errors import DeadlineExceeded, DeploymentError, HostError, InputError
-from tuchanka.machines import programs
-from tuchanka.waiting import truth, wait_until
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, HostError, InputError
+from tuchanka.base.waiting import truth, wait_until
+from tuchanka.machines import logbook, programs
 
 
 def test_a_program_is_logged_with_its_end_and_all_that_it_wrote(tmp_path: Path):

@@ -1,6 +1,6 @@
 import pytest
 
-from tuchanka.sizes import size
+from tuchanka.base.sizes import size
 
 
 @pytest.mark.parametrize(

@@ -8,9 +8,9 @@ from functools import partial
 import pytest
 
 from tests import clock
-from tuchanka.errors import DeadlineExceeded
-from tuchanka.sections import limited
-from tuchanka.waiting import at_pace, paced, truth, wait_until, while_progressing, within
+from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.sections import limited
+from tuchanka.base.waiting import at_pace, paced, truth, wait_until, while_progressing, within
 
 
 def test_slow_machines_get_longer():

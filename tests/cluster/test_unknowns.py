@@ -13,13 +13,13 @@ from tests.fake_machines import FakeProvider
 from tests.stacks.pacemaker.test_bring_up import world
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen, view
 from tests.stacks.patroni import test_reports as patroni
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError
+from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT
 from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.health import against, problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.cluster.unknowns import find_node_unknowns, find_start_unknowns
-from tuchanka.errors import DeadlineExceeded, DeploymentError
-from tuchanka.sections import MARK_TIMEOUT, TIMED_OUT
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports

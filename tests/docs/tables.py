@@ -21,7 +21,6 @@ from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.measure.analysis.transactions.judge import ANOMALIES, MODELS, STRONG
 from tuchanka.measure.events.kinds import KINDS
 from tuchanka.postgres.effective import GUARDED
-from tuchanka.prediction import Prediction
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, timing_of
 from tuchanka.stacks.pacemaker.timing.predict import (
     fenced_when_paused_s,
@@ -34,6 +33,7 @@ from tuchanka.stacks.pacemaker.timing.rules import RULES, SUSE_RULES
 from tuchanka.stacks.pacemaker.timing.timeouts import CAUTIOUS, PROFILES, Timing
 from tuchanka.topology.failover import WATCHDOG, Fencing
 from tuchanka.topology.load import load
+from tuchanka.topology.prediction import Prediction
 from tuchanka.topology.values import CONTROLLED
 from tuchanka.trials.campaign.promises import CHECKED_BY
 from tuchanka.trials.faults.catalogue import CATALOGUE

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 import tuchanka
-from tuchanka.waiting import UNLIMITED_S
+from tuchanka.base.waiting import UNLIMITED_S
 
 ROOT = Path(tuchanka.__file__).parent
-PACKAGES = ("postgres", "cluster", "stacks", "manage", "api")
+PACKAGES = ("node", "postgres", "cluster", "stacks", "manage", "api")
 LONGEST_S = 200
 LIMITS = {"timeout", "deadline_s", "seconds"}
 WITH_DEADLINE = {"run", "psql", "ask", "run_to_its_end"}

@@ -18,6 +18,7 @@ BESIDE = sorted([*(ROOT / "tests").rglob("*.py"), *(ROOT / "benchmarks").glob("*
 MOST_LINES = 600
 MAY_KNOW_A_STACK = (
     "stacks/",
+    "node/",
     "machines/systems/",
     "topology/traits",
     "trials/faults/processes",

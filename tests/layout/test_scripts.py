@@ -12,7 +12,7 @@ SOURCE = Path(__file__).parents[2] / "src" / "tuchanka"
 MOST_LINES = 10
 SHELL_OR_PERL = re.compile(r'"\$[\w@{]|(?<!\$)\$\(|; (do|then)$|^\s*(done|fi|esac)$|\bmy \(?[$@%]', re.MULTILINE)
 # Pacemaker provides an OCF agent's shell functions and its OCF_RESKEY_ variables.
-NOT_CHECKED = {"stacks/pacemaker/helpers/caught_up.sh": "SC1091,SC2154"}
+NOT_CHECKED = {"node/agent/caught_up.sh": "SC1091,SC2154"}
 
 
 def find_files(pattern: str) -> list[str]:

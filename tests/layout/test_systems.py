@@ -3,10 +3,10 @@
 import re
 from pathlib import Path
 
+from tuchanka.base.system_paths import PATHS
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.services import registry
-from tuchanka.system_paths import PATHS
 from tuchanka.topology.load import load
 from tuchanka.topology.traits import NAMES
 
@@ -14,7 +14,7 @@ SOURCE = Path(__file__).parents[2] / "src" / "tuchanka"
 # Documentation may name a directory in backticks.
 DEBIAN = re.compile(r"\bapt\b|\bdpkg\b|/(etc|usr/lib)/postgresql|(?<!`)/var/(lib|log)/postgresql")
 # packages.txt lists what a lab's host needs. Root runs directories.sh on the nodes, and it takes no path on trust.
-EXEMPT = re.compile(r"^(machines/systems/|system_paths\.py$|directories\.sh$)|/packages\.txt$|\.pyc$")
+EXEMPT = re.compile(r"^(machines/systems/|base/system_paths\.py$|base/directories\.sh$)|/packages\.txt$|\.pyc$")
 
 
 def test_no_other_file_knows_debian():

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from tests.fake_machines import FakeProvider
 from tests.patience import HANGS_S
-from tuchanka.errors import MachineError
+from tuchanka.base.errors import MachineError
 from tuchanka.machines.base import BmcBehaviour, Cut, bmc_of
 from tuchanka.machines.providers.bmc import control, daemon
 from tuchanka.machines.providers.bmc.control import BmcSpec, State, answer, orders, parsed_state

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.errors import HostError
+from tuchanka.base.errors import HostError
 from tuchanka.machines.providers import cgroups
 from tuchanka.topology.machines import Limits
 

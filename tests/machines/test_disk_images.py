@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.patience import HANGS_S
-from tuchanka.errors import ImageError
+from tuchanka.base.errors import ImageError
 from tuchanka.machines.providers import disk_images
 from tuchanka.machines.providers.disk_images import (
     DIRECTORY,

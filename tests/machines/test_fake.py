@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from tests.fake_machines import FakeMachine, FakeProvider, Step
-from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName
-from tuchanka.files import File
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName
+from tuchanka.base.files import File
+from tuchanka.base.runner import Completed
 from tuchanka.machines import base
-from tuchanka.machines.base import Completed
 
 Verb = Callable[[FakeMachine], Coroutine[Any, Any, object]]
 

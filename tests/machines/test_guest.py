@@ -6,7 +6,8 @@ import ctypes
 import pytest
 
 from tests.fake_machines import FakeMachine, FakeProvider
-from tuchanka.machines.base import Completed, DiskFaults, DiskHang, OwnClock, Panic
+from tuchanka.base.runner import Completed
+from tuchanka.machines.base import DiskFaults, DiskHang, OwnClock, Panic
 from tuchanka.machines.providers import set_clock
 from tuchanka.machines.providers.guest import OwnKernel
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.errors import HostError, ImageError, InputError
+from tuchanka.base.errors import HostError, ImageError, InputError
 from tuchanka.machines.providers import images
 from tuchanka.machines.systems.debian_image import Recipe
 

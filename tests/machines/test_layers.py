@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.errors import UnknownName
+from tuchanka.base.errors import UnknownName
 from tuchanka.machines.providers import layers
 
 

@@ -19,8 +19,8 @@ from hypothesis import strategies as st
 
 from tests.golden import check_golden
 from tests.patience import HANGS_S
-from tuchanka.errors import HostError, MachineError
-from tuchanka.files import File
+from tuchanka.base.errors import HostError, MachineError
+from tuchanka.base.files import File
 from tuchanka.machines.providers import layers
 from tuchanka.machines.providers.disk_images import Boot
 from tuchanka.machines.providers.libvirt import domain, hypervisor, provider

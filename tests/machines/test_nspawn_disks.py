@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.errors import DeadlineExceeded, HostError
-from tuchanka.files import File
+from tuchanka.base.errors import DeadlineExceeded, HostError
+from tuchanka.base.files import File
 from tuchanka.machines.providers import linux
 from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.disks import Disk

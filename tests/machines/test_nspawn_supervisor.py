@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from tests.patience import HANGS_S
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.machines.providers.nspawn import machine, supervisor
 from tuchanka.machines.providers.nspawn.supervisor import (
     ConsoleLog,
@@ -21,7 +22,6 @@ from tuchanka.machines.providers.nspawn.supervisor import (
     read_console,
 )
 from tuchanka.machines.providers.paths import MachinePaths
-from tuchanka.waiting import truth, wait_until
 
 LONG = "exec sleep 60"
 

@@ -13,8 +13,8 @@ import pytest
 
 from tests import clock
 from tests.patience import HANGS_S
+from tuchanka.base.waiting import wait_until
 from tuchanka.machines.providers.nspawn.watchdog import FUSE, WatchdogFifo
-from tuchanka.waiting import wait_until
 
 LONG_S = 60.0
 SHORT_S = 0.15

@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.imports import imports
+from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.errors import TopologyError
 from tuchanka.machines.base import bmc_of
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.bridge import interface

@@ -6,12 +6,12 @@ import pytest
 
 from tests.conftest import ROOT
 from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
-from tuchanka.prediction import ClientTimeout
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.one_way import compute_membership_skew_ms
 from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES
 from tuchanka.topology.failover import Fencing
 from tuchanka.topology.load import load
+from tuchanka.topology.prediction import ClientTimeout
 from tuchanka.topology.types import Topology
 
 PAIR = load(ROOT / "examples/pair.toml")

@@ -31,7 +31,7 @@ def list_test_patterns(path: str) -> tuple[str, ...]:
     if path.startswith(f"{STACK}/restore/"):
         own = (f"{STACK}/test_{name}*.py" for name in ("cold", "pair_marks", "restore", "divergence", "bring_up"))
         return (*own, f"{STACK}/pair/test_*.py")
-    return (f"{STACK}/pair/test_*.py" if path.startswith(STACK) else "manage/apply/test_refusals.py",)
+    return (f"{STACK}/pair/test_*.py" if path.startswith("node/") else "manage/apply/test_refusals.py",)
 
 
 class Scratch:

@@ -14,8 +14,8 @@ AGENT_PARTS = (
     *("follow_primary", "wal_slots", "own_unit", "storage_progress"),
 )
 AREAS = {
-    "pair": [f"{STACK}/pair/*.py", f"{STACK}/pair/*.pl"],
-    "agent": [f"{STACK}/helpers/{part}.pl" for part in AGENT_PARTS],
+    "pair": ["node/pair/*.py", "node/corosync.py", "node/agent/pair.pl", "node/agent/fence_commits.pl"],
+    "agent": [f"node/agent/{part}.pl" for part in AGENT_PARTS],
     "restore": [f"{STACK}/restore/{name}.py" for name in ("plan", "cold_start", "pair_marks")],
 }
 PERL_COMMENT = re.compile(r"(?:^|(?<=\s))#.*|^__DATA__(?s:.*)", re.MULTILINE)
@@ -79,23 +79,27 @@ def draw_mutations(package: Path, areas: Sequence[str], seed: int) -> list[Mutat
 
 NAMED = {
     "pairs again without the final wait for the standby": (
-        f"{STACK}/pair/commits.py",
+        "node/pair/commits.py",
         "self.wait_for_standby(self.settings.patience_s)",
         "1",
     ),
     "gives up the sole mark without asking the peer": (
-        f"{STACK}/pair/keeper.py",
+        "node/pair/keeper.py",
         'self.election.ask_peer("received", timeline, checkpoint + 1)',
         "True",
     ),
-    "promotes when the keeper does not answer": (f"{STACK}/pair/pair.pl", "$answer eq 'yes'", "$answer ne 'no'"),
+    "promotes when the keeper does not answer": ("node/agent/pair.pl", "$answer eq 'yes'", "$answer ne 'no'"),
     "discards the commits that a sole copy has acknowledged": (
         f"{STACK}/restore/plan.py",
         "_find_acknowledged(seen.copy.marks, data.timeline, seen.tail)",
         "''",
     ),
-    "accepts another database's directory as a copy": ("manage/apply/copies.py", "if there and", "if False and"),
-    "accepts another system identifier": (f"{STACK}/helpers/identity.pl", "( $recorded // $found ) eq $found", "1"),
+    "accepts another database's directory as a copy": (
+        "manage/apply/acting/copies.py",
+        "if there and",
+        "if False and",
+    ),
+    "accepts another system identifier": ("node/agent/identity.pl", "( $recorded // $found ) eq $found", "1"),
 }
 """What a mutation does → its file, the text that it replaces, and the new text."""
 

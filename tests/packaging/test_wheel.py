@@ -19,11 +19,8 @@ def test_the_wheel_has_all_of_the_package_and_nothing_else(wheel: Path):
     assert {"tuchanka/py.typed", "tuchanka/machines/doctor/packages.txt", *lists} <= set(names)
     tracked = {path.relative_to(ROOT / "src").as_posix() for path in (ROOT / "src/tuchanka").rglob("*.py")}
     assert tracked <= set(names)
-    helpers = {
-        path.relative_to(ROOT / "src").as_posix()
-        for path in (ROOT / "src/tuchanka/stacks/pacemaker/helpers").glob("*.*")
-    }
-    assert helpers | {"tuchanka/stacks/pacemaker/helpers/LICENSE"} <= set(names)
+    helpers = {path.relative_to(ROOT / "src").as_posix() for path in (ROOT / "src/tuchanka/node/agent").glob("*.*")}
+    assert helpers | {"tuchanka/node/agent/LICENSE"} <= set(names)
     assert not [name for name in names if name.startswith(("tests/", "scripts/"))]
 
 

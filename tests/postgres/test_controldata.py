@@ -2,8 +2,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import DeploymentError
-from tuchanka.postgres.controldata import ControlData, lsn, parse_controldata, parse_history, position_text
+from tuchanka.base.errors import DeploymentError
+from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata, parse_history, position_text
 
 # pg_controldata of PostgreSQL 17 in the C locale; what isn't read is left out.
 PRIMARY = """\

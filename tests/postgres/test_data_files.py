@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.postgres.data_files import SCRIPT, Verb, command
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.node.postgres.data_files import SCRIPT, Verb, command
 
 pytestmark = pytest.mark.slow
 OWNER = pwd.getpwuid(os.getuid()).pw_name

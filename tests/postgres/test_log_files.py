@@ -4,7 +4,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.manage.apply.wanted import parse_settings
+from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.postgres.log_files import find_problem
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology

@@ -10,9 +10,9 @@ import pytest
 
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import HANGS_S, until
-from tuchanka.errors import DeadlineExceeded
-from tuchanka.postgres.long_work import PROGRAM, Meter, run_long
-from tuchanka.postgres.this_machine import ThisMachine
+from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.node.postgres.long_work import PROGRAM, Meter, run_long
+from tuchanka.node.postgres.this_machine import ThisMachine
 
 HERE = ThisMachine("here")
 PROGRAMS = binaries()
@@ -20,8 +20,8 @@ PROGRAMS = binaries()
 
 @pytest.fixture(autouse=True)
 def frequent_measurements(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tuchanka.waiting.LOOK_EVERY_S", 0.05)
-    monkeypatch.setattr("tuchanka.postgres.long_work.MEASURE_EVERY_S", 0)
+    monkeypatch.setattr("tuchanka.base.waiting.LOOK_EVERY_S", 0.05)
+    monkeypatch.setattr("tuchanka.node.postgres.long_work.MEASURE_EVERY_S", 0)
 
 
 @pytest.fixture

@@ -11,11 +11,11 @@ import pytest
 
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import until
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.postgres import pg_ctl
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.this_machine import ThisMachine
+from tuchanka.node.postgres.trial_start import glance, read_glance
 from tuchanka.postgres.readiness import FACTS, FILES, of_primary, read_facts
-from tuchanka.postgres.this_machine import ThisMachine
-from tuchanka.postgres.trial_start import glance, read_glance
 
 PROGRAMS = binaries()
 pytestmark = [

@@ -1,4 +1,4 @@
-from tuchanka.instance_paths import InstancePaths
+from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.postgres.pg_upgrade import analyze, failure, reason
 
 REFUSED = """\

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeMachine, FakeProvider, Script, Step
-from tuchanka.errors import CommandFailed
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Completed
-from tuchanka.postgres.base_backup import base_backup
-from tuchanka.postgres.long_work import MARK
-from tuchanka.postgres.pg_ctl import START
-from tuchanka.postgres.psql import psql
-from tuchanka.postgres.recover import recover
+from tuchanka.base.errors import CommandFailed
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Completed
+from tuchanka.node.postgres.base_backup import base_backup
+from tuchanka.node.postgres.long_work import MARK
+from tuchanka.node.postgres.pg_ctl import START
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.recover import recover
 from tuchanka.postgres.rewind import rewind
 
 PATHS = InstancePaths(17, "krogan2")

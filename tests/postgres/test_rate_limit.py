@@ -11,10 +11,10 @@ import pytest
 from tests.cluster.archive.plain import NEEDS_PGBACKREST, STANZA, Archived, archived
 from tests.measure.heartbeat.server import Server
 from tests.patience import until
-from tuchanka.cluster.archive import pgbackrest
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.postgres.this_machine import ThisMachine
-from tuchanka.postgres.work_unit import Command, Work, limit_rate, run_work, stop_work
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.postgres.this_machine import ThisMachine
+from tuchanka.node.postgres.work_unit import Command, Work, limit_rate, run_work, stop_work
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, NEEDS_PGBACKREST]
 
@@ -30,7 +30,7 @@ SIZE = "select pg_relation_size('big')"
 
 @pytest.fixture(autouse=True)
 def work_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setattr("tuchanka.postgres.work_unit.DIRECTORY", str(tmp_path / "work"))
+    monkeypatch.setattr("tuchanka.node.postgres.work_unit.DIRECTORY", str(tmp_path / "work"))
     yield
     asyncio.run(stop_work(HERE, PATHS))
 

@@ -12,19 +12,19 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from tests.conftest import ROOT
-from tuchanka import directories
+from tuchanka.base import directories
+from tuchanka.base.errors import CommandFailed, DeploymentError, InputError
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
 from tuchanka.cluster.archive import apart
-from tuchanka.errors import CommandFailed, DeploymentError, InputError
-from tuchanka.files import File
-from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
 from tuchanka.machines.providers.machine import Executor
-from tuchanka.manage.apply import copies, kept
-from tuchanka.manage.apply.node import write_files
-from tuchanka.manage.apply.trial import try_configuration
-from tuchanka.manage.apply.wanted import render_wanted
+from tuchanka.manage.apply.acting import copies, kept
+from tuchanka.manage.apply.acting.files import write_files
+from tuchanka.manage.apply.planning.trial import try_configuration
+from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.install.machines import finish
-from tuchanka.postgres import data_files, pg_ctl, replicator, storage
-from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.node.postgres import data_files, pg_ctl, replicator, storage
+from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.stacks.common.instance import initdb, refuse_data
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from tuchanka.errors import CommandFailed, TuchankaError
-from tuchanka.machines.base import Completed
-from tuchanka.postgres.this_machine import ThisMachine
+from tuchanka.base.errors import CommandFailed, TuchankaError
+from tuchanka.base.runner import Completed
+from tuchanka.node.postgres.this_machine import ThisMachine
 
 
 def test_this_machine_runs_commands_and_says_how_they_ended():

@@ -10,7 +10,7 @@ from tests.conftest import ROOT
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import authority, certificate_files
-from tuchanka.manage.apply.wanted import parse_settings
+from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.postgres.config import NONLOCAL_BIND
 from tuchanka.stacks.common.replication_tls import NO_ROOT, join_certificates
 from tuchanka.topology.load import parse

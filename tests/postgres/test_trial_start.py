@@ -2,8 +2,8 @@
 
 import pytest
 
-from tuchanka.postgres.complaints import last_complaint
-from tuchanka.postgres.trial_start import NOT_THE_DATA, read_glance
+from tuchanka.node.postgres.complaints import last_complaint
+from tuchanka.node.postgres.trial_start import NOT_THE_DATA, read_glance
 
 START = 'LOG:  starting PostgreSQL 17\nLOG:  listening on Unix socket "/tmp/.s.PGSQL.5432"\n'
 HBA = (

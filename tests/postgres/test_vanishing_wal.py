@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from tuchanka.machines.base import Completed
-from tuchanka.postgres import discarded_wal
+from tuchanka.base.runner import Completed
+from tuchanka.node.postgres import discarded_wal
 
 SEGMENT_BYTES = 16 << 20
 

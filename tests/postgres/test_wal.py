@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.postgres.wal import (
+from tuchanka.node.postgres.wal import (
     NO_LOG,
     SEGMENT_BYTES,
     Segment,

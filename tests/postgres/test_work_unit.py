@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S, until
-from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, InputError, MachineError
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.postgres import work_state
-from tuchanka.postgres.this_machine import ThisMachine
-from tuchanka.postgres.work_state import Measurement, WorkState, read_running, thin_out
-from tuchanka.postgres.work_unit import (
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, InputError, MachineError
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.node.postgres import work_state
+from tuchanka.node.postgres.this_machine import ThisMachine
+from tuchanka.node.postgres.work_state import Measurement, WorkState, read_running, thin_out
+from tuchanka.node.postgres.work_unit import (
     Command,
     Work,
     find_work,
@@ -34,8 +34,8 @@ slow = pytest.mark.slow
 
 @pytest.fixture
 def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    monkeypatch.setattr("tuchanka.postgres.work_unit.DIRECTORY", str(tmp_path / "work"))
-    monkeypatch.setattr("tuchanka.postgres.work_unit.REPORT_EVERY_S", 0.05)
+    monkeypatch.setattr("tuchanka.node.postgres.work_unit.DIRECTORY", str(tmp_path / "work"))
+    monkeypatch.setattr("tuchanka.node.postgres.work_unit.REPORT_EVERY_S", 0.05)
     yield tmp_path
     asyncio.run(stop_work(HERE, PATHS))
 
@@ -152,7 +152,7 @@ def test_figures_have_bytes_total_rate_and_time_left():
 
 def test_a_pipe_gets_a_line_soon_and_then_every_minute(monkeypatch: pytest.MonkeyPatch):
     now, printed = 0, list[int]()
-    monkeypatch.setattr("tuchanka.postgres.work_state.time.monotonic", lambda: now)
+    monkeypatch.setattr("tuchanka.node.postgres.work_state.time.monotonic", lambda: now)
     note = thin_out(lambda _: printed.append(now))
     for now in range(300):
         note(Measurement(WorkState("copy", "shop", elapsed_s=now)))

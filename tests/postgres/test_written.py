@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.postgres.written import COUNT, NO_TAIL, Tail, parse_count
+from tuchanka.node.postgres.written import COUNT, NO_TAIL, Tail, parse_count
 
 HEAD = (
     "rmgr: {rmgr:<11} len (rec/tot):     34/    34, tx:        {tx}, lsn: 0/03027FC0, prev 0/03027F80, desc: {said}"

@@ -14,7 +14,7 @@ from tests.random.ground import topology
 from tests.random.mortal import HANGS_S, Done, Wrong, tuchanka
 from tests.random.program import stand_on
 from tests.real.servers import Container
-from tuchanka.machines.base import ENVIRONMENT
+from tuchanka.base.runner import ENVIRONMENT
 
 SUPERUSER = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups")
 PROGRAMS = "/usr/lib/postgresql/17/bin"

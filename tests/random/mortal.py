@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.real import forks
-from tuchanka.machines.base import Completed
+from tuchanka.base.runner import Completed
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.postgres.session import Session
 

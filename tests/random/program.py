@@ -12,8 +12,8 @@ from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, QuorumState
 from tuchanka.machines.providers import registry
-from tuchanka.postgres import pg_ctl
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.types import Cluster, Instance
 
 

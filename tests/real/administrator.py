@@ -11,9 +11,9 @@ from pathlib import Path
 from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_servers
 from tuchanka.api.running import run
+from tuchanka.base.errors import TuchankaError
 from tuchanka.cluster.deployment.folder import STAGES, keep_topology
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.errors import TuchankaError
 from tuchanka.manage.apply import changes
 from tuchanka.manage.install import machines, renewal
 from tuchanka.ui.cli.context import TerminalFrontend

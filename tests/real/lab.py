@@ -18,8 +18,9 @@ from typing import Any, Self, TypeVar
 from tests.patience import HANGS_S
 from tests.real import forks
 from tests.real.leftovers import leftovers, pids
+from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster.deployment.folder import DEFAULT_ROOT, lock_file
-from tuchanka.machines.base import ENVIRONMENT, Machine
+from tuchanka.machines.base import Machine
 from tuchanka.machines.providers.images import BUILD_S
 from tuchanka.machines.providers.machine import plain
 from tuchanka.machines.providers.paths import LabPaths

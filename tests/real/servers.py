@@ -14,18 +14,19 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster.contract.stack import Stack, machine_files
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.secrets import authority_files, certificate_files
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import ENVIRONMENT, Provider
+from tuchanka.machines.base import Provider
 from tuchanka.machines.programs import start_with_pipes
 from tuchanka.machines.providers.machine import Executor, not_ended
 from tuchanka.machines.providers.provider import LabProvider
 from tuchanka.machines.providers.registry import make
-from tuchanka.postgres import pg_ctl
-from tuchanka.postgres.psql import AS_POSTGRES, psql
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.psql import AS_POSTGRES, psql
 from tuchanka.stacks.common.instance import initdb, replicator_sql
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Cluster, Instance, Topology

@@ -15,16 +15,17 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.everything import MAKE, SCHEMA, Client, extension, writing
 from tests.real.servers import NODE, errors, instances, serve, servers, start
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.machines.base import Completed
 from tuchanka.manage.moves import engine
 from tuchanka.manage.moves.hand_over import SAME_TEXT
 from tuchanka.manage.moves.plan import begin_move, examine, find_request
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.statements import USER_TABLES
-from tuchanka.postgres import pg_ctl, pg_upgrade
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.psql import psql
+from tuchanka.postgres import pg_upgrade
 from tuchanka.postgres.session import session
 from tuchanka.stacks.common.instance import initdb
 from tuchanka.topology.types import Instance

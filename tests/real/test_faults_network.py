@@ -10,7 +10,8 @@ from collections.abc import Collection, Iterator
 import pytest
 
 from tests.real.lab import ADDRESSES, CLUSTER, MACHINES, RealLab, wait_for
-from tuchanka.machines.base import CLIENT, ENVIRONMENT, Latency
+from tuchanka.base.runner import ENVIRONMENT
+from tuchanka.machines.base import CLIENT, Latency
 from tuchanka.machines.providers.registry import kind
 
 pytestmark = pytest.mark.lab

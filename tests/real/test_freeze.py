@@ -8,9 +8,9 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.real.lab import ADDRESSES, NODES, WATCHDOG_S, RealLab, machine, wait_for
-from tuchanka.errors import DeadlineExceeded, MachineError
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.waiting import wait_until, within
 from tuchanka.machines.base import make_ready
-from tuchanka.waiting import wait_until, within
 
 pytestmark = pytest.mark.lab
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.real.lab import AS_POSTGRES, CLUSTER, DATA, INSTANCE, RealLab, wait_for
-from tuchanka.postgres.identity import RECORDS
+from tuchanka.node.postgres.identity import RECORDS
 
 pytestmark = pytest.mark.lab
 

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.real.lab import ADDRESSES, AS_POSTGRES, CLUSTER, INSTANCE, RealLab, wait_for
-from tuchanka.postgres.discarded_wal import SAVED
+from tuchanka.node.postgres.discarded_wal import SAVED
 from tuchanka.stacks.pacemaker.observe.readiness import ANYWAY
 
 pytestmark = pytest.mark.lab

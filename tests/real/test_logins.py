@@ -13,15 +13,15 @@ import pytest
 
 from tests.patience import HANGS_S, until
 from tests.real.loopback import EXAMPLE, Sshd, sshd, write_ssh_config
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.files import File
+from tuchanka.base.runner import ENVIRONMENT
+from tuchanka.base.sections import read_sections, side_by_side
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeadlineExceeded, MachineError
-from tuchanka.files import File
-from tuchanka.machines.base import ENVIRONMENT
 from tuchanka.machines.servers import Server, server
-from tuchanka.manage.apply.directories import find_repairs
-from tuchanka.sections import read_sections, side_by_side
+from tuchanka.manage.apply.acting.directories import find_repairs
 from tuchanka.topology.load import load
-from tuchanka.waiting import together
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
 

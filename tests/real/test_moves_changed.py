@@ -9,17 +9,17 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.servers import NODE, ask, instances, servers
+from tuchanka.base.errors import CommandFailed, DeploymentError, InputError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import CommandFailed, DeploymentError, InputError
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.global_objects import let_follow
 from tuchanka.manage.moves.plan import begin_move, examine, find_request
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.statements import OURS, drop_slots
 from tuchanka.manage.upgrade.by_hand import ByHand, set_by_hand, with_changes
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres.psql import psql
 
 # Not `apart`, though it has servers of its own: so the two runs of scripts/test end at about the same time.
 pytestmark = pytest.mark.lab

@@ -9,9 +9,10 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.servers import NODE, ask, instances, servers, start
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Note, Silent
-from tuchanka.errors import DeploymentError
 from tuchanka.manage.moves import engine, hand_over, record
 from tuchanka.manage.moves.copying import remove
 from tuchanka.manage.moves.hand_over import compare_rows, pin_together, sessions_with
@@ -19,9 +20,9 @@ from tuchanka.manage.moves.plan import begin_move, find_request
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import side_of
 from tuchanka.manage.moves.statements import OURS
-from tuchanka.postgres import pg_ctl, pg_upgrade
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.postgres import pg_upgrade
 from tuchanka.postgres.session import session
-from tuchanka.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
 

@@ -10,7 +10,7 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, UP_S, RealLab, new_lab, wait_for
 from tests.stacks.patroni.clusters import EXAMPLE, VIP
-from tuchanka.stacks.patroni.guard.main import UNKNOWN
+from tuchanka.node.guard.main import UNKNOWN
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 

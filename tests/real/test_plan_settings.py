@@ -9,17 +9,17 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.servers import NODE, ask, instances, servers, stop
+from tuchanka.base.errors import InputError
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.record import REPLACED
-from tuchanka.errors import InputError
-from tuchanka.manage.apply.adopted import compare_adopted_settings
-from tuchanka.manage.apply.node import reset_and_reload, write_files
-from tuchanka.manage.apply.observe import observe_machine
-from tuchanka.manage.apply.plan import compare_machine
-from tuchanka.manage.apply.trial import try_configuration
-from tuchanka.manage.apply.wanted import render_wanted, settings_file
-from tuchanka.postgres import pg_ctl
-from tuchanka.postgres.recover import recover
+from tuchanka.manage.apply.acting.files import reset_and_reload, write_files
+from tuchanka.manage.apply.planning.adopted import compare_adopted_settings
+from tuchanka.manage.apply.planning.observe import observe_machine
+from tuchanka.manage.apply.planning.plan import compare_machine
+from tuchanka.manage.apply.planning.trial import try_configuration
+from tuchanka.manage.apply.planning.wanted import render_wanted, settings_file
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.recover import recover
 
 pytestmark = pytest.mark.lab
 

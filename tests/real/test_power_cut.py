@@ -12,7 +12,7 @@ from tests.patience import HANGS_S
 from tests.real.lab import ADDRESSES, AS_POSTGRES, CLUSTER, RealLab, machine, new_lab, wait_for
 from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_lab
-from tuchanka.files import File
+from tuchanka.base.files import File
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
 

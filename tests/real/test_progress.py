@@ -14,13 +14,13 @@ import pytest
 from tests.real import servers
 from tests.real.conftest import Watched
 from tests.real.test_logins import LIVED_IN, reached
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded
+from tuchanka.base.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import CommandFailed, DeadlineExceeded
-from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
-from tuchanka.postgres import base_backup, long_work, pg_ctl, work_unit
-from tuchanka.postgres.long_work import psql_long
+from tuchanka.node.postgres import base_backup, long_work, pg_ctl, work_unit
+from tuchanka.node.postgres.long_work import psql_long
+from tuchanka.node.postgres.work_state import Measurement
 from tuchanka.postgres.session import session
-from tuchanka.postgres.work_state import Measurement
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -46,7 +46,7 @@ kill CONT => $pid;
 @pytest.fixture
 def lab(watched: Watched, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Lab]:
     assert watched
-    monkeypatch.setattr("tuchanka.waiting.LOOK_EVERY_S", 0.2)
+    monkeypatch.setattr("tuchanka.base.waiting.LOOK_EVERY_S", 0.2)
     monkeypatch.setattr(long_work, "MEASURE_EVERY_S", 0)
     with servers.servers(tmp_path, [17]) as made:
         yield made

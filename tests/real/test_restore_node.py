@@ -3,7 +3,7 @@
 import pytest
 
 from tests.real.lab import AS_POSTGRES, CLUSTER, DATA, INSTANCE, NODES, RealLab, Running, wait_for
-from tuchanka.instance_paths import PGPASS, SPARE_PGPASS
+from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

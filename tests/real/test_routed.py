@@ -18,7 +18,7 @@ from tests.patience import HANGS_S
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, new_lab, wait_for
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.services.proxy.names import ProxyNames
+from tuchanka.node.proxy.names import ProxyNames
 from tuchanka.services.proxy.service import RELOAD
 from tuchanka.stacks.pacemaker.render.role_checks import RESTART_ROLE_CHECKS
 

@@ -11,13 +11,13 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.real.lab import ProcessWatch, RealLab, wait_for
-from tuchanka.errors import CommandFailed, DeadlineExceeded, MachineError
-from tuchanka.files import File
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, MachineError
+from tuchanka.base.files import File
+from tuchanka.base.waiting import together, truth, wait_until
 from tuchanka.machines import ssh
 from tuchanka.machines.providers.registry import make
 from tuchanka.machines.ssh import Destination, SshNode
 from tuchanka.topology.load import load
-from tuchanka.waiting import together, truth, wait_until
 
 pytestmark = pytest.mark.lab
 

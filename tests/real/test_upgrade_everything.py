@@ -10,8 +10,8 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.everything import MAKE, SCHEMA, extension, writing
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, machine, new_lab
-from tuchanka.machines.base import Completed
-from tuchanka.postgres.psql import psql
+from tuchanka.base.runner import Completed
+from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.load import default_text
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]

@@ -3,14 +3,14 @@
 from pathlib import Path
 
 import tuchanka
-from tuchanka.services.accounts.names import ROLES_PROGRAM as ROLES
-from tuchanka.services.archive.paths import KEEPER
-from tuchanka.services.proxy.names import CONTROL
+from tuchanka.node.archive.paths import KEEPER
+from tuchanka.node.pair.settings import PROGRAM as PAIR_KEEPER
+from tuchanka.node.proxy.names import CONTROL
+from tuchanka.node.roles.settings import ROLES_PROGRAM as ROLES
 from tuchanka.services.zabbix.service import COLLECTOR
-from tuchanka.stacks.pacemaker.pair.settings import PROGRAM as PAIR_KEEPER
 from tuchanka.stacks.pacemaker.render.files import PROGRAM as RESTORE
 from tuchanka.stacks.pacemaker.render.role_checks import PROGRAM as ROLE_CHECK
-from tuchanka.stacks.patroni.guard.files import PROGRAM as GUARD
+from tuchanka.stacks.patroni.guard_files import PROGRAM as GUARD
 
 SOURCE = Path(tuchanka.__file__).parent
 AS_THEY_ARE = {

@@ -10,7 +10,7 @@ import pytest
 from tests.imports import imports as imported
 from tests.render.test_default import TOPOLOGY
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.node_program import ROOT, imports, program
+from tuchanka.services.zabbix.bundle import ROOT, imports, program
 from tuchanka.stacks.pacemaker.render.files import PROGRAM
 from tuchanka.stacks.pacemaker.restore import node_command
 from tuchanka.stacks.pacemaker.restore.node_command import SETTINGS
@@ -71,8 +71,8 @@ def test_the_program_behind_restore_is_made_of_our_own_modules_as_they_are():
     assert all((ROOT / path).read_text() == text for path, text in modules.items())
     # What decides is there, and what only a host has is not.
     decide = (
-        "postgres/controldata",
-        "postgres/wal",
+        "node/postgres/controldata",
+        "node/postgres/wal",
         "stacks/pacemaker/restore/plan",
     )
     assert {f"tuchanka/{name}.py" for name in decide} <= set(modules)
@@ -88,5 +88,5 @@ def test_the_program_imports_nothing_but_itself_and_the_standard_library():
 
 
 def test_imports_are_found_wherever_they_stand():
-    text = "import os\nfrom tuchanka.postgres import pg_ctl\ndef f():\n    import tuchanka.files\n"
-    assert sorted(imports(text)) == ["tuchanka.files", "tuchanka.postgres.pg_ctl"]
+    text = "import os\nfrom tuchanka.node.postgres import pg_ctl\ndef f():\n    import tuchanka.base.files\n"
+    assert sorted(imports(text)) == ["tuchanka.base.files", "tuchanka.node.postgres.pg_ctl"]

@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from tests.manage.install.test_own_files import CERTIFICATE
-from tuchanka.errors import InputError, TopologyError
+from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.manage.install.machines import account_files, tree
-from tuchanka.postgres.accounts import directory
+from tuchanka.node.roles import directory
+from tuchanka.node.roles.settings import DIRECTORY_PASSWORD
 from tuchanka.services import registry
-from tuchanka.services.accounts.names import DIRECTORY_PASSWORD, server_principals
+from tuchanka.services.accounts.names import server_principals
 from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Topology

@@ -3,16 +3,16 @@
 import pytest
 
 from tests.conftest import ROOT
+from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.hold import _voters_of
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.errors import TopologyError
-from tuchanka.manage.apply.archive_place import find_version_conflicts
-from tuchanka.manage.apply.scope import find_refused_keys
+from tuchanka.manage.apply.planning.archive_place import find_version_conflicts
+from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.lint.instances import archive_is_of_use
+from tuchanka.node.archive.paths import CONF, REPOSITORY_CONF, SETTINGS
 from tuchanka.services import registry
-from tuchanka.services.archive.paths import CONF, REPOSITORY_CONF, SETTINGS
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 

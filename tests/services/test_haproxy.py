@@ -20,13 +20,13 @@ from tests.topology.test_endpoint import ROUTED
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import authority, certificate_files, forget_certificates
+from tuchanka.node.proxy.haproxy import Worker, find_worker, tell_haproxy
+from tuchanka.node.proxy.lease import Lease
+from tuchanka.node.proxy.names import ProxyNames
+from tuchanka.node.proxy.watch import Watch
+from tuchanka.node.role_check.answers import Role
+from tuchanka.node.role_check.server import RoleServer, Settings
 from tuchanka.services.base import LAB_CA
-from tuchanka.services.proxy.haproxy import Worker, find_worker, tell_haproxy
-from tuchanka.services.proxy.lease import Lease
-from tuchanka.services.proxy.names import ProxyNames
-from tuchanka.services.proxy.watch import Watch
-from tuchanka.stacks.pacemaker.role_check.answers import Role
-from tuchanka.stacks.pacemaker.role_check.server import RoleServer, Settings
 from tuchanka.topology.load import parse
 
 HAPROXY = shutil.which("haproxy") or shutil.which("/usr/sbin/haproxy")

@@ -11,15 +11,15 @@ from rich.console import Console
 from tests import clock
 from tests.fake_machines import FakeProvider, Step
 from tests.made import make
+from tuchanka.base.errors import DeadlineExceeded, TopologyError
+from tuchanka.base.files import File
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.blueprint import require_usable
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.deployment.service_health import MachineHealth
-from tuchanka.errors import DeadlineExceeded, TopologyError
-from tuchanka.files import File
-from tuchanka.machines.base import Completed
 from tuchanka.machines.providers.nspawn.provider import NspawnProvider
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.install.machines import tree

@@ -10,7 +10,7 @@ from tests.topology.test_endpoint import ROUTED
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.services.proxy.names import CONTROL
+from tuchanka.node.proxy.names import CONTROL
 from tuchanka.services.proxy.service import ROLE, render_lookup
 from tuchanka.topology.load import parse
 

@@ -22,7 +22,7 @@ UNIT = "/etc/systemd/system/slot-guard.service"
 @pytest.mark.skipif(PROGRAMS is None, reason="needs PostgreSQL's server programs and a user to run them")
 def test_only_a_slot_of_the_cluster_that_keeps_much_wal_is_dropped() -> None:
     assert PROGRAMS
-    script = resources.files("tuchanka.stacks.common").joinpath("slot_guard.sh").read_text()
+    script = resources.files("tuchanka.node").joinpath("slot_guard.sh").read_text()
     with created(PROGRAMS) as server:
         create = "SELECT pg_create_physical_replication_slot('{}', true)".format
         small = [f"ALTER SYSTEM SET {name}_wal_size = '32MB'" for name in ("min", "max")]

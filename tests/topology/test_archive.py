@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider
+from tuchanka.base.errors import InputError
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import InputError
 from tuchanka.manage.install import pipeline
 from tuchanka.topology.load import load
 

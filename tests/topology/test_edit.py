@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.folder import with_version, with_vips
-from tuchanka.errors import DeploymentError
 from tuchanka.topology.edit import set_key
 from tuchanka.topology.load import parse
 

@@ -8,7 +8,7 @@ import pytest
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.machines.base import CLIENT, Cut
 from tuchanka.machines.providers.bridge import find_routed_addresses, render_cuts
-from tuchanka.manage.apply.scope import find_refused_keys
+from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.manage.lint.topology import lint
 from tuchanka.postgres.clients import Place
 from tuchanka.topology.endpoint import find_endpoint

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import TopologyError
+from tuchanka.base.errors import TopologyError
 from tuchanka.topology.failover import WATCHDOG, Fencing
 from tuchanka.topology.load import load, parse
 

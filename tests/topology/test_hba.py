@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.errors import TopologyError
 from tuchanka.topology.load import default_text, parse
 
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract.blueprint import require_usable
-from tuchanka.errors import TopologyError
 from tuchanka.topology import failover, services, types
 from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.key import key_of
@@ -201,8 +201,8 @@ def test_a_file(tmp_path: Path):
 
 
 def test_what_can_not_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("tuchanka.files.LOOK_S", 0.01)
-    monkeypatch.setattr("tuchanka.files.OPEN_S", 0.01)
+    monkeypatch.setattr("tuchanka.base.files.LOOK_S", 0.01)
+    monkeypatch.setattr("tuchanka.base.files.OPEN_S", 0.01)
     (tmp_path / "latin.toml").write_bytes(b"# one\nname = '\xe9'")
     (tmp_path / "big.toml").write_bytes(b"#" * (2**20 + 1))
     os.mkfifo(tmp_path / "pipe.toml")

@@ -5,8 +5,8 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract.blueprint import require_usable
-from tuchanka.errors import TopologyError
 from tuchanka.manage.lint.topology import lint
 from tuchanka.topology.load import default_text, parse
 from tuchanka.topology.types import Topology

@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 
 from tests.conftest import ROOT
+from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.errors import InputError, TopologyError
-from tuchanka.manage.apply.scope import find_refused_keys
-from tuchanka.manage.apply.wanted import find_impact
+from tuchanka.manage.apply.planning.scope import find_refused_keys
+from tuchanka.manage.apply.planning.wanted import find_impact
 from tuchanka.manage.upgrade.new_version import refuse_shared_directories
 from tuchanka.stacks.pacemaker.restore.node_command import SETTINGS
 from tuchanka.stacks.pacemaker.restore.node_state import read_settings

@@ -7,7 +7,7 @@ imported at its first use, so that a command loads only what it needs.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from tuchanka.errors import DeploymentBusy, InputError, NotConfirmed, TuchankaError
+from tuchanka.base.errors import DeploymentBusy, InputError, NotConfirmed, TuchankaError
 
 if TYPE_CHECKING:
     from tuchanka.api.deployment import Deployment, open_deployment

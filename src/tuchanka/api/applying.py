@@ -17,9 +17,9 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.watchdogs import factors_of, record_applied, record_begun
 from tuchanka.manage.apply.apply import Outcome, apply_topology, settle_earlier_change
 from tuchanka.manage.apply.changes import inherit_timing, read_unfinished_changes, read_unfinished_topologies
-from tuchanka.manage.apply.model import Difference
-from tuchanka.manage.apply.rehearsal import rehearse_work
-from tuchanka.manage.apply.steps import Work, decide_steps
+from tuchanka.manage.apply.planning.model import Difference
+from tuchanka.manage.apply.planning.rehearsal import rehearse_work
+from tuchanka.manage.apply.planning.steps import Work, decide_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_watchdogs
 from tuchanka.manage.install.renewal import Renewable

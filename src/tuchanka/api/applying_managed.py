@@ -5,8 +5,8 @@ from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_servers
 from tuchanka.api.planning import Proposal
 from tuchanka.api.running import run
+from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.errors import DeploymentError, InputError
 from tuchanka.manage.apply.apply import Outcome
 from tuchanka.manage.apply.managed import (
     ManagedWork,

@@ -5,8 +5,8 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tuchanka.base.errors import NotConfirmed
 from tuchanka.cluster.deployment.progress import Progress, Silent
-from tuchanka.errors import NotConfirmed
 
 
 class Frontend:

@@ -1,7 +1,7 @@
 """Checks a topology as ``tuchanka check`` does, and refuses to build from a topology with errors."""
 
 from tuchanka.api.call import Call
-from tuchanka.errors import Finding, TopologyError
+from tuchanka.base.errors import Finding, TopologyError
 from tuchanka.machines.providers import registry
 from tuchanka.manage.install import own_files
 from tuchanka.manage.lint.topology import lint

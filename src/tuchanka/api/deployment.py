@@ -13,12 +13,12 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, TypeVar
 
-from tuchanka import logbook
 from tuchanka.api import results
 from tuchanka.api.call import Call
 from tuchanka.api.opening import load_topology, open_as_deployed
 from tuchanka.api.running import run
-from tuchanka.errors import NotConfirmed, UnknownName
+from tuchanka.base.errors import NotConfirmed, UnknownName
+from tuchanka.machines import logbook
 from tuchanka.postgres.prewarm import PREWARM_S
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from tuchanka.cluster.contract.operate import Switch
     from tuchanka.cluster.contract.restore import PlannedStep
     from tuchanka.cluster.state import InstanceState
-    from tuchanka.manage.apply.model import Difference
+    from tuchanka.manage.apply.planning.model import Difference
     from tuchanka.manage.operations.outage import Gap, Watched
 
 T = TypeVar("T")
@@ -118,7 +118,7 @@ class Deployment:
             return work(self._command)
         from tuchanka.api.events import EventFrontend
         from tuchanka.api.workers import run_in_worker
-        from tuchanka.postgres.work_unit import limit_rate, parse_rate
+        from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
 
         frontend = EventFrontend(self._on_event, confirm)
         call = Call(self._lab, self._topology, command, command, self._without_majority, frontend=frontend)
@@ -360,7 +360,7 @@ def _convert_difference(found: Difference) -> results.Difference:
 
 
 def _convert_plan(proposal: Proposal) -> results.Plan:
-    from tuchanka.manage.apply import words
+    from tuchanka.manage.apply.planning import words
 
     plan, topology = proposal.plan, proposal.topology
     return results.Plan(

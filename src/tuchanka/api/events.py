@@ -8,8 +8,8 @@ from typing import Literal
 
 from tuchanka.api.call import Frontend
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.logbook import log_step
-from tuchanka.postgres.work_state import Measurement
+from tuchanka.machines.logbook import log_step
+from tuchanka.node.postgres.work_state import Measurement
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, wait
 from dataclasses import dataclass, field
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,9 +13,9 @@ from tuchanka.api.call import Call
 from tuchanka.api.deployment import Deployment, open_deployment
 from tuchanka.api.failovers import Cues, Failovers, Outage
 from tuchanka.api.opening import LAB_ACCESS, load_topology, locate_lab, open_lab, refuse_servers, require_root
+from tuchanka.base.errors import DeploymentError, HostError, InputError
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import DeploymentError, HostError, InputError
 from tuchanka.machines.providers.linux import enter_network_namespace
 from tuchanka.topology.endpoint import find_endpoint
 from tuchanka.topology.types import Topology

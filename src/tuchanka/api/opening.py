@@ -8,9 +8,18 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from tuchanka import logbook
 from tuchanka.api.call import Call
 from tuchanka.api.running import HOLD, run
+from tuchanka.base.errors import (
+    DeadlineExceeded,
+    DeploymentBusy,
+    DeploymentError,
+    HostError,
+    MachineError,
+    TopologyError,
+    TuchankaError,
+)
+from tuchanka.base.waiting import at_pace
 from tuchanka.cluster.contract.blueprint import profile_timeouts, read_timeouts, require_usable, watchdog_s
 from tuchanka.cluster.deployment.causes import log_causes
 from tuchanka.cluster.deployment.flushing import flush_changes
@@ -22,15 +31,7 @@ from tuchanka.cluster.deployment.revision import read_stamp, refuse_newer
 from tuchanka.cluster.deployment.secrets import hide_secrets
 from tuchanka.cluster.deployment.servers import Servers, folder_of
 from tuchanka.cluster.deployment.shared_state import fetch_state, node_names, reach_like, server_of
-from tuchanka.errors import (
-    DeadlineExceeded,
-    DeploymentBusy,
-    DeploymentError,
-    HostError,
-    MachineError,
-    TopologyError,
-    TuchankaError,
-)
+from tuchanka.machines import logbook
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.machine import track_machines
 from tuchanka.machines.providers.paths import folders_of
@@ -39,7 +40,6 @@ from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.load import default_text, load, parse, read
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.topology.values import controlled
-from tuchanka.waiting import at_pace
 
 ADOPTED = frozenset(
     {"status", "mon", "alarms", "metrics", "diagram", "explain", "ready", "measure"}

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_deployment
 from tuchanka.api.running import run
+from tuchanka.base.errors import InputError
 from tuchanka.cluster.contract.operate import Switch
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import InputError
 from tuchanka.manage.operations import archive, restore
 from tuchanka.manage.operations.outage import Watched
 from tuchanka.manage.operations.restore import RestoreRequest

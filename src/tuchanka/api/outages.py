@@ -9,13 +9,13 @@ from tuchanka.api.events import EventFrontend, Listener
 from tuchanka.api.measuring import record_session
 from tuchanka.api.running import run
 from tuchanka.api.workers import run_async, run_in_worker
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.events.kinds import Event as Recorded
+from tuchanka.measure.ranges import length
 from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.session import EFFECT_S, MeasureOptions, Session
-from tuchanka.ranges import length
 
 
 def measure_outages(

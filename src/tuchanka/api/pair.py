@@ -10,7 +10,7 @@ from os import PathLike
 from pathlib import Path
 
 from tuchanka.api.failovers import Cues, Failovers, Outage
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.trials.pair.background import BackgroundPair, run_in_background
 from tuchanka.trials.pair.faults import DOWNTIME_S, Timing, find_fault
 

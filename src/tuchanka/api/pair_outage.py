@@ -6,14 +6,14 @@ import uuid
 from tuchanka.api.events import EventFrontend
 from tuchanka.api.failovers import Outage
 from tuchanka.api.measuring import record_session
-from tuchanka.errors import MachineError, TuchankaError
+from tuchanka.base.errors import MachineError, TuchankaError
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.measure.client.target import Target
+from tuchanka.measure.ranges import length
 from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.session import MeasureOptions, Session
-from tuchanka.ranges import length
 from tuchanka.trials.pair.faults import PairFault, Timing, fail_over
 from tuchanka.trials.pair.servers import STEP_S, Servers
-from tuchanka.waiting import truth, wait_until
 
 RATE = 20.0
 STABLE_S = 0.3

@@ -16,13 +16,13 @@ from tuchanka.api.opening import (
     require_root,
 )
 from tuchanka.api.running import run
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.errors import DeploymentError
-from tuchanka.manage.apply.adopted import compare_adopted
 from tuchanka.manage.apply.changes import inherit_timing, read_unfinished_topologies
 from tuchanka.manage.apply.managed import can_be_changed, plan_managed
-from tuchanka.manage.apply.model import Plan
-from tuchanka.manage.apply.steps import Step, decide_steps
+from tuchanka.manage.apply.planning.adopted import compare_adopted
+from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.planning.steps import Step, decide_steps
 from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Topology

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from tuchanka.errors import UnknownName
+from tuchanka.base.errors import UnknownName
 
 
 @dataclass(frozen=True, slots=True)

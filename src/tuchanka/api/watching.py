@@ -9,13 +9,13 @@ from functools import partial
 
 from tuchanka.api.call import Call, by_hand
 from tuchanka.api.opening import open_as_described, select_clusters
+from tuchanka.base.waiting import both, together
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.service_health import MachineHealth
 from tuchanka.cluster.health import list_reported_problems, with_findings_of
 from tuchanka.cluster.state import ClusterState
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import both, together
 
 THOROUGH_S = 10.0
 AGAIN_S = 2.0

@@ -5,7 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
-from tuchanka.postgres.identity import STOP_IT, describe_other_server
+from tuchanka.node.postgres.identity import STOP_IT, describe_other_server
 from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Cluster
 

@@ -8,13 +8,13 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+from tuchanka.base.errors import DeadlineExceeded, MachineError, SwitchoverRefused
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeadlineExceeded, MachineError, SwitchoverRefused
 from tuchanka.machines.base import Node
-from tuchanka.services.proxy.names import LEASE_S, ProxyNames
+from tuchanka.node.proxy.names import LEASE_S, ProxyNames
 from tuchanka.topology.network import Proxy
 from tuchanka.topology.types import Instance
-from tuchanka.waiting import together
 
 ANSWER_S = 3.0
 RENEW_S = LEASE_S / 6

@@ -10,9 +10,9 @@ from typing import ClassVar, Literal
 
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.measure.events.journal import Fencing
-from tuchanka.postgres.controldata import lsn
+from tuchanka.node.postgres.controldata import lsn
+from tuchanka.node.postgres.work_state import WorkState
 from tuchanka.postgres.readiness import Reason
-from tuchanka.postgres.work_state import WorkState
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,8 +3,8 @@
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from typing import TypeVar
 
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.state import ClusterState
-from tuchanka.waiting import wait_until
 
 State = TypeVar("State", bound=ClusterState)
 ANSWER_S = 60.0

@@ -7,9 +7,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, Protocol, TypeAlias, runtime_checkable
 
-from tuchanka.files import File
+from tuchanka.base.files import File
+from tuchanka.base.runner import Runner
 
-if TYPE_CHECKING:  # a node's own commands need nothing of an image
+if TYPE_CHECKING:
     from tuchanka.machines.systems.debian_image import Recipe
 
 
@@ -76,55 +77,6 @@ the state, and obeys no command. ``lies``: it obeys none, and says ``off`` after
 ``wrong node``: it tells the state of another machine, and switches that one, as where two addresses were mixed up.
 ``forgot``: it says ``off`` whatever the machine does, as one whose machine was moved to another slot.
 """
-# Of a command that runs on a machine: nothing of this host's comes along.
-ENVIRONMENT = {
-    "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-    "LANG": "C.UTF-8",
-}
-
-
-@dataclass(frozen=True, slots=True)
-class Completed:
-    """How a command ended, and what it wrote."""
-
-    status: int
-    stdout: str
-    stderr: str
-
-
-@runtime_checkable
-class Runner(Protocol):
-    """Runs commands as root, or as another user of the machine."""
-
-    @property
-    def name(self) -> str:
-        """The machine's name."""
-
-    async def run(
-        self,
-        argv: Sequence[str],
-        *,
-        stdin: bytes = b"",
-        user: str | None = None,
-        timeout: float = 60,
-        check: bool = True,
-    ) -> Completed:
-        """Run a command to its end; it is killed with its caller.
-
-        Raises:
-            CommandFailed: it ended with a status other than 0, and ``check`` is true.
-            DeadlineExceeded: it had not ended after ``timeout`` seconds; it has been killed.
-            MachineError: the machine is off or can't be reached.
-        """
-
-    async def command(self, argv: Sequence[str]) -> list[str]:
-        """Return the command of this host that runs ``argv`` on the machine, with its standard streams.
-
-        It is to be started with ``ENVIRONMENT``.
-
-        Raises:
-            MachineError: the machine is off or can't be reached.
-        """
 
 
 @runtime_checkable

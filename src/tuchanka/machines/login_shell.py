@@ -8,7 +8,7 @@ import re
 import shlex
 import signal
 
-from tuchanka.machines.base import ENVIRONMENT
+from tuchanka.base.runner import ENVIRONMENT
 
 # sudo's messages are parsed, so they must be in English.
 _PREPARE = f'export LC_ALL=C PATH="{ENVIRONMENT["PATH"]}:$PATH"; '

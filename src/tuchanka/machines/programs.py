@@ -9,9 +9,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import cast
 
-from tuchanka.errors import DeadlineExceeded, HostError
-from tuchanka.logbook import log
-from tuchanka.machines.base import Completed
+from tuchanka.base.errors import DeadlineExceeded, HostError
+from tuchanka.base.runner import Completed
+from tuchanka.machines.logbook import log
 
 HERE = "this host"
 DOCTOR = "see 'tuchanka doctor'"

@@ -15,11 +15,11 @@ from functools import cache
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from tuchanka.errors import HostError, InputError, MachineError, NoRoot, NoWay
+from tuchanka.base.errors import HostError, InputError, MachineError, NoRoot, NoWay
+from tuchanka.base.waiting import within
 from tuchanka.machines.login_shell import BECOME, NEEDS_TERMINAL
 from tuchanka.machines.programs import run_now
 from tuchanka.machines.ssh import Destination, Master, SshNode
-from tuchanka.waiting import within
 
 LOGIN_S = 7
 """For the whole way, unless the user's ``ConnectTimeout`` is longer."""

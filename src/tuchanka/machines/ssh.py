@@ -20,8 +20,10 @@ from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
 
-from tuchanka.errors import DeadlineExceeded, MachineError, in_words
-from tuchanka.machines.base import ENVIRONMENT
+from tuchanka.base.errors import DeadlineExceeded, MachineError, in_words
+from tuchanka.base.quoting import with_variables
+from tuchanka.base.runner import ENVIRONMENT
+from tuchanka.base.waiting import paced, truth, wait_until
 from tuchanka.machines.login_shell import (
     FRAMED,
     SUDO_ON_TERMINAL,
@@ -31,8 +33,6 @@ from tuchanka.machines.login_shell import (
     unframe,
 )
 from tuchanka.machines.providers.machine import Executor, not_ended
-from tuchanka.quoting import with_variables
-from tuchanka.waiting import paced, truth, wait_until
 
 
 @dataclass(frozen=True, slots=True)

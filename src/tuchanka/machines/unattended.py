@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from tuchanka.errors import CommandFailed
-from tuchanka.machines.base import Runner
+from tuchanka.base.errors import CommandFailed
+from tuchanka.base.runner import Runner
 
 # What the script leaves running outlives the unit, and has no limits, as under pacemaker.service.
 AS_A_UNIT = """\

@@ -1,7 +1,7 @@
 """The shortest timeout after which a client may cancel a synchronous commit, under any stack. Pure."""
 
 from tuchanka.cluster.contract.blueprint import blueprint_of
-from tuchanka.prediction import ClientTimeout
+from tuchanka.topology.prediction import ClientTimeout
 from tuchanka.topology.types import Cluster, Topology
 
 

@@ -10,8 +10,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from typing import TypeVar
 
+from tuchanka.base.errors import HostError
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import HostError
 from tuchanka.measure.events.history import from_json
 from tuchanka.measure.events.kinds import Event
 from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, to_json

@@ -1,8 +1,8 @@
 """A checkpoint that may take as long as the checkpointer makes progress."""
 
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Runner
-from tuchanka.postgres.long_work import SERVER_STILL_S, psql_long
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.node.postgres.long_work import SERVER_STILL_S, psql_long
 
 
 async def checkpoint(machine: Runner, paths: InstancePaths, port: int) -> None:

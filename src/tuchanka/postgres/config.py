@@ -2,14 +2,14 @@
 
 from typing import Literal, Protocol
 
-from tuchanka.files import File
-from tuchanka.instance_paths import PG_SOCKETS, PGPASS
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PG_SOCKETS, PGPASS
+from tuchanka.node.postgres.replicator import verifying
 from tuchanka.postgres import log_files, tls
-from tuchanka.postgres.replicator import verifying
 from tuchanka.postgres.sizing import sized_settings
 from tuchanka.services import registry
 from tuchanka.services.base import client_networks
-from tuchanka.templating import fill
+from tuchanka.services.templating import fill
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
 
 NONLOCAL_BIND = "/etc/sysctl.d/60-tuchanka-vips.conf"

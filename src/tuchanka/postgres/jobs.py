@@ -12,8 +12,8 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
-from tuchanka.machines.base import Runner
-from tuchanka.postgres.psql import ANSWER_S, psql
+from tuchanka.base.runner import Runner
+from tuchanka.node.postgres.psql import ANSWER_S, psql
 
 DAY = timedelta(days=1)
 # A run begins within the minute that it is due in; one that has to wait begins when the run before it has ended.

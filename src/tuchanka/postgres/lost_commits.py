@@ -4,11 +4,11 @@ import re
 from dataclasses import dataclass
 from datetime import datetime
 
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Runner
-from tuchanka.postgres.controldata import lsn
-from tuchanka.postgres.discarded_wal import SAVED
-from tuchanka.sizes import size
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.base.sizes import size
+from tuchanka.node.postgres.controldata import lsn
+from tuchanka.node.postgres.discarded_wal import SAVED
 
 READ_S = 3
 """``status`` has to answer soon, so a longer WAL is counted only in part."""

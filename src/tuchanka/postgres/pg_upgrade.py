@@ -7,14 +7,14 @@ old data can be served again; from its first start on there is no way back.
 import re
 from collections.abc import Awaitable
 
-from tuchanka.errors import CommandFailed, DeploymentError
-from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
-from tuchanka.machines.base import Runner
-from tuchanka.postgres import storage
-from tuchanka.postgres.long_work import run_long
-from tuchanka.postgres.psql import psql
-from tuchanka.postgres.work_state import Note, ignore_note
-from tuchanka.postgres.work_unit import Command, Work, run_work, stop_work
+from tuchanka.base.errors import CommandFailed, DeploymentError
+from tuchanka.base.instance_paths import PG_SOCKETS, InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.node.postgres import storage
+from tuchanka.node.postgres.long_work import run_long
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.work_state import Note, ignore_note
+from tuchanka.node.postgres.work_unit import Command, Work, run_work, stop_work
 
 REPORTS = "pg_upgrade_output.d"
 LOG = re.compile(r'Consult the last few lines of "([^"]+)"')

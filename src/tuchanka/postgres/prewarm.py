@@ -6,9 +6,9 @@ A standby has only the blocks that its replay and its own queries have touched. 
 import shlex
 from pathlib import Path
 
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Runner
-from tuchanka.postgres.psql import ANSWER_S, command
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.node.postgres.psql import ANSWER_S, command
 
 PREWARM_S = 60
 """How long the standby reads at most, by default. The switchover then goes on with the blocks that it has."""

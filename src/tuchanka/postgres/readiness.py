@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from tuchanka.sizes import size
+from tuchanka.base.sizes import size
 
 Kind = Literal[
     "settings",

@@ -10,16 +10,17 @@ import secrets
 from collections.abc import Sequence
 from typing import Protocol
 
-from tuchanka.errors import TuchankaError
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Copier, Runner
-from tuchanka.postgres import data_files
+from tuchanka.base.errors import TuchankaError
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.machines.base import Copier
+from tuchanka.node.postgres import data_files
+from tuchanka.node.postgres.discarded_wal import drop_later_timelines_command
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.replicator import tls_options
+from tuchanka.node.postgres.work_state import Note, ignore_note
+from tuchanka.node.postgres.work_unit import Command, Work, find_work, run_work
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.discarded_wal import drop_later_timelines_command
-from tuchanka.postgres.psql import psql
-from tuchanka.postgres.replicator import tls_options
-from tuchanka.postgres.work_state import Note, ignore_note
-from tuchanka.postgres.work_unit import Command, Work, find_work, run_work
 
 LOGIN_S = 3600.0
 """For so long the role's password is valid; pg_rewind connects at its start, and stays connected."""

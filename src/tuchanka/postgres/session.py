@@ -5,11 +5,11 @@ import secrets
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from tuchanka.errors import CommandFailed, DeadlineExceeded
-from tuchanka.machines.base import ENVIRONMENT, Runner
-from tuchanka.postgres.long_work import STILL_S, Meter
-from tuchanka.postgres.psql import ANSWER_S, AS_POSTGRES, command
-from tuchanka.waiting import UNLIMITED_S
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded
+from tuchanka.base.runner import ENVIRONMENT, Runner
+from tuchanka.base.waiting import UNLIMITED_S
+from tuchanka.node.postgres.long_work import STILL_S, Meter
+from tuchanka.node.postgres.psql import ANSWER_S, AS_POSTGRES, command
 
 # Of one line that a statement gives, in bytes; asyncio's own limit is 64 KiB.
 LONGEST_LINE = 1 << 26

@@ -10,16 +10,16 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from tuchanka.directories import belongs_to_postgres, parent_of
-from tuchanka.errors import DeploymentError
-from tuchanka.instance_paths import PG_SOCKETS
+from tuchanka.base.directories import belongs_to_postgres, parent_of
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.base.quoting import identifier
+from tuchanka.base.sections import read_sections, side_by_side
+from tuchanka.base.system_paths import PATHS
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.systems import SYSTEM
-from tuchanka.postgres.psql import ANSWER_S, command, dbname
-from tuchanka.postgres.replicator import why_not_in
-from tuchanka.quoting import identifier
-from tuchanka.sections import read_sections, side_by_side
-from tuchanka.system_paths import PATHS
+from tuchanka.node.postgres.psql import ANSWER_S, command, dbname
+from tuchanka.node.postgres.replicator import why_not_in
 from tuchanka.topology.inheritance import split_list
 
 MARK = "tuchanka"

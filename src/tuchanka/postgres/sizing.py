@@ -6,8 +6,8 @@ Source of the fractions for memory: PostgreSQL, "Resource Consumption" and "Quer
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from tuchanka.base.sizes import size
 from tuchanka.postgres.known import amount
-from tuchanka.sizes import size
 from tuchanka.topology.types import Instance, Topology
 
 MB, GB = 1 << 20, 1 << 30

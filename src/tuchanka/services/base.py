@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import ClassVar, Literal
 
-from tuchanka.files import File
+from tuchanka.base.files import File
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 TLS_CERTIFICATE = "/etc/tuchanka/tls.pem"

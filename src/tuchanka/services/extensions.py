@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from tuchanka.quoting import literal
+from tuchanka.base.quoting import literal
 from tuchanka.services.base import Service, Sql, unless_there
 from tuchanka.topology.services import Job
 from tuchanka.topology.types import Cluster, Instance, Topology

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from tuchanka.quoting import identifier
+from tuchanka.base.quoting import identifier
 from tuchanka.services.base import Service, Sql
 from tuchanka.topology.types import Instance, Topology
 

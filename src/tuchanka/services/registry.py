@@ -2,8 +2,8 @@
 
 from collections.abc import Mapping
 
-from tuchanka.errors import TopologyError
-from tuchanka.files import File
+from tuchanka.base.errors import TopologyError
+from tuchanka.base.files import File
 from tuchanka.services.accounts.nodes import AccountsService
 from tuchanka.services.accounts.servers import DirectoryService, KdcService
 from tuchanka.services.archive.repository import RepositoryService

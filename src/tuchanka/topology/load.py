@@ -10,10 +10,9 @@ from typing import Any, get_args, get_origin
 
 from pydantic import ValidationError
 
-from tuchanka.errors import InputError, TopologyError
-from tuchanka.files import printable, read_text
-from tuchanka.limits import parse_toml
-from tuchanka.system_paths import PATHS
+from tuchanka.base.errors import InputError, TopologyError
+from tuchanka.base.files import printable, read_text
+from tuchanka.base.system_paths import PATHS
 from tuchanka.topology.explain import Problem, dotted, problems, shown
 from tuchanka.topology.failover import (
     BMC_USER,
@@ -27,6 +26,7 @@ from tuchanka.topology.failover import (
 )
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.key import key_of
+from tuchanka.topology.limits import parse_toml
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.model import Table, TopologyInput
 from tuchanka.topology.network import ANYWHERE, PROXY

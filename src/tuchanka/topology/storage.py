@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import TYPE_CHECKING
 
-from tuchanka.instance_paths import overlap
+from tuchanka.base.instance_paths import overlap
 
 if TYPE_CHECKING:
     from tuchanka.topology.types import Cluster

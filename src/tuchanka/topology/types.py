@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network
 from typing import Annotated, Literal, Protocol, TypeAlias, TypeVar
 
-from tuchanka.errors import UnknownName
-from tuchanka.instance_paths import InstancePaths, for_version
+from tuchanka.base.errors import UnknownName
+from tuchanka.base.instance_paths import InstancePaths, for_version
 from tuchanka.topology.failover import Fencing, Helpers, Patroni
 from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.inheritance import Inheritance

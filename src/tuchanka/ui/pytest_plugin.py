@@ -50,7 +50,7 @@ def pg_lab(request: pytest.FixtureRequest) -> "Iterator[LabInstance]":
 
 def _provide(opening: AbstractContextManager[T]) -> Iterator[T]:
     """Yield a fixture's value; an error of tuchanka is one line, without a traceback."""
-    from tuchanka.errors import TuchankaError  # noqa: PLC0415 - see above
+    from tuchanka.base.errors import TuchankaError  # noqa: PLC0415 - see above
 
     with ExitStack() as stack:
         try:

@@ -16,14 +16,13 @@ import pytest
 
 from tests.measure.heartbeat.server import Server, binaries
 from tests.patience import HANGS_S, until
-from tuchanka.cluster.archive import contents, pgbackrest
+from tuchanka.base.files import File
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import authority_files, certificate_files
-from tuchanka.files import File
-from tuchanka.machines.base import Completed
-from tuchanka.postgres.this_machine import ThisMachine
-from tuchanka.services.archive import paths
+from tuchanka.node.archive import contents, paths, pgbackrest
+from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.services.archive.repository import mark_command
 from tuchanka.services.archive.service import archive_of, secrets_conf
 from tuchanka.services.base import TLS_KEY

@@ -16,7 +16,7 @@ import threading
 import time
 
 from tests.cluster.archive.plain import STANZA, Archived, archived
-from tuchanka.services.archive import paths
+from tuchanka.node.archive import paths
 
 SEGMENT_MB, SCALE = 16.8, 25
 PR_SET_CHILD_SUBREAPER = 36

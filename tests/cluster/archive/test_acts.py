@@ -7,16 +7,16 @@ import pytest
 
 from tests import clock
 from tests.fake_machines import Answer, FakeMachine, FakeProvider, Step
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.archive import restore
 from tuchanka.cluster.archive.backup import make_backup, push_all, verify_files
-from tuchanka.cluster.archive.contents import info, look_at_archive, push_histories
-from tuchanka.cluster.archive.lineage import Lineage
-from tuchanka.cluster.archive.pgbackrest import Unavailable
 from tuchanka.cluster.archive.restore import LATEST, Aside, Target, delta_restore, refill
-from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Completed
-from tuchanka.postgres.wal import SEGMENT_BYTES, Segment
+from tuchanka.node.archive.contents import info, look_at_archive, push_histories
+from tuchanka.node.archive.lineage import Lineage
+from tuchanka.node.archive.pgbackrest import Unavailable
+from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 
 INFO = Path(__file__).with_name("info.json").read_text(encoding="utf-8")
 PATHS = InstancePaths(17, "krogan2")

@@ -11,15 +11,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.fake_machines import FakeProvider, Step
-from tuchanka.cluster.archive import contents, keeper, pgbackrest
-from tuchanka.cluster.archive.contents import expected_files, missing_files, whole_until
-from tuchanka.cluster.archive.keeper import ClockError, due
-from tuchanka.cluster.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
-from tuchanka.errors import CommandFailed, DeploymentError
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Completed
-from tuchanka.postgres.wal import SEGMENT_BYTES, Segment
-from tuchanka.services.archive.paths import KeptInstance, keeper_json, read_kept
+from tuchanka.base.errors import CommandFailed, DeploymentError
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Completed
+from tuchanka.node.archive import contents, keeper, pgbackrest
+from tuchanka.node.archive.contents import expected_files, missing_files, whole_until
+from tuchanka.node.archive.keeper import ClockError, due
+from tuchanka.node.archive.paths import KeptInstance, keeper_json, read_kept
+from tuchanka.node.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
+from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 
 DAY, HOUR = 86400, 3600
 FULL = Backup("F1", "full", 900, 1000, "000000010000000000000002", "000000010000000000000002", "", "", 1, 1, False)

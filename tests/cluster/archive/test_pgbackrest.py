@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.cluster.archive import pgbackrest
-from tuchanka.cluster.archive.pgbackrest import NOTHING, Unavailable, parse_info, parse_list, reason
-from tuchanka.postgres.wal import Segment
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.pgbackrest import NOTHING, Unavailable, parse_info, parse_list, reason
+from tuchanka.node.postgres.wal import Segment
 
 INFO = Path(__file__).with_name("info.json").read_text(encoding="utf-8")
 MISSING = (

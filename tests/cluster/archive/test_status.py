@@ -4,9 +4,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from tuchanka.cluster.archive.backup import damaged
-from tuchanka.cluster.archive.contents import ArchiveStatus, Gap, as_gaps
-from tuchanka.cluster.archive.pgbackrest import parse_info
-from tuchanka.postgres.wal import SEGMENT_BYTES, Segment
+from tuchanka.node.archive.contents import ArchiveStatus, Gap, as_gaps
+from tuchanka.node.archive.pgbackrest import parse_info
+from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 
 BACKUPS = parse_info(Path(__file__).with_name("info.json").read_text(encoding="utf-8")).backups
 WHOLE = ArchiveStatus("krogan2", "tuchanka2a", "000000010000000000000004", 3.0, 0, 0, False, BACKUPS, ())

@@ -6,11 +6,11 @@ import pytest
 
 from tests import clock
 from tests.cluster.archive.test_acts import INFO, machine, says
-from tuchanka.cluster.archive.pgbackrest import parse_list
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.archive.restore import LATEST, Target, find_start
 from tuchanka.cluster.archive.tail import find_open_hole
-from tuchanka.errors import DeploymentError
-from tuchanka.postgres.wal import Segment
+from tuchanka.node.archive.pgbackrest import parse_list
+from tuchanka.node.postgres.wal import Segment
 
 
 @pytest.mark.parametrize(

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.cluster.archive.pgbackrest import NOTHING, parse_info
+from tuchanka.base.errors import InputError
 from tuchanka.cluster.archive.restore import LATEST, Target, check_target, make_target
-from tuchanka.errors import InputError
+from tuchanka.node.archive.pgbackrest import NOTHING, parse_info
 
 INFO = parse_info(Path(__file__).with_name("info.json").read_text(encoding="utf-8"))
 FIRST = INFO.backups[0].ended

@@ -9,11 +9,11 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.patroni.clusters import example
+from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment import asking
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import DeadlineExceeded
-from tuchanka.machines.base import Completed
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
 

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from tuchanka.base.errors import MachineError
+from tuchanka.base.files import File
 from tuchanka.cluster.deployment.flushing import PROGRAM
-from tuchanka.errors import MachineError
-from tuchanka.files import File
 from tuchanka.machines.providers.machine import Executor, track_machines
-from tuchanka.postgres.this_machine import ThisMachine
+from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.stacks.pacemaker.operate.reconfigure import FLUSH_CIB
 
 PRINT = r'print readlink("/proc/self/fd/" . fileno $_[0]), "\n"'

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S
+from tuchanka.base.errors import DeploymentBusy, DeploymentError, InputError
 from tuchanka.cluster.deployment import folder as module
 from tuchanka.cluster.deployment.folder import (
     StateFolder,
@@ -19,7 +20,6 @@ from tuchanka.cluster.deployment.folder import (
     recall_topology,
     with_version,
 )
-from tuchanka.errors import DeploymentBusy, DeploymentError, InputError
 from tuchanka.machines.providers.nspawn.provider import NspawnProvider
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Instance

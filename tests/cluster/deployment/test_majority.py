@@ -6,9 +6,9 @@ from itertools import combinations
 
 import pytest
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.majority import Version, deployment_of, may_continue, may_start, to_fetch, version_in
 from tuchanka.cluster.deployment.state_copy import pack, unpack
-from tuchanka.errors import DeploymentError
 
 OLD, OWN, RIVAL, NEW = Version(4, "d", "a"), Version(5, "d", "b"), Version(5, "d", "c"), Version(6, "d", "e")
 

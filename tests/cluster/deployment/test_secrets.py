@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from tuchanka.base.errors import HostError
 from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import Secrets, authority, authority_files, certificate_files
-from tuchanka.errors import HostError
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.topology.load import load
 from tuchanka.topology.machines import Ssh

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.deployment.system import CHRONY_UNIT, system_files
-from tuchanka.errors import TopologyError
 from tuchanka.machines.providers.nspawn import provider
 from tuchanka.topology.load import load
 

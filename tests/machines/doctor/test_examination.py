@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.errors import HostError
+from tuchanka.base.errors import HostError
 from tuchanka.machines.doctor import examination, examine
 from tuchanka.machines.doctor.examination import (
     Requirement,

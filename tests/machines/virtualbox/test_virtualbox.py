@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.machines.virtualbox.synopses import Usage, parse
-from tuchanka.errors import DeploymentError, HostError, MachineError
+from tuchanka.base.errors import DeploymentError, HostError, MachineError
 from tuchanka.machines.base import Stall, Traffic, WatchdogFailure
 from tuchanka.machines.providers.virtualbox import manage
 from tuchanka.machines.providers.virtualbox.machine import VirtualBoxMachine, colons, mac

@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.golden import check_golden
-from tuchanka.errors import DeploymentError, TopologyError
+from tuchanka.base.errors import DeploymentError, TopologyError
+from tuchanka.base.sections import read_sections
 from tuchanka.manage.adopt.document import Adoption, adoption_of, as_toml, with_choices_of
 from tuchanka.manage.lint.topology import lint
-from tuchanka.sections import read_sections
 from tuchanka.stacks.common.survey import Host, synchronous
 from tuchanka.stacks.pacemaker.adopt.cib import seconds
 from tuchanka.stacks.pacemaker.timing.derive import timing_of, without_failover

@@ -12,12 +12,12 @@ import pytest
 from tests.fake_machines import FakeProvider, Step
 from tests.manage.adopt.ours import with_our_timeouts
 from tests.manage.adopt.test_adoption import adopt, hosts_of
+from tuchanka.base.files import File
+from tuchanka.base.quoting import with_variables
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.files import File
-from tuchanka.machines.base import Completed
 from tuchanka.manage.apply.managed import find_topology_obstacles, list_other_drift
-from tuchanka.quoting import with_variables
 from tuchanka.stacks.common.replacing import REPLACE
 from tuchanka.stacks.pacemaker import cib
 from tuchanka.stacks.pacemaker.adopt import editing
@@ -32,8 +32,8 @@ from tuchanka.stacks.pacemaker.adopt.adjust import (
 )
 from tuchanka.stacks.pacemaker.adopt.cib import read_cib
 from tuchanka.stacks.pacemaker.adopt.corosync import read_corosync
-from tuchanka.stacks.pacemaker.helpers.files import AGENT, SETTINGS, UNKNOWN_PAF, render_paf_check
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
+from tuchanka.stacks.pacemaker.render.helpers import AGENT, SETTINGS, UNKNOWN_PAF, render_paf_check
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.stacks.patroni.adopt.adjust import find_changes, find_short_watchdogs

@@ -11,14 +11,14 @@ import pytest
 
 from tests.manage.adopt.test_adoption import RECORDED, adopt, hosts_of
 from tuchanka.api.call import by_hand
+from tuchanka.base.errors import DeploymentError, NoRoot
+from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.health import against, problems
-from tuchanka.errors import DeploymentError, NoRoot
-from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.servers import login_error
 from tuchanka.manage.adopt.failover import Entry, last_failover, read_entry
 from tuchanka.measure.events.journal import FENCING_DONE, PROMOTION_DONE, TOKEN_LOST, VIP_UP
-from tuchanka.postgres.this_machine import ThisMachine
+from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.stacks.common.instance import initdb, refuse_files
 from tuchanka.stacks.pacemaker.observe import reports as pacemaker
 from tuchanka.stacks.pacemaker.reader import failover_rules

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.measure.heartbeat.server import binaries, created
-from tuchanka.sections import read_sections, side_by_side
+from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.stacks.common import copies, readiness, survey
 from tuchanka.topology.load import parse
 

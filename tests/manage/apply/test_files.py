@@ -2,13 +2,13 @@
 
 import pytest
 
+from tuchanka.base.files import File
 from tuchanka.cluster.contract.configuration import ChangeImpact
 from tuchanka.cluster.deployment.record import digest
-from tuchanka.files import File
-from tuchanka.manage.apply.compare import compare_files, mask_secrets
-from tuchanka.manage.apply.model import Difference
-from tuchanka.manage.apply.observe import Observed, ObservedFile
-from tuchanka.manage.apply.wanted import Wanted
+from tuchanka.manage.apply.planning.compare import compare_files, mask_secrets
+from tuchanka.manage.apply.planning.model import Difference
+from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
+from tuchanka.manage.apply.planning.wanted import Wanted
 
 
 def compare(there: str, recorded: str, *paths: str, rights: str = "644 root:root") -> list[Difference]:

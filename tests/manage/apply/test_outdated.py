@@ -4,7 +4,7 @@ from functools import partial
 
 from tests.conftest import ROOT
 from tuchanka.manage.apply.changes import DONE, Change
-from tuchanka.manage.apply.outdated import find_reverts
+from tuchanka.manage.apply.planning.outdated import find_reverts
 from tuchanka.topology.load import parse
 
 BASE = (ROOT / "tests/servers.toml").read_text()

@@ -8,17 +8,17 @@ import pytest
 
 from tests import fake_machines
 from tests.made import make
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeploymentError
-from tuchanka.machines.base import Completed
-from tuchanka.manage.apply.copies import refuse_foreign_data
-from tuchanka.manage.apply.model import Plan
-from tuchanka.manage.apply.rehearsal import check_preconditions, rehearse_work
-from tuchanka.manage.apply.steps import Step, Work
+from tuchanka.manage.apply.acting.copies import refuse_foreign_data
+from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.planning.rehearsal import check_preconditions, rehearse_work
+from tuchanka.manage.apply.planning.steps import Step, Work
 from tuchanka.manage.apply.transition import Transition
-from tuchanka.stacks.pacemaker.helpers.files import PATCH_PAF, SETTINGS, UNKNOWN_PAF, render_paf_check
+from tuchanka.stacks.pacemaker.render.helpers import PATCH_PAF, SETTINGS, UNKNOWN_PAF, render_paf_check
 from tuchanka.topology.failover import STOCK
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology

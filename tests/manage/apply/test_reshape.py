@@ -8,11 +8,11 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from tests.manage.apply.test_timeouts import plan_between
-from tuchanka.errors import DeploymentError, TopologyError
-from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.reshape import narrow_to_lasting
-from tuchanka.manage.apply.steps import Step, decide_steps
-from tuchanka.manage.apply.words import describe_step
+from tuchanka.base.errors import DeploymentError, TopologyError
+from tuchanka.manage.apply.planning.membership import narrow_to_lasting
+from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.steps import Step, decide_steps
+from tuchanka.manage.apply.planning.words import describe_step
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 

@@ -7,11 +7,11 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.conftest import ROOT
+from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.errors import InputError, TopologyError
-from tuchanka.manage.apply.bare import find_obstacles, list_ports_to_try
+from tuchanka.manage.apply.planning.bare import find_obstacles, list_ports_to_try
 from tuchanka.manage.install.needs import needs_of
-from tuchanka.scram import verifier
+from tuchanka.services.scram import verifier
 from tuchanka.stacks.pacemaker.render.pcs_scripts import for_older
 from tuchanka.topology.found import Drills
 from tuchanka.topology.load import load, parse

@@ -8,7 +8,7 @@ from benchmarks.results import read
 
 from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_of
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.manage.apply.compare import compare_shared_keys
+from tuchanka.manage.apply.planning.compare import compare_shared_keys
 from tuchanka.stacks.pacemaker.cib import actions, meaning, with_keys, with_provider
 from tuchanka.stacks.pacemaker.configuration import Patch
 from tuchanka.stacks.patroni.configuration import flatten, read_bootstrap

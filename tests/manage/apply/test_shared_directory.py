@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from tests.services.test_archive_places import IN_DIRECTORY, topology
-from tuchanka.errors import DeploymentError
-from tuchanka.machines.base import Completed
-from tuchanka.manage.apply.archive_place import prove_shared
-from tuchanka.postgres.this_machine import ThisMachine
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.runner import Completed
+from tuchanka.manage.apply.planning.archive_place import prove_shared
+from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.services.archive.service import archive_of
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounts and other user IDs need root")

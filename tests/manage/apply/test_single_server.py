@@ -21,27 +21,28 @@ from tests.conftest import ROOT
 from tests.manage.apply.single_topology import complete_topology
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import HANGS_S, until
+from tuchanka.base.errors import DeploymentError, TopologyError
+from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.base.quoting import with_variables
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.inherited import read_inheritance, record_inheritance
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.errors import DeploymentError, TopologyError
-from tuchanka.instance_paths import PG_SOCKETS
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.manage.adopt.single_server import render_topology
-from tuchanka.manage.apply import changes, copies
-from tuchanka.manage.apply.model import Plan
+from tuchanka.manage.apply import changes
+from tuchanka.manage.apply.acting import copies
+from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.planning.steps import decide_steps
+from tuchanka.manage.apply.planning.wanted import parse_settings
+from tuchanka.manage.apply.planning.watchdog_rules import NodeWatchdog
 from tuchanka.manage.apply.single_server import access, conflicts, exchange, standbys
 from tuchanka.manage.apply.single_server.settings import derive_inheritance, list_changes, list_overruled
-from tuchanka.manage.apply.steps import decide_steps
-from tuchanka.manage.apply.wanted import parse_settings
-from tuchanka.manage.apply.watchdog_rules import NodeWatchdog
 from tuchanka.manage.apply.watchdogs import Survey
 from tuchanka.manage.install.needs import needs_of
-from tuchanka.postgres.psql import command
+from tuchanka.node.postgres.psql import command
+from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.postgres.single_server import SingleServer, Slot, list_used_paths, read_rules, read_single_server
-from tuchanka.postgres.this_machine import ThisMachine
-from tuchanka.quoting import with_variables
 from tuchanka.stacks.common import instance as instances
 from tuchanka.topology.differ import differences
 from tuchanka.topology.inheritance import with_inheritance

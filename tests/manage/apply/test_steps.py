@@ -7,14 +7,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import DeploymentError
-from tuchanka.manage.apply.compare import WantedSettings, compare_settings
-from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.reshape import narrow_to_lasting
-from tuchanka.manage.apply.server import Line, Server, Setting
-from tuchanka.manage.apply.steps import decide_steps, is_below_primary
-from tuchanka.manage.apply.wanted import render_wanted
-from tuchanka.manage.apply.words import describe_step, predict_outages
+from tuchanka.base.errors import DeploymentError
+from tuchanka.manage.apply.planning.compare import WantedSettings, compare_settings
+from tuchanka.manage.apply.planning.membership import narrow_to_lasting
+from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.server import Line, Server, Setting
+from tuchanka.manage.apply.planning.steps import decide_steps, is_below_primary
+from tuchanka.manage.apply.planning.wanted import render_wanted
+from tuchanka.manage.apply.planning.words import describe_step, predict_outages
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Topology
 

@@ -10,14 +10,14 @@ from hypothesis import strategies as st
 
 from tests.fake_machines import FakeProvider
 from tuchanka.api.opening import load_applied
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.blueprint import timeouts_of
 from tuchanka.cluster.deployment.folder import StateFolder, keep_topology, recall_topology
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply.changes import inherit_timing, record_profile
-from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.steps import decide_steps
-from tuchanka.manage.apply.wanted import find_impact, render_wanted
+from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.steps import decide_steps
+from tuchanka.manage.apply.planning.wanted import find_impact, render_wanted
 from tuchanka.stacks.pacemaker.timing.between import order
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms, rules

@@ -7,18 +7,18 @@ from typing import Any
 import pytest
 
 from tests.conftest import ROOT
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import File
 from tuchanka.cluster.contract.configuration import ChangeImpact, Migration
 from tuchanka.cluster.deployment.record import STAMP, digest
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, parse_stamp
-from tuchanka.errors import DeploymentError
-from tuchanka.files import File
-from tuchanka.manage.apply import words
-from tuchanka.manage.apply.compare import compare_files, compare_shared_keys
-from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.observe import Observed, ObservedFile
-from tuchanka.manage.apply.steps import Work, decide_steps
-from tuchanka.manage.apply.wanted import render_wanted
-from tuchanka.stacks.pacemaker.helpers.files import AGENT, SERVER
+from tuchanka.manage.apply.planning import words
+from tuchanka.manage.apply.planning.compare import compare_files, compare_shared_keys
+from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
+from tuchanka.manage.apply.planning.steps import Work, decide_steps
+from tuchanka.manage.apply.planning.wanted import render_wanted
+from tuchanka.stacks.pacemaker.render.helpers import AGENT, SERVER
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
 

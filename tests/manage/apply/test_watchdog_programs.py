@@ -15,7 +15,7 @@ from tests.conftest import ROOT
 from tests.patience import HANGS_S
 from tuchanka.cluster.deployment.watchdogs import Device
 from tuchanka.machines.providers.nspawn.watchdog import FUSE
-from tuchanka.manage.apply.watchdog_rules import find_holders
+from tuchanka.manage.apply.planning.watchdog_rules import find_holders
 from tuchanka.manage.operations.watchdog import SURVIVED, bound_reset_time_s, parse_device, read_script
 
 SERVER = {

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from tests.manage.apply.test_timeouts import EXAMPLES, plan_between
 from tuchanka.api.opening import load_applied
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment import servers
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.watchdogs import (
@@ -21,11 +22,10 @@ from tuchanka.cluster.deployment.watchdogs import (
     record_measurement,
     with_factors,
 )
-from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply import changes
-from tuchanka.manage.apply import watchdog_rules as rules
-from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.steps import decide_steps
+from tuchanka.manage.apply.planning import watchdog_rules as rules
+from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.lint.topology import lint
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider, Step
+from tuchanka.base.files import File
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.files import File
-from tuchanka.machines.base import Completed
 from tuchanka.manage.install import pipeline
 from tuchanka.stacks.pacemaker.operate.setup import WORK
 from tuchanka.topology.load import load

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.manage.install.own_files import certificates_in, keys_in
 from tuchanka.topology.load import default_text, parse
 

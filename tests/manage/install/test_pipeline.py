@@ -10,15 +10,15 @@ from typing import Any
 import pytest
 
 from tests.fake_machines import FakeMachine, FakeProvider, Step
+from tuchanka.base.errors import DeploymentError, InputError, UnknownName
+from tuchanka.base.files import File
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment import model as lab_module
 from tuchanka.cluster.deployment.folder import StateFolder, read_stages, write_stages
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeploymentError, InputError, UnknownName
-from tuchanka.files import File
-from tuchanka.machines.base import Completed
 from tuchanka.manage.install import pipeline
-from tuchanka.stacks.pacemaker.helpers.files import AGENT
+from tuchanka.stacks.pacemaker.render.helpers import AGENT
 from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.load import default_text, load
 

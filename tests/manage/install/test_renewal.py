@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from tests.conftest import ROOT
+from tuchanka.base.errors import MachineError
+from tuchanka.base.files import File
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import secrets_of
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import MachineError
-from tuchanka.files import File
-from tuchanka.machines.base import Completed
 from tuchanka.manage.install import renewal
 from tuchanka.stacks.pacemaker import configuration
 from tuchanka.topology.load import load

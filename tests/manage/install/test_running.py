@@ -7,11 +7,11 @@ import pytest
 
 from tests.fake_machines import FakeMachine, FakeProvider
 from tests.manage.install.test_pipeline import NODES, TOPOLOGY, WITNESS, new_lab
+from tuchanka.base.errors import InputError
+from tuchanka.base.files import File
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import InputError
-from tuchanka.files import File
 from tuchanka.manage.install import pipeline
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tuchanka.errors import Finding
+from tuchanka.base.errors import Finding
 from tuchanka.manage.lint.formats import as_github, as_sarif, line_of
 from tuchanka.topology.load import default_text
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from tuchanka.errors import Finding, TopologyError
+from tuchanka.base.errors import Finding, TopologyError
 from tuchanka.manage.lint.topology import lint
 from tuchanka.postgres.effective import GUARDED
 from tuchanka.topology.load import default_text, load, parse

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tuchanka import stacks
+from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract import blueprint
-from tuchanka.errors import TopologyError
 from tuchanka.manage.lint.topology import lint
 from tuchanka.topology.load import load
 from tuchanka.topology.traits import NAMES, Traits

@@ -1,9 +1,9 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tuchanka.base.quoting import identifier, literal
 from tuchanka.manage.moves.definitions import adapted
 from tuchanka.manage.moves.statements import slot
-from tuchanka.quoting import identifier, literal
 
 
 @given(st.text(min_size=1), st.text(min_size=1))

@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.quoting import identifier, literal
 from tuchanka.manage.moves.global_objects import (
     FOLLOWS,
     Alike,
@@ -23,7 +24,6 @@ from tuchanka.manage.moves.global_objects import (
     parse,
     setting,
 )
-from tuchanka.quoting import identifier, literal
 
 VERIFIER = "SCRAM"
 ATTRIBUTES = ("SUPERUSER", "INHERIT", "CREATEROLE", "CREATEDB", "LOGIN", "REPLICATION", "BYPASSRLS")

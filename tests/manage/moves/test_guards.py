@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tuchanka.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.moves.guards import must_not_undo_hand_over, rival
 from tuchanka.manage.moves.record import Move
 

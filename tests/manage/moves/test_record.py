@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.record import Move
 

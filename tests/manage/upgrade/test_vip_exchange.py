@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from tests.topology.test_endpoint import ROUTED
+from tuchanka.base.errors import InputError
 from tuchanka.cluster.deployment.folder import with_vips
-from tuchanka.errors import InputError
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.upgrade.new_version import with_instance
 from tuchanka.manage.upgrade.vip_exchange import check_endpoints, vip_changes, with_changes

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from psycopg.conninfo import conninfo_to_dict
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.application.environment import environment_for, format_url, mask_secrets
 from tuchanka.measure.client.target import Target
 

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.measure.application.program import Application, run_application
 from tuchanka.measure.events.drill import Attempt
-from tuchanka.waiting import truth, wait_until
 
 KILLED = """
 import asyncio, os, signal, sys

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from tests.measure.heartbeat.server import PASSWORD, USER, Server, binaries, created
 from tests.patience import HANGS_S
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.client.connection import Answer, Deadline, Unreachable, connect
 from tuchanka.measure.client.pool import Connections, Pool, surplus
 from tuchanka.measure.client.target import Target

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tuchanka.errors import HostError
+from tuchanka.base.errors import HostError
 from tuchanka.manage.heartbeat import recording
 from tuchanka.measure.heartbeat.config import Config
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.patience import HANGS_S
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, from_json, ranges_query, to_json
 from tuchanka.services.heartbeat import grants
 

@@ -15,7 +15,7 @@ from tuchanka.measure.events.history import read_history
 from tuchanka.measure.events.kinds import LoadServed
 from tuchanka.measure.load.config import Config, Load, to_json
 from tuchanka.measure.load.schema import DATABASE, DROP, FOUND, create, tables
-from tuchanka.ranges import numbers_in
+from tuchanka.measure.ranges import numbers_in
 
 PROGRAMS = binaries()
 pytestmark = [

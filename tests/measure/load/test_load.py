@@ -4,10 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.load.clients import Tally
 from tuchanka.measure.load.config import CLIENTS, MOST_CLIENTS, MOST_RATE, Config, Load, from_json, to_json
-from tuchanka.ranges import numbers_in, to_ranges
+from tuchanka.measure.ranges import numbers_in, to_ranges
 
 CONFIG = Config(Load(200, 8), "krogan2", "192.168.89.103", 5432, "heartbeat", "hush-4711")
 

@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from tuchanka.measure.analysis.outages import outages
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.events.kinds import Event, Read, TrialEnded, TrialStarted, Write, WritesServed
+from tuchanka.measure.ranges import joined, length, numbers_in, to_ranges, without
 from tuchanka.measure.session.course import Commits, Outages, Reads, Thinner
 from tuchanka.measure.session.guest import ranges
 from tuchanka.measure.session.session import MeasureOptions, Session
-from tuchanka.ranges import joined, length, numbers_in, to_ranges, without
 from tuchanka.ui.cli.main import main
 
 OUTCOMES = st.sampled_from(["acknowledged"] * 4 + ["refused", "indeterminate", "warned"])

@@ -6,8 +6,8 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.stacks.pacemaker.views import CLUSTER, A
-from tuchanka.errors import DeadlineExceeded
-from tuchanka.machines.base import Completed
+from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.runner import Completed
 from tuchanka.measure.session.facts import Seen
 from tuchanka.measure.session.look import Visit, examine
 from tuchanka.measure.session.remote_psql import RemotePsql

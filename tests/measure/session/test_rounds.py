@@ -10,10 +10,10 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from tests.patience import HANGS_S
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.measure.session import rounds
 from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.servers import Servers
-from tuchanka.waiting import truth, wait_until
 
 
 class Session:

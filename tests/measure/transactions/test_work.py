@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.transactions.beside import Promise
 from tuchanka.measure.transactions.work import ISOLATIONS, KINDS, LONGEST, MOST_RATE, Lists, Wanted, begin, wanted_by
 

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tuchanka.errors import CommandFailed, DeploymentError
-from tuchanka.machines.base import Completed
-from tuchanka.postgres.accounts.directory import Entry, Membership, Name, ask_directory, read_ldif, read_name
-from tuchanka.postgres.accounts.sync import sync
-from tuchanka.services.accounts.names import PEOPLE, Synced, read_synced, synced_json
+from tuchanka.base.errors import CommandFailed, DeploymentError
+from tuchanka.base.runner import Completed
+from tuchanka.node.roles.directory import Entry, Membership, Name, ask_directory, read_ldif, read_name
+from tuchanka.node.roles.settings import PEOPLE, Synced, read_synced, synced_json
+from tuchanka.node.roles.sync import sync
 
 SYNCED = Synced(
     "krogan2", 17, 5432, "ldaps://depot.tuchanka", "dc=tuchanka", "cn=reader,dc=tuchanka", {"dba": ["pg_monitor"]}

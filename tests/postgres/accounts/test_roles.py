@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.postgres.accounts.directory import Membership
-from tuchanka.postgres.accounts.roles import MOST_OUT, Change, Role, changes, without_asking
-from tuchanka.services.accounts.names import PEOPLE
+from tuchanka.node.roles.directory import Membership
+from tuchanka.node.roles.roles import MOST_OUT, Change, Role, changes, without_asking
+from tuchanka.node.roles.settings import PEOPLE
 
 GROUPS = {"dba": ["pg_monitor", "owners"], "readers": ["pg_read_all_data"]}
 GIVEN = ("pg_monitor", "owners", "pg_read_all_data")

@@ -3,7 +3,7 @@
 from tests.random.mortal import Wrong
 from tests.random.steps import Many, Which, step
 from tests.random.world import World, pick
-from tuchanka.quoting import literal
+from tuchanka.base.quoting import literal
 
 TEXTS = ("v", "Käse €", "it's", "a\tb\n", "\\N", "\\.", "{},;--", " ")
 

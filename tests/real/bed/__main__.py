@@ -33,8 +33,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
-from tuchanka.errors import TuchankaError
-from tuchanka.files import File
+from tuchanka.base.errors import TuchankaError
+from tuchanka.base.files import File
 from tuchanka.machines.providers import bridge, cgroups, router
 from tuchanka.machines.providers.bmc import control, daemon
 from tuchanka.machines.providers.nspawn import disks

@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from tuchanka.files import File
-from tuchanka.machines.base import Completed
-from tuchanka.waiting import wait_until
+from tuchanka.base.files import File
+from tuchanka.base.runner import Completed
+from tuchanka.base.waiting import wait_until
 
 HERE = Path(__file__).parent
 USER, PASSWORD = "app", "secret"

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.real.lab import AS_POSTGRES, CLUSTER, UP_S, ProcessWatch, RealLab
-from tuchanka.machines.base import ENVIRONMENT
+from tuchanka.base.runner import ENVIRONMENT
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "services.toml"
 NODE = "tuchanka2a"

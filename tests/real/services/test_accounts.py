@@ -12,11 +12,11 @@ import pytest
 
 from tests.real.lab import INSTANCE, NODES, PROGRAM, wait_for
 from tests.real.services.lab import EXAMPLE, LabWithServices
+from tuchanka.base.files import File
+from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster.deployment import secrets as certificates
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import certificate_files
-from tuchanka.files import File
-from tuchanka.machines.base import ENVIRONMENT
 from tuchanka.topology.load import load
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]

@@ -5,13 +5,13 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from tests.real.lab import RealLab
+from tuchanka.base.waiting import at_pace
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.machines.base import Machine, make_ready
 from tuchanka.machines.providers import registry
 from tuchanka.manage.install import machines
 from tuchanka.topology.load import load
-from tuchanka.waiting import at_pace
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "vm.toml"
 UP_S = 900.0

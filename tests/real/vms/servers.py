@@ -4,10 +4,11 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from tuchanka.base.files import File, write_atomically
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.secrets import client_config
-from tuchanka.files import File, write_atomically
 from tuchanka.machines.base import make_ready
 from tuchanka.machines.providers import disk_images, guest, images
 from tuchanka.machines.providers.libvirt.machine import LibvirtMachine
@@ -15,7 +16,6 @@ from tuchanka.machines.providers.libvirt.provider import LibvirtProvider
 from tuchanka.manage.install import machines
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
-from tuchanka.waiting import together
 
 CLOUD_KERNEL, STANDARD_KERNEL = "linux-image-cloud-amd64", "linux-image-amd64"
 """Only the standard kernel has iTCO_wdt."""

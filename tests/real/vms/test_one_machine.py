@@ -8,11 +8,11 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import RealLab, new_lab
 from tests.real.vms.lab import on_one_machine
+from tuchanka.base.errors import MachineError
+from tuchanka.base.files import File
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import MachineError
-from tuchanka.files import File
 from tuchanka.machines.base import Machine
-from tuchanka.waiting import truth, wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 

@@ -9,13 +9,13 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import RealLab, new_lab
 from tests.real.vms.lab import WATCHDOG_S, on_one_machine
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.machines.base import Machine, Pause
 from tuchanka.trials.campaign.clocks import sample
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Target
-from tuchanka.waiting import truth, wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

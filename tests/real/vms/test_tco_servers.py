@@ -20,12 +20,12 @@ from tests.real.conftest import Watched
 from tests.real.lab import new_lab
 from tests.real.vms.lab import EXAMPLE
 from tests.real.vms.servers import boot_servers
+from tuchanka.base.waiting import at_pace, wait_until
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.machines.base import Stop
 from tuchanka.machines.providers import powerlog
 from tuchanka.machines.providers.libvirt.provider import EMULATED_PACE
 from tuchanka.machines.providers.paths import LabPaths
-from tuchanka.waiting import at_pace, wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -39,7 +39,7 @@ COMMAND_S = 1800.0
 PATIENT_PROGRAM = f"""\
 import sys
 from tuchanka.ui.cli.main import main
-from tuchanka.waiting import at_pace
+from tuchanka.base.waiting import at_pace
 with at_pace({EMULATED_PACE}):
     sys.exit(main())
 """

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from tuchanka.base.waiting import at_pace, truth, wait_until
 from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.machines.providers.virtualbox.machine import VirtualBoxMachine, colons, free_port, mac
 from tuchanka.machines.providers.virtualbox.provider import VirtualBoxProvider
 from tuchanka.topology.load import load
-from tuchanka.waiting import at_pace, truth, wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.errors import MachineError
+from tuchanka.base.errors import MachineError
 from tuchanka.machines.providers.virtualbox import manage
 from tuchanka.machines.providers.virtualbox.provider import VirtualBoxProvider, destroy
 from tuchanka.topology.load import load

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.measure.heartbeat.server import Server, binaries, created
-from tuchanka.postgres.controldata import ControlData
+from tuchanka.node.postgres.controldata import ControlData
 from tuchanka.stacks.pacemaker.adopt.rejoin import COPY_ANEW, REFUSED, why_copy_anew
 
 PROGRAMS = binaries()

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider
-from tuchanka.cluster.archive.contents import ArchiveStatus, Gap
-from tuchanka.cluster.archive.pgbackrest import Backup
+from tuchanka.base.errors import MachineError
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import MachineError
 from tuchanka.measure.events.facts import ArchiveFacts, CopyFacts, NodeFacts
 from tuchanka.measure.events.kinds import Audited
+from tuchanka.node.archive.contents import ArchiveStatus, Gap
+from tuchanka.node.archive.pgbackrest import Backup
 from tuchanka.stacks.common import audit
 from tuchanka.stacks.common.audit import Baseline
 from tuchanka.stacks.pacemaker.observe import audit_facts

@@ -10,11 +10,11 @@ import pytest
 from tests import clock
 from tests.fake_machines import FakeProvider
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, look, standby, view
+from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import DeadlineExceeded
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.stacks.pacemaker.restore import bring_up as module
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan

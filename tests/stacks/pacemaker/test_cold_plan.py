@@ -5,8 +5,8 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.postgres.controldata import ControlData
-from tuchanka.postgres.wal import Log
+from tuchanka.node.postgres.controldata import ControlData
+from tuchanka.node.postgres.wal import Log
 from tuchanka.stacks.pacemaker.restore.cold_start import Found, cold_steps, make_cold_plan
 from tuchanka.topology.load import load
 

@@ -12,13 +12,13 @@ from tests.conftest import ROOT
 from tests.fake_machines import FakeProvider, Step
 from tests.made import make
 from tests.stacks.pacemaker.test_cold_plan import FOUR, TOPOLOGY, TWO, at
+from tuchanka.base.errors import DeploymentError, RestoreRefused
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeploymentError, RestoreRefused
-from tuchanka.machines.base import Completed
-from tuchanka.postgres.controldata import ControlData
-from tuchanka.stacks.pacemaker.pair.marks import EPOCH_LEAP, Marks
+from tuchanka.node.pair.marks import EPOCH_LEAP, Marks
+from tuchanka.node.postgres.controldata import ControlData
 from tuchanka.stacks.pacemaker.restore import cold_start
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan, Found, make_cold_plan
 from tuchanka.stacks.pacemaker.restore.pair_marks import KEEPER, find_lost_copy

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tuchanka.postgres.discarded_wal import DiscardedWal
+from tuchanka.node.postgres.discarded_wal import DiscardedWal
 from tuchanka.stacks.common.copies import describe_divergence
 
 PRIMARY = {"in_recovery": False, "system": "7", "timeline": 2, "lsn": "0/9000000", "history": "1\t0/5000000\tx\n"}

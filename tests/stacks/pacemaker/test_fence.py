@@ -7,10 +7,10 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, SwitchoverRefused
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.fence import DeviceAnswer, FencingPlan
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import DeadlineExceeded, DeploymentError, SwitchoverRefused
-from tuchanka.machines.base import Completed
 from tuchanka.manage.operations.fence import require_device
 from tuchanka.measure.events.journal import Fencing as Done
 from tuchanka.stacks.pacemaker.observe.crm import read_quorum

@@ -8,8 +8,8 @@ import pytest
 
 from tests.fake_machines import FakeProvider, Step
 from tests.stacks.pacemaker.views import CLUSTER, A, B
-from tuchanka.errors import DeploymentError
-from tuchanka.machines.base import Completed
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.runner import Completed
 from tuchanka.stacks.pacemaker.render.files import node_settings
 from tuchanka.stacks.pacemaker.restore import on_boot
 from tuchanka.stacks.pacemaker.restore.on_boot import Reached, begin_together, best

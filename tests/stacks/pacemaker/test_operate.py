@@ -8,8 +8,8 @@ import pytest
 
 from tests.fake_machines import FakeProvider, Step
 from tests.stacks.pacemaker.views import CLUSTER
-from tuchanka.errors import CommandFailed, MachineError
-from tuchanka.machines.base import Completed
+from tuchanka.base.errors import CommandFailed, MachineError
+from tuchanka.base.runner import Completed
 from tuchanka.stacks.pacemaker.operate.control import stop_node, switch_on
 
 REFUSED = CommandFailed("tuchanka2a", "systemctl stop pacemaker", 1, "Connection reset by peer")

@@ -6,11 +6,11 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.stacks.pacemaker.test_restore_plan import LOST
-from tuchanka.errors import RestoreRefused
-from tuchanka.postgres.controldata import ControlData
-from tuchanka.postgres.wal import NO_LOG
-from tuchanka.postgres.written import Tail
-from tuchanka.stacks.pacemaker.pair.marks import Marks
+from tuchanka.base.errors import RestoreRefused
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.controldata import ControlData
+from tuchanka.node.postgres.wal import NO_LOG
+from tuchanka.node.postgres.written import Tail
 from tuchanka.stacks.pacemaker.restore.cold_start import Found, make_cold_plan
 from tuchanka.stacks.pacemaker.restore.pair_marks import choose_epoch, parse_marks
 from tuchanka.stacks.pacemaker.restore.plan import check

@@ -10,10 +10,10 @@ from rich.console import Console
 
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, primary, standby, view
 from tests.stacks.pacemaker.views import look as looked
+from tuchanka.base.errors import DeploymentError, SwitchoverRefused
 from tuchanka.cluster.alarms import figures, figures_of, judged
 from tuchanka.cluster.health import against, list_reported_problems, problems, restarts, with_findings_of
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import DeploymentError, SwitchoverRefused
 from tuchanka.postgres.readiness import read_facts
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.common.readiness import last_words

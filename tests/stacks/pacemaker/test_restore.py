@@ -10,8 +10,8 @@ from tests import clock
 from tests.fake_machines import FakeProvider
 from tests.stacks.pacemaker.test_restore_method import BEHIND, DIVERGED, NODE
 from tests.stacks.pacemaker.views import healthy
+from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import CommandFailed, DeploymentError
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.restore import repair as restore
 from tuchanka.stacks.pacemaker.restore.attempts import METHODS, Tried, carry_out_steps

@@ -6,8 +6,8 @@ import pytest
 
 from tests.stacks.pacemaker.test_restore_method import BEHIND, DIVERGED, NODE
 from tests.stacks.pacemaker.views import changed
-from tuchanka.cluster.archive.contents import ArchiveSeen
-from tuchanka.postgres.wal import Segment
+from tuchanka.node.archive.contents import ArchiveSeen
+from tuchanka.node.postgres.wal import Segment
 from tuchanka.stacks.pacemaker.restore.attempts import Standby, StreamingWatch
 from tuchanka.stacks.pacemaker.restore.plan import Seen, choose, make_plan
 

@@ -7,9 +7,9 @@ import pytest
 
 from tests.stacks.pacemaker.test_restore_method import BEHIND, DATA, DIVERGED, FORK, GIB, NODE
 from tests.stacks.pacemaker.views import changed
-from tuchanka.errors import DeploymentError, RestoreRefused
-from tuchanka.postgres.wal import Log
-from tuchanka.postgres.written import Tail
+from tuchanka.base.errors import DeploymentError, RestoreRefused
+from tuchanka.node.postgres.wal import Log
+from tuchanka.node.postgres.written import Tail
 from tuchanka.stacks.pacemaker.restore.plan import Mode, Room, Seen, choose, make_plan
 
 FOREIGN = changed(DIVERGED, data=replace(DATA, system="8", timeline=3), history={2: FORK})

@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.stacks.pacemaker.views import changed
-from tuchanka.errors import DeploymentError
-from tuchanka.postgres.controldata import ControlData, lsn
-from tuchanka.postgres.wal import Log, Segment
+from tuchanka.base.errors import DeploymentError
+from tuchanka.node.postgres.controldata import ControlData, lsn
+from tuchanka.node.postgres.wal import Log, Segment
 from tuchanka.stacks.pacemaker.restore.copy_facts import first_left, last_shared
 from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room, Seen, choose, make_plan
 

@@ -15,13 +15,13 @@ from hypothesis import strategies as st
 
 from tests.fake_machines import Answer, FakeProvider, Step
 from tests.stacks.pacemaker.views import A, B, healthy, seen
+from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import CommandFailed, DeploymentError, TuchankaError
-from tuchanka.machines.base import Completed
-from tuchanka.postgres.controldata import position_text
-from tuchanka.postgres.wal import Segment, segment_name
+from tuchanka.node.postgres.controldata import position_text
+from tuchanka.node.postgres.wal import Segment, segment_name
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.render.files import PROGRAM, command_files, node_settings
 from tuchanka.stacks.pacemaker.restore import node_command, repair

@@ -5,9 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.stacks.pacemaker.views import changed
-from tuchanka.errors import DeploymentError, RestoreRefused
-from tuchanka.postgres.controldata import ControlData
-from tuchanka.postgres.written import Tail
+from tuchanka.base.errors import DeploymentError, RestoreRefused
+from tuchanka.node.postgres.controldata import ControlData
+from tuchanka.node.postgres.written import Tail
 from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room, Seen, make_plan
 
 NODE = "tuchanka2a"

@@ -8,10 +8,10 @@ import pytest
 from tests.stacks.pacemaker.test_restore_node import Copy, on_the_node
 from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
 from tests.stacks.pacemaker.views import changed
-from tuchanka.errors import DeploymentError
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.postgres.controldata import position_text
-from tuchanka.postgres.work_unit import limit_rate
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.node.postgres.controldata import position_text
+from tuchanka.node.postgres.work_unit import limit_rate
 from tuchanka.stacks.pacemaker.restore.copy_facts import read_copy, with_expected_wal
 from tuchanka.stacks.pacemaker.restore.plan import RestoreStep, Room, make_plan
 
@@ -61,8 +61,8 @@ def test_the_wal_that_arrives_during_the_copy_needs_room(
     limit: int | None, gibibytes: int, monkeypatch: pytest.MonkeyPatch
 ):
     """100 GiB are copied while the primary writes 10 MiB/s."""
-    monkeypatch.setattr("tuchanka.postgres.copy_space.time.monotonic", lambda: now)
-    monkeypatch.setattr("tuchanka.postgres.copy_space.SAMPLE_S", 0)
+    monkeypatch.setattr("tuchanka.node.postgres.copy_space.time.monotonic", lambda: now)
+    monkeypatch.setattr("tuchanka.node.postgres.copy_space.SAMPLE_S", 0)
     now = 0
 
     async def ask_position() -> str:

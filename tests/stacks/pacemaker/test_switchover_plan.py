@@ -11,8 +11,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
+from tuchanka.base.errors import SwitchoverRefused, UnknownName
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
-from tuchanka.errors import SwitchoverRefused, UnknownName
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.operate import switchover
 from tuchanka.stacks.pacemaker.operate.control import left_on

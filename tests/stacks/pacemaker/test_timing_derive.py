@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import TopologyError
+from tuchanka.base.errors import TopologyError
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, derive, timing_of
 from tuchanka.stacks.pacemaker.timing.predict import SLACK_S, predict_power_off, safety_margin_s
 from tuchanka.stacks.pacemaker.timing.rules import rules

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from tuchanka.prediction import Prediction
 from tuchanka.stacks.pacemaker.timing.predict import predict, predict_power_off
 from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES, Timing
 from tuchanka.topology.failover import ALL, Fencing
+from tuchanka.topology.prediction import Prediction
 
 DEVICE, BOTH = Fencing(("device",)), Fencing(("device", "watchdog"))
 IN_TURN = replace(ALL, fencing_at_once=False)

@@ -7,7 +7,6 @@ from benchmarks.results import read
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.prediction import Reaction
 from tuchanka.stacks.pacemaker.timing.predict import (
     ASKED_S,
     REQUEST_S,
@@ -19,6 +18,7 @@ from tuchanka.stacks.pacemaker.timing.predict import (
 from tuchanka.stacks.pacemaker.timing.predict import PHASES as OF_REACTION
 from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES, STEADY, STEADY_WITH_WITNESS, Timing
 from tuchanka.topology.failover import STOCK, Helpers
+from tuchanka.topology.prediction import Reaction
 from tuchanka.trials.faults.catalogue import CATALOGUE, REACTIONS
 
 HELPERS = [Helpers(*each) for each in product((False, True), repeat=len(fields(Helpers)))]

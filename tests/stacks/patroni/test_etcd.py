@@ -9,10 +9,10 @@ import pytest
 from tests.fake_machines import FakeProvider, Step
 from tests.stacks.patroni.clusters import example
 from tests.stacks.patroni.test_reports import PRIMARY, STANDBY, A, B, seen
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment, Lab
-from tuchanka.errors import DeadlineExceeded, DeploymentError
-from tuchanka.machines.base import Completed
 from tuchanka.stacks.patroni import operate
 from tuchanka.stacks.patroni.etcd import in_turn, make_room
 from tuchanka.stacks.patroni.reports import PatroniState

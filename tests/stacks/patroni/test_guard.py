@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.node_program import program
-from tuchanka.stacks.patroni.guard import node
-from tuchanka.stacks.patroni.guard.successors import Standby, find_objection, has_reserve
+from tuchanka.node.guard import node
+from tuchanka.node.guard.successors import Standby, find_objection, has_reserve
+from tuchanka.services.zabbix.bundle import program
 
 Key = dict[str, object]
 GOOD = Standby("b", 0, {"state": "running"}, is_fit=True)
@@ -74,7 +74,7 @@ def test_another_server_on_the_port_is_not_taken_for_the_instance(tmp_path: Path
 
 
 def test_the_program_needs_only_the_standard_library(tmp_path: Path):
-    for path, text in program("tuchanka.stacks.patroni.guard.main").items():
+    for path, text in program("tuchanka.node.guard.main").items():
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / path).write_text(text)
     argv = [sys.executable, "-ISB", str(tmp_path), str(tmp_path / "missing")]

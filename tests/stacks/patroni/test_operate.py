@@ -10,10 +10,10 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.stacks.patroni.clusters import VIP, changed
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment, Lab
-from tuchanka.errors import DeploymentError
-from tuchanka.machines.base import Completed
 from tuchanka.stacks.common.readiness import Inspected
 from tuchanka.stacks.patroni import operate, planned_work
 from tuchanka.stacks.patroni.reports import NodeReport, PatroniState, join_reports

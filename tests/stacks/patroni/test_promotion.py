@@ -8,9 +8,9 @@ import pytest
 
 from tests.stacks.patroni.clusters import example
 from tests.stacks.patroni.test_reports import CLUSTER, PRIMARY, STANDBY, A, B, seen
+from tuchanka.base.errors import SwitchoverRefused
 from tuchanka.cluster.alarms import figures, judged
 from tuchanka.cluster.health import against, problems
-from tuchanka.errors import SwitchoverRefused
 from tuchanka.postgres.readiness import Facts
 from tuchanka.stacks.common.readiness import Inspected, read_places
 from tuchanka.stacks.patroni.names import InstanceNames

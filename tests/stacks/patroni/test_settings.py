@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 
 from tests.stacks.patroni.clusters import VIP, changed, example
 from tuchanka.manage.lint.topology import lint
-from tuchanka.prediction import Reaction
 from tuchanka.stacks.patroni.settings import PROFILES, Settings, margin_s, predict, rules, settings_of
+from tuchanka.topology.prediction import Reaction
 from tuchanka.trials.faults.conditions import serves
 
 

@@ -24,14 +24,15 @@ import pytest
 from tests.patience import until
 from tests.real.others.patroni import ports
 from tests.stacks.patroni.clusters import changed, example
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import certificate_files, role_certificate
 from tuchanka.cluster.deployment.system import system_files
-from tuchanka.errors import DeploymentError
-from tuchanka.manage.apply.wanted import find_impact
+from tuchanka.manage.apply.planning.wanted import find_impact
+from tuchanka.node import http_relay
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
-from tuchanka.stacks.patroni import http_relay, render
+from tuchanka.stacks.patroni import render
 from tuchanka.stacks.patroni.etcd_tls import keep_added_settings, read_phases, with_certificates
 from tuchanka.stacks.patroni.names import InstanceNames, Member, members
 

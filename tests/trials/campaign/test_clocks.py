@@ -10,9 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.fake_machines import FakeProvider, Step
-from tuchanka.machines.base import Completed, Node
+from tuchanka.base.runner import Completed
+from tuchanka.machines.base import Node
 from tuchanka.measure.events.kinds import ClocksCompared
-from tuchanka.postgres.this_machine import ThisMachine
+from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.trials.campaign.clocks import carried, is_shared, read_sample, sample, translate
 from tuchanka.trials.campaign.evidence import in_our_time, read_journal
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.events.facts import CopyFacts, NodeFacts
 from tuchanka.measure.events.history import from_json, to_json
 from tuchanka.measure.events.kinds import KINDS, Event

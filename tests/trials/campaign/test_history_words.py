@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.events.history import from_json, to_json
 from tuchanka.measure.events.kinds import Event, RoleProbe, Write
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.events.history import from_json, to_json
 from tuchanka.measure.load.config import Load
 from tuchanka.topology.load import load

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.measure.analysis.forged import started
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.events.history import load
 from tuchanka.measure.events.kinds import Clock, Event, FaultInjected, TrialEnded, TrialStarted, Write

@@ -13,13 +13,13 @@ import pytest
 from tests import clock
 from tests.fake_machines import FakeProvider, Step
 from tests.measure.analysis.forged import power_loss
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.files import File
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeadlineExceeded, MachineError
-from tuchanka.files import File
-from tuchanka.machines.base import Completed
 from tuchanka.measure.events.kinds import Event, EvidenceKept, RolledBack, RunStarted, TrialEnded, TrialStarted
 from tuchanka.stacks.pacemaker.stack import STACK
 from tuchanka.topology.failover import Helpers

@@ -13,12 +13,13 @@ import pytest
 from tests import clock
 from tests.fake_machines import FakeProvider
 from tests.patience import HANGS_S
+from tuchanka.base.errors import DeadlineExceeded, MachineError, RestoreRefused
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeadlineExceeded, MachineError, RestoreRefused
 from tuchanka.measure.events.facts import NodeFacts
 from tuchanka.measure.events.history import load as load_history
 from tuchanka.measure.events.kinds import (
@@ -42,7 +43,6 @@ from tuchanka.trials.campaign.plan import INTERRUPTED
 from tuchanka.trials.campaign.trial import Trial, run_trial
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Target, waits_for_healing
-from tuchanka.waiting import truth, wait_until
 
 TOPOLOGY = load(None)
 CLUSTER = TOPOLOGY.cluster("tuchanka2")

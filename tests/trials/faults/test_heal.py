@@ -7,10 +7,10 @@ import pytest
 
 from tests.fake_machines import FakeProvider, Step
 from tests.made import make
+from tuchanka.base.errors import MachineError
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import MachineError
-from tuchanka.machines.base import Completed
 from tuchanka.topology.load import load
 from tuchanka.trials.faults import power
 from tuchanka.trials.faults.catalogue import CATALOGUE

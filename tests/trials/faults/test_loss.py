@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 from tests.fake_machines import FakeProvider, Step
 from tests.postgres.test_controldata import PRIMARY
 from tests.trials.faults.test_services import target_of
+from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import DeadlineExceeded
-from tuchanka.machines.base import Completed
 from tuchanka.measure.events.kinds import CopiesLost, Event, PointRestored, RestoreStarted
 from tuchanka.stacks.pacemaker.stack import Pacemaker
 from tuchanka.topology.types import Cluster

@@ -8,10 +8,11 @@ import pytest
 from tests.fake_machines import FakeProvider
 from tests.golden import check_golden
 from tests.made import make
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import DeploymentError
-from tuchanka.machines.base import CLIENT, Completed, Cut
+from tuchanka.machines.base import CLIENT, Cut
 from tuchanka.machines.providers.bridge import render_cuts
 from tuchanka.topology.load import load
 from tuchanka.trials.faults import network

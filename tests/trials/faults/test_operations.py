@@ -7,9 +7,9 @@ import pytest
 from tests.fake_machines import FakeProvider
 from tests.made import make
 from tests.stacks.pacemaker.views import CLUSTER, A, healthy
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import DeploymentError
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.operate.control import Contact

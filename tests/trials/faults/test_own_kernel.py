@@ -7,8 +7,9 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.trials.faults.described import target_of
-from tuchanka.errors import DeadlineExceeded
-from tuchanka.machines.base import Completed, DiskFaults, OwnClock, Panic
+from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.runner import Completed
+from tuchanka.machines.base import DiskFaults, OwnClock, Panic
 from tuchanka.trials.faults import storage
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Target

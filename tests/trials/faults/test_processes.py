@@ -9,8 +9,8 @@ import pytest
 
 from tests.fake_machines import FakeProvider, Step
 from tests.trials.faults.described import target_of
-from tuchanka.errors import MachineError
-from tuchanka.machines.base import Completed
+from tuchanka.base.errors import MachineError
+from tuchanka.base.runner import Completed
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.processes import PROGRAMS
 

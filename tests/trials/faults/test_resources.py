@@ -9,8 +9,8 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.trials.faults.described import target_of
-from tuchanka.errors import DeploymentError
-from tuchanka.machines.base import Completed
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.runner import Completed
 from tuchanka.trials.faults import resources
 from tuchanka.trials.faults.catalogue import CATALOGUE
 

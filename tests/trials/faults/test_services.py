@@ -14,10 +14,10 @@ import pytest
 from tests import clock
 from tests.fake_machines import FakeProvider, Step
 from tests.made import make
+from tuchanka.base.errors import InputError, MachineError
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import InputError, MachineError
-from tuchanka.machines.base import Completed
 from tuchanka.topology.load import load
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Fault, Target

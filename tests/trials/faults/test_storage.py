@@ -7,8 +7,8 @@ import pytest
 
 from tests.fake_machines import FakeProvider, Step
 from tests.trials.faults.described import target_of
-from tuchanka.errors import DeploymentError, MachineError
-from tuchanka.machines.base import Completed
+from tuchanka.base.errors import DeploymentError, MachineError
+from tuchanka.base.runner import Completed
 from tuchanka.trials.faults import storage
 from tuchanka.trials.faults.catalogue import CATALOGUE
 

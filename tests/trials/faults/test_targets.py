@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.trials.faults.described import described
-from tuchanka.errors import DeploymentError, InputError, UnknownName
+from tuchanka.base.errors import DeploymentError, InputError, UnknownName
 from tuchanka.topology.load import load
 from tuchanka.trials.faults.fault import Scope
 from tuchanka.trials.faults.targets import check_target, kind_of, machines_of, resolve, unfit

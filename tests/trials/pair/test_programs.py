@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.errors import HostError, InputError
+from tuchanka.base.errors import HostError, InputError
 from tuchanka.trials.pair import programs, workspace
 
 

@@ -14,8 +14,8 @@ import pytest
 from tests.fake_machines import FakeProvider
 from tests.patience import HANGS_S
 from tuchanka.api import labs
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment import folder as lab_folder
-from tuchanka.machines.base import Completed
 from tuchanka.machines.providers.nspawn import provider as nspawn
 from tuchanka.machines.providers.nspawn.provider import KIND
 from tuchanka.ui.cli import campaign, reports

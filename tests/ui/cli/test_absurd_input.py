@@ -16,7 +16,7 @@ from tests.measure.analysis.forged_load import acknowledged, under_load
 from tests.measure.analysis.transactions.played import operations
 from tests.ui.cli.conftest import Tuchanka
 from tests.ui.report.test_drill import attempts, measurement, two_primaries
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.analysis.transactions.judge import Judge
 from tuchanka.measure.analysis.transactions.reading import read_history

@@ -15,7 +15,7 @@ from tests.fake_machines import FakeProvider
 from tests.measure.analysis.forged import power_loss
 from tests.ui.cli.conftest import Tuchanka, everything
 from tuchanka.api import running
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.machines.base import Latency
 from tuchanka.machines.providers.nspawn import provider
 from tuchanka.measure.events.history import load, to_json

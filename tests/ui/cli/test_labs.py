@@ -12,9 +12,9 @@ import typer
 
 from tests.fake_machines import FakeProvider, Step
 from tests.ui.cli.conftest import Tuchanka, everything
+from tuchanka.base.errors import HostError
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.errors import HostError
-from tuchanka.machines.base import Completed
 from tuchanka.machines.systems.debian_image import Recipe
 from tuchanka.topology.load import default_text
 from tuchanka.ui.cli import access

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from tests.ui.cli.conftest import Outcome, Tuchanka
 from tuchanka import __version__
+from tuchanka.base.errors import InputError
 from tuchanka.cli.entry import main as begin
-from tuchanka.errors import InputError
 from tuchanka.ui.cli import inspect as pure
 from tuchanka.ui.cli.main import globals_first, main
 from tuchanka.ui.cli.options import Globals, worded

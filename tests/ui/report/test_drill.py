@@ -13,9 +13,9 @@ from tests.measure.analysis.mutations import promising
 from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.events.drill import ApplicationTimedOut, Attempt, DrillStarted
 from tuchanka.measure.events.kinds import Clock, Event, Read, RoleProbe, RunStarted, Write, WritesServed
+from tuchanka.measure.ranges import to_ranges
 from tuchanka.measure.session.course import Commits
 from tuchanka.measure.session.trials import Trials
-from tuchanka.ranges import to_ranges
 from tuchanka.ui.report.console import drill_results
 from tuchanka.ui.report.html import headline, render_html
 from tuchanka.ui.report.markdown import render_markdown

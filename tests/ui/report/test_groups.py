@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 from tests.measure.analysis.forged import change, power_loss, renumber, standby_fault
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.events.history import to_json
 from tuchanka.measure.events.kinds import Event, Write
 from tuchanka.stacks.pacemaker.observe.journal import RULES

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.measure.analysis.forged import power_loss, standby_fault
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.ui.report.html import render_html
 from tuchanka.ui.report.markdown import render_markdown

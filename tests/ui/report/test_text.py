@@ -11,7 +11,7 @@ from tests.golden import check_golden
 from tests.measure.analysis.forged import change, power_loss, renumber, standby_fault
 from tests.measure.analysis.forged_load import acknowledged, under_load
 from tests.measure.analysis.judged import one
-from tuchanka.errors import HostError
+from tuchanka.base.errors import HostError
 from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.events.kinds import CommitsCounted, TrialEnded
 from tuchanka.stacks.pacemaker.observe.journal import RULES

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.ui.serve.access import Place, read_place, refusal
 from tuchanka.ui.serve.server import read_token
 

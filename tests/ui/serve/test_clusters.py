@@ -14,8 +14,9 @@ from lxml import html
 from tests.measure.analysis.forged import JOURNAL
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
+from tuchanka.base.errors import MachineError
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.contract.stack import journal_rules
-from tuchanka.errors import MachineError
 from tuchanka.measure.events.kinds import Journal
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.topology.load import load
@@ -23,7 +24,6 @@ from tuchanka.ui.serve.board import Board
 from tuchanka.ui.serve.findings import WAITS, Findings, findings, split_commands, with_signs
 from tuchanka.ui.serve.page import Page
 from tuchanka.ui.serve.pulse import Pulse, Sign, wanted_lines
-from tuchanka.waiting import truth, wait_until
 
 TOPOLOGY = load(None)
 

@@ -9,6 +9,7 @@ from lxml import html
 
 from tests.measure.analysis.forged import BACK, INJECTED, STABLE, power_loss, renumber, standby_fault
 from tests.ui.report.test_drill import attempts, measurement, two_primaries
+from tuchanka.base.sizes import size
 from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.events.history import to_json
 from tuchanka.measure.events.kinds import (
@@ -20,7 +21,6 @@ from tuchanka.measure.events.kinds import (
     TrialStarted,
     Write,
 )
-from tuchanka.sizes import size
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.ui.serve import register
 from tuchanka.ui.serve.course import Course, Moment

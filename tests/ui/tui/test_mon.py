@@ -15,13 +15,13 @@ from rich.console import Console
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.test_changes import HEALTHY, LOST
 from tests.stacks.pacemaker.views import CLUSTER
+from tuchanka.base.errors import MachineError
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.deployment.service_health import MachineHealth
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import MachineError
 from tuchanka.ui.cli.mon import drive
 from tuchanka.ui.tui.mon import HANG_UP, Mon, Seen, key_names, keys_pressed
-from tuchanka.waiting import wait_until
 
 DEPOT = MachineHealth("depot", "dc3", "192.168.89.250", ("store",), "on", ())
 

@@ -13,8 +13,8 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
-from tuchanka.waiting import UNLIMITED_S
+from tuchanka.base.instance_paths import PG_SOCKETS, InstancePaths
+from tuchanka.base.waiting import UNLIMITED_S
 
 ALONE = {
     "archive_mode": "off",

@@ -2,23 +2,23 @@
 
 import re
 
-from tuchanka.cluster.archive import pgbackrest
-from tuchanka.cluster.archive.contents import must_answer, push_histories
+from tuchanka.base.errors import CommandFailed, DeploymentError
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.quoting import literal
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import UNLIMITED_S, wait_until
 from tuchanka.cluster.archive.data_directory import REPORTING
-from tuchanka.cluster.archive.pgbackrest import Backup, Kind
 from tuchanka.cluster.archive.restore import Start, Target, find_start
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import CommandFailed, DeploymentError
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Runner
-from tuchanka.postgres.long_work import STILL_S, Meter, psql_long, run_long
-from tuchanka.postgres.psql import psql
-from tuchanka.postgres.work_state import Note, ignore_note
-from tuchanka.postgres.work_unit import Command, Work, find_work, run_work, wait_for_work
-from tuchanka.quoting import literal
-from tuchanka.services.archive.paths import keeper_unit
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.contents import must_answer, push_histories
+from tuchanka.node.archive.paths import keeper_unit
+from tuchanka.node.archive.pgbackrest import Backup, Kind
+from tuchanka.node.postgres.long_work import STILL_S, Meter, psql_long, run_long
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.work_state import Note, ignore_note
+from tuchanka.node.postgres.work_unit import Command, Work, find_work, run_work, wait_for_work
 from tuchanka.topology.types import Instance
-from tuchanka.waiting import UNLIMITED_S, wait_until
 
 
 def must_be_archived(deployment: Deployment, instance: Instance) -> None:

@@ -8,13 +8,13 @@ its backup and target, so that the same command continues with the replay after 
 from collections.abc import Sequence
 from pathlib import Path
 
-from tuchanka.cluster.archive import pgbackrest
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Completed, Runner
-from tuchanka.postgres import data_files, pg_ctl, psql, storage
-from tuchanka.postgres.long_work import STILL_S, run_long
-from tuchanka.postgres.work_state import Note
-from tuchanka.postgres.work_unit import Command, Work, make_key, run_work, wait_for_work
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Completed, Runner
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.postgres import data_files, pg_ctl, psql, storage
+from tuchanka.node.postgres.long_work import STILL_S, run_long
+from tuchanka.node.postgres.work_state import Note
+from tuchanka.node.postgres.work_unit import Command, Work, make_key, run_work, wait_for_work
 
 RESTORED = "tuchanka.restored"
 REPORTING = "--log-level-console=detail"

@@ -3,22 +3,23 @@
 What happens around that is the stack's: ``Stack.start_from_archive``.
 """
 
+from tuchanka.base.errors import DeploymentError, RestoreRefused
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.base.sizes import size
+from tuchanka.base.waiting import together
 from tuchanka.cluster.archive.backup import must_reach
 from tuchanka.cluster.archive.restore import LATEST, RESERVE_BYTES, Target, refill
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import DeploymentError, RestoreRefused
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Node, Runner, make_ready
-from tuchanka.postgres import storage, trial_start
-from tuchanka.postgres.controldata import lsn, parse_controldata
-from tuchanka.postgres.data_files import handle
-from tuchanka.postgres.long_work import run_long
-from tuchanka.postgres.psql import psql
-from tuchanka.sizes import size
+from tuchanka.machines.base import Node, make_ready
+from tuchanka.node.postgres import storage, trial_start
+from tuchanka.node.postgres.controldata import lsn, parse_controldata
+from tuchanka.node.postgres.data_files import handle
+from tuchanka.node.postgres.long_work import run_long
+from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together
 
 # A copy that was half changed when a restore was killed is none.
 CONTROL = '[ -e "$1" ] || LC_ALL=C "$2/pg_controldata" -D "$3" 2>/dev/null'

@@ -9,17 +9,12 @@ from datetime import UTC, datetime
 from typing import Literal, Protocol
 from zoneinfo import ZoneInfo
 
-from tuchanka.cluster.archive import apart, pgbackrest
-from tuchanka.cluster.archive.contents import (
-    MOST_FOLDERS,
-    cannot_ask,
-    expected_files,
-    info,
-    log_files,
-    must_answer,
-    push_histories,
-    way_to,
-)
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, InputError
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Completed, Runner
+from tuchanka.base.waiting import wait_until
+from tuchanka.cluster.archive import apart
 from tuchanka.cluster.archive.data_directory import (
     STRIP,
     forget_restore,
@@ -31,22 +26,29 @@ from tuchanka.cluster.archive.data_directory import (
     strip_command,
     unmark_command,
 )
-from tuchanka.cluster.archive.lineage import Lineage
-from tuchanka.cluster.archive.pgbackrest import Backup, Info, Unavailable
 from tuchanka.cluster.archive.tail import find_end
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, InputError
-from tuchanka.files import File
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Completed, Copier, Runner
-from tuchanka.postgres import pg_ctl, storage
-from tuchanka.postgres.complaints import last_complaint
-from tuchanka.postgres.controldata import lsn, position_text
-from tuchanka.postgres.long_work import STILL_S, run_long, wait_for_servers
-from tuchanka.postgres.psql import psql
-from tuchanka.postgres.wal import SEGMENT_BYTES, Segment, parse_segment, segment_name
-from tuchanka.postgres.work_unit import Command, stop_work
-from tuchanka.waiting import wait_until
+from tuchanka.machines.base import Copier
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.contents import (
+    MOST_FOLDERS,
+    cannot_ask,
+    expected_files,
+    info,
+    log_files,
+    must_answer,
+    push_histories,
+    way_to,
+)
+from tuchanka.node.archive.lineage import Lineage
+from tuchanka.node.archive.pgbackrest import Backup, Info, Unavailable
+from tuchanka.node.postgres import pg_ctl, storage
+from tuchanka.node.postgres.complaints import last_complaint
+from tuchanka.node.postgres.controldata import lsn, position_text
+from tuchanka.node.postgres.long_work import STILL_S, run_long, wait_for_servers
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment, parse_segment, segment_name
+from tuchanka.node.postgres.work_unit import Command, stop_work
 
 # --- Up to where log is replayed: what a user asks for, and whether the archive can have it. Pure
 

@@ -8,14 +8,14 @@ import contextlib
 from collections.abc import Mapping
 from itertools import pairwise
 
-from tuchanka.cluster.archive import pgbackrest
-from tuchanka.cluster.archive.contents import last_file, list_folder
-from tuchanka.cluster.archive.pgbackrest import Info
-from tuchanka.errors import DeadlineExceeded
-from tuchanka.machines.base import Runner
-from tuchanka.postgres.wal import Segment, parse_segment
-from tuchanka.services.archive.paths import SETTINGS
-from tuchanka.waiting import wait_until
+from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import wait_until
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.contents import last_file, list_folder
+from tuchanka.node.archive.paths import SETTINGS
+from tuchanka.node.archive.pgbackrest import Info
+from tuchanka.node.postgres.wal import Segment, parse_segment
 
 AHEAD_S, AHEAD_FOLDERS = 180.0, 4
 """How far pushes can get ahead of a file that doesn't arrive; pgBackRest's archive-timeout ends them before."""

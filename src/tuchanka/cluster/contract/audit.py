@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from tuchanka.measure.events.facts import NodeFacts
 from tuchanka.measure.events.journal import JournalRule
-from tuchanka.prediction import Prediction, Reaction
+from tuchanka.topology.prediction import Prediction, Reaction
 from tuchanka.topology.types import Cluster, Topology
 
 if TYPE_CHECKING:

@@ -10,15 +10,15 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any, Protocol, TypeVar
 
+from tuchanka.base.errors import TopologyError
+from tuchanka.base.files import File
 from tuchanka.cluster.contract.configuration import Configuration
 from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.errors import TopologyError
-from tuchanka.files import File
 from tuchanka.machines.providers import registry
-from tuchanka.prediction import ClientTimeout, Reaction, TimingSheet
 from tuchanka.services.registry import must_be_provided
+from tuchanka.topology.prediction import ClientTimeout, Reaction, TimingSheet
 from tuchanka.topology.remarks import Remark
 from tuchanka.topology.traits import NAMES, StackName
 from tuchanka.topology.types import Cluster, Topology

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from importlib import import_module
 from typing import Literal, Protocol, get_args
 
+from tuchanka.base.files import File
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.files import File
 from tuchanka.machines.base import Node
 from tuchanka.topology.types import Cluster, Instance, Topology
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
-from tuchanka.files import File
+from tuchanka.base.files import File
 from tuchanka.machines.base import Node
 from tuchanka.topology.types import Cluster, Topology
 

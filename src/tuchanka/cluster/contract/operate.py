@@ -4,11 +4,12 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
+from tuchanka.base.errors import SwitchoverRefused
+from tuchanka.base.runner import Runner
 from tuchanka.cluster.contract.fence import Fencer
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import SwitchoverRefused
-from tuchanka.machines.base import Node, Runner
+from tuchanka.machines.base import Node
 from tuchanka.topology.types import Cluster, Instance
 
 if TYPE_CHECKING:

@@ -7,9 +7,9 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any, Protocol
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import DeploymentError
 from tuchanka.topology.types import Cluster, Instance
 
 

@@ -7,14 +7,14 @@ from collections.abc import Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import File
 from tuchanka.cluster.contract.audit import Auditor
 from tuchanka.cluster.contract.install import Installer
 from tuchanka.cluster.contract.observe import Observer
 from tuchanka.cluster.contract.operate import Operator
 from tuchanka.cluster.contract.restore import Restorer
 from tuchanka.cluster.deployment.system import system_files
-from tuchanka.errors import DeploymentError
-from tuchanka.files import File
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.services import registry
 from tuchanka.topology.traits import NAMES, StackName

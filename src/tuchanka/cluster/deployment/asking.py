@@ -2,9 +2,10 @@
 
 import asyncio
 
-from tuchanka.errors import DeadlineExceeded, TuchankaError
-from tuchanka.machines.base import Completed, Login, Runner
-from tuchanka.waiting import paced
+from tuchanka.base.errors import DeadlineExceeded, TuchankaError
+from tuchanka.base.runner import Completed, Runner
+from tuchanka.base.waiting import paced
+from tuchanka.machines.base import Login
 
 # How a cluster is has to be known within 5 s, also where a machine is silent: Prometheus gives up after 10.
 BUSY_S = 1.0

@@ -6,11 +6,11 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from tuchanka import logbook
+from tuchanka.base.errors import CommandFailed, TuchankaError
+from tuchanka.base.system_paths import PATHS
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import CommandFailed, TuchankaError
-from tuchanka.system_paths import PATHS
-from tuchanka.waiting import apart
+from tuchanka.machines import logbook
 
 READ_S = 5.0
 # Each gets the seconds that the command has taken. What a daemon repeats is shown once, and warnings stand apart, so

@@ -6,12 +6,12 @@ from dataclasses import replace
 from importlib import resources
 from pathlib import Path
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import write_atomically
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeploymentError
-from tuchanka.files import write_atomically
 from tuchanka.postgres.sizing import MB, SLOT_BOUND, Disk, Hardware, Sizing, size_instance
 from tuchanka.topology.types import Topology
-from tuchanka.waiting import apart
 
 RECORD = "disks.json"
 READ_S = 20.0

@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment import state_copy
 from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.cluster.deployment.shared_state import STATE, fetch_state, node_names, server_of, show_version
-from tuchanka.errors import DeploymentError
 from tuchanka.machines.servers import server
 from tuchanka.topology.edit import set_key
 from tuchanka.topology.load import KEPT, parse

@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
+from tuchanka.base.files import File
 from tuchanka.cluster.deployment.record import RECORD, digest, read_digests
-from tuchanka.files import File
 from tuchanka.machines.base import Node
 
 NEW = ".tuchanka-new"

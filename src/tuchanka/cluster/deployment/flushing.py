@@ -7,14 +7,14 @@ once, when the command ends. A script needs its own ``sync`` only where a later 
 from collections.abc import Iterable
 from pathlib import Path
 
+from tuchanka.base.directories import parent_of
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, TuchankaError
+from tuchanka.base.runner import Runner
+from tuchanka.base.system_paths import PATHS
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.shared_state import HOME
-from tuchanka.directories import parent_of
-from tuchanka.errors import CommandFailed, DeadlineExceeded, TuchankaError
-from tuchanka.machines.base import Runner
-from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Topology
-from tuchanka.waiting import apart
 
 PROGRAM = Path(__file__).with_name("flush_changes.pl").read_bytes()
 FLUSH_S = 30.0

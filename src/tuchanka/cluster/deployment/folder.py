@@ -14,8 +14,8 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import IO, Any
 
-from tuchanka.errors import DeploymentBusy, DeploymentError, InputError
-from tuchanka.files import write_atomically
+from tuchanka.base.errors import DeploymentBusy, DeploymentError, InputError
+from tuchanka.base.files import write_atomically
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.paths import RUN, LabPaths
 from tuchanka.topology.found import SERVERS

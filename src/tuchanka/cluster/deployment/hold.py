@@ -14,6 +14,17 @@ from collections.abc import Collection, Coroutine, Iterable, Sequence
 from typing import IO, Any, NoReturn, TypeVar
 from weakref import WeakKeyDictionary
 
+from tuchanka.base.errors import (
+    CommandFailed,
+    DeadlineExceeded,
+    DeploymentBusy,
+    DeploymentError,
+    MachineError,
+    TuchankaError,
+)
+from tuchanka.base.files import printable
+from tuchanka.base.runner import Completed
+from tuchanka.base.waiting import apart, together, wait_until
 from tuchanka.cluster.deployment import state_copy
 from tuchanka.cluster.deployment.folder import StateFolder, read_stages
 from tuchanka.cluster.deployment.majority import (
@@ -39,20 +50,9 @@ from tuchanka.cluster.deployment.shared_state import (
     show_version,
     update_copy,
 )
-from tuchanka.errors import (
-    CommandFailed,
-    DeadlineExceeded,
-    DeploymentBusy,
-    DeploymentError,
-    MachineError,
-    TuchankaError,
-)
-from tuchanka.files import printable
-from tuchanka.machines.base import Completed
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.servers import Server
 from tuchanka.topology.types import Topology
-from tuchanka.waiting import apart, together, wait_until
 
 __all__ = ["STATE", "GuardedServer", "Hold", "LockLost", "NoMajority", "fetch_state", "server_of"]
 

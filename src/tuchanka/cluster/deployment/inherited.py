@@ -5,8 +5,8 @@ from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
 
-from tuchanka.errors import DeploymentError
-from tuchanka.files import write_atomically
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import write_atomically
 from tuchanka.topology.inheritance import Inheritance, with_inheritance
 from tuchanka.topology.types import Topology
 

@@ -2,7 +2,7 @@
 
 from ipaddress import IPv4Address
 
-from tuchanka.files import File
+from tuchanka.base.files import File
 
 LATE_ADDRESS = "late-address.conf"
 WAIT_S = 900

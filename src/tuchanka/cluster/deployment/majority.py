@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from tuchanka.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError
 
 OVERRIDE = "--without-majority"
 OVERRIDE_STEP = 1_000_000

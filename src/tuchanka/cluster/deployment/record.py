@@ -6,9 +6,9 @@ The record is on the machine, so it goes back with its snapshots. It has no secr
 import hashlib
 from collections.abc import Mapping
 
+from tuchanka.base.files import File
+from tuchanka.base.runner import Runner
 from tuchanka.cluster.deployment.revision import own_stamp
-from tuchanka.files import File
-from tuchanka.machines.base import Runner
 
 REPLACED = "/var/lib/tuchanka/replaced"
 """Keeps every file that was replaced, for root alone."""

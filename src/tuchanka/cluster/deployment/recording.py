@@ -6,13 +6,13 @@ By these records a plan tells what an earlier version of tuchanka has written fr
 import json
 from pathlib import Path
 
+from tuchanka.base.files import write_atomically
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.record import record_matching
-from tuchanka.files import write_atomically
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import apart
 
 
 def _file(folder: Path, cluster: str) -> Path:

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import tuchanka
-from tuchanka.errors import DeploymentError
-from tuchanka.files import printable, write_atomically
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import printable, write_atomically
 
 REVISION = 12
 """Revision 1 is every version that recorded none."""

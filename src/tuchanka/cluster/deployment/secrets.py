@@ -9,10 +9,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from tuchanka.base.files import File, write_atomically
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.files import File, write_atomically
-from tuchanka.logbook import hide
 from tuchanka.machines import programs
+from tuchanka.machines.logbook import hide
 from tuchanka.services.base import (
     ETCD_KEY,
     LAB_CA,

@@ -6,13 +6,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Self
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.stack import Stack, stack_of
 from tuchanka.cluster.deployment.folder import USERS_ROOT, Stages, StateFolder, read_stages, write_stages
 from tuchanka.cluster.deployment.hold import GuardedServer, Hold
 from tuchanka.cluster.deployment.model import Deployment, Way, needed_by, secrets_of
 from tuchanka.cluster.deployment.secrets import Secrets
 from tuchanka.cluster.deployment.shared_state import find_last_copy, server_of
-from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Node
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.types import Cluster, Topology

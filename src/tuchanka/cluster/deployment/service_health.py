@@ -3,14 +3,14 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.machines.base import Node, Power, PowerState, make_ready
 from tuchanka.services import registry
 from tuchanka.topology.types import Cluster, ServiceMachine, Topology
-from tuchanka.waiting import together, wait_until
 
 CHECK_S = 10.0
 SERVING_S = 60.0

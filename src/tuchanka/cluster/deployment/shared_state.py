@@ -9,16 +9,16 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from tuchanka.base.quoting import with_variables
+from tuchanka.base.runner import Completed
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment import state_copy
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.majority import Version, deployment_of, to_fetch, version_in
-from tuchanka.machines.base import Completed
 from tuchanka.machines.servers import Server, server
 from tuchanka.machines.ssh import ENDED
-from tuchanka.quoting import with_variables
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
-from tuchanka.waiting import apart
 
 HOME = "/var/lib/tuchanka"
 STATE = f"{HOME}/state.tar"

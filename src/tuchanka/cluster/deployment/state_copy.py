@@ -15,10 +15,10 @@ from contextlib import contextmanager
 from pathlib import Path, PurePosixPath
 from typing import IO
 
+from tuchanka.base.errors import DeploymentBusy, DeploymentError
+from tuchanka.base.files import printable, write_atomically
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.majority import Version, version_in
-from tuchanka.errors import DeploymentBusy, DeploymentError
-from tuchanka.files import printable, write_atomically
 
 VERSION, ROUTES = "version", "routes"
 OWN = frozenset({VERSION, ROUTES, "cibs", "logs"})

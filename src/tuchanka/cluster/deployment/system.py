@@ -1,9 +1,9 @@
 """What every machine has, whatever its part: names, addresses, time, locale, SSH."""
 
-from tuchanka.files import File
+from tuchanka.base.files import File
+from tuchanka.base.system_paths import PATHS
 from tuchanka.machines.providers import registry
-from tuchanka.system_paths import PATHS
-from tuchanka.templating import fill
+from tuchanka.services.templating import fill
 from tuchanka.topology.types import AnyMachine, Topology
 
 ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload --quiet"

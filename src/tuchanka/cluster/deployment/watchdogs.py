@@ -11,8 +11,8 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Literal
 
-from tuchanka.errors import DeploymentError
-from tuchanka.files import write_atomically
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import write_atomically
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.types import Topology
 

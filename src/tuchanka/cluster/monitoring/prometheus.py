@@ -10,8 +10,8 @@ from prometheus_client import CollectorRegistry, start_http_server
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
+from tuchanka.base.errors import TuchankaError
 from tuchanka.cluster.alarms import ALARMS, HELP, Alarm, Figure, Judged, judged
-from tuchanka.errors import TuchankaError
 
 UNREADABLE = (TuchankaError, OSError, ValueError, LookupError, TypeError, AttributeError, ParseError)
 """The exceptions raised when a cluster can't be queried, or its answer can't be parsed."""

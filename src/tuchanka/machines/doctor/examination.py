@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from importlib.resources import files
 from pathlib import Path
 
-from tuchanka.errors import HostError
+from tuchanka.base.errors import HostError
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.host import HostCheck, nearest, read, search_path
 from tuchanka.machines.systems.debian import DEBIAN

@@ -12,9 +12,9 @@ import signal
 from collections.abc import Sequence
 from pathlib import Path
 
-from tuchanka.errors import HostError
+from tuchanka.base.errors import HostError
+from tuchanka.base.waiting import wait_until
 from tuchanka.topology.machines import Limits
-from tuchanka.waiting import wait_until
 
 ROOT = Path("/sys/fs/cgroup")
 # v1: the two controllers with limits, the trees that systemd itself uses, the second with v2's freezer, and disks.

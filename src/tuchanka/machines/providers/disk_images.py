@@ -8,8 +8,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tuchanka.errors import ImageError
-from tuchanka.files import write_atomically
+from tuchanka.base.errors import ImageError
+from tuchanka.base.files import write_atomically
 from tuchanka.machines import programs
 from tuchanka.topology.machines import Limits
 

@@ -9,15 +9,16 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import ClassVar, Protocol
 
-from tuchanka.errors import DeadlineExceeded, MachineError
-from tuchanka.files import File
-from tuchanka.machines.base import Power, Ready, Runner, WatchdogState
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.files import File
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import wait_until
+from tuchanka.machines.base import Power, Ready, WatchdogState
 from tuchanka.machines.providers.bridge import ON_ONE_LINK, Addresses, BridgeTraffic
 from tuchanka.machines.providers.machine import SHUTDOWN_S, LabMachine
 from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.machines.ssh import Destination, SshNode
 from tuchanka.topology.machines import Limits
-from tuchanka.waiting import wait_until
 
 # --- The device below a machine's data disk through which it can fail: made anew at each boot, sound
 

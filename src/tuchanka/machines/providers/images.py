@@ -14,12 +14,12 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import IO, Any
 
-from tuchanka.errors import HostError, ImageError, InputError
-from tuchanka.files import write_atomically
+from tuchanka.base.errors import HostError, ImageError, InputError
+from tuchanka.base.files import write_atomically
+from tuchanka.base.waiting import wait_until
 from tuchanka.machines import programs
 from tuchanka.machines.systems.debian import DEBIAN
 from tuchanka.machines.systems.debian_image import Recipe, mmdebstrap_command
-from tuchanka.waiting import wait_until
 
 CACHE = Path(os.environ.get("TUCHANKA_IMAGES", "/var/cache/tuchanka/images"))
 BUILD_S = 1800.0

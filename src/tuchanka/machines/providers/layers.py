@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from tuchanka.errors import UnknownName
+from tuchanka.base.errors import UnknownName
 
 Make = Callable[[Path], None]
 """Fills a new layer's folder with the empty files of all disks."""

@@ -12,15 +12,23 @@ from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from pathlib import Path
 
-from tuchanka import directories
-from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, TuchankaError, in_words
-from tuchanka.files import File
-from tuchanka.logbook import log
-from tuchanka.machines.base import BmcBehaviour, Completed, PowerState, Runner, Stop
+from tuchanka.base import directories
+from tuchanka.base.errors import (
+    CommandFailed,
+    DeadlineExceeded,
+    DeploymentError,
+    MachineError,
+    TuchankaError,
+    in_words,
+)
+from tuchanka.base.files import File
+from tuchanka.base.runner import Completed, Runner
+from tuchanka.base.waiting import wait_until
+from tuchanka.machines.base import BmcBehaviour, PowerState, Stop
+from tuchanka.machines.logbook import log
 from tuchanka.machines.providers import layers, powerlog
 from tuchanka.machines.providers.bmc import control as bmcs
 from tuchanka.machines.providers.paths import LabPaths
-from tuchanka.waiting import wait_until
 
 GET_S = 60.0
 # The argument is an option of tar. Flushes the files and their directories; concurrent flushes share journal commits.

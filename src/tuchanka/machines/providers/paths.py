@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from tuchanka.base.system_paths import PATHS
 from tuchanka.machines.providers.bridge import namespace_file
-from tuchanka.system_paths import PATHS
 
 # An ordinary user has a folder of his own that is gone when the host restarts.
 RUN = (

@@ -4,7 +4,8 @@ import shutil
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from tuchanka.errors import HostError
+from tuchanka.base.errors import HostError
+from tuchanka.base.waiting import together
 from tuchanka.machines.base import Bmc, Missing, Network
 from tuchanka.machines.providers import bridge, cgroups, images
 from tuchanka.machines.providers.bmc import control as bmcs
@@ -16,7 +17,6 @@ from tuchanka.machines.systems.debian_image import Recipe, added_packages, recip
 from tuchanka.services import registry
 from tuchanka.topology.load import KEPT
 from tuchanka.topology.types import Topology
-from tuchanka.waiting import together
 
 
 class LabProvider:

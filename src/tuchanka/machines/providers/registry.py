@@ -10,7 +10,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from tuchanka.errors import Finding, TopologyError
+from tuchanka.base.errors import Finding, TopologyError
 from tuchanka.machines.base import Missing, Provider
 from tuchanka.machines.providers.bridge import NAME_LONGEST
 from tuchanka.machines.providers.host import HostCheck

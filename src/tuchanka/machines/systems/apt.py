@@ -14,13 +14,13 @@ import tarfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from tuchanka.errors import DeploymentError, HostError
-from tuchanka.files import write_atomically
+from tuchanka.base.errors import DeploymentError, HostError
+from tuchanka.base.files import write_atomically
+from tuchanka.base.quoting import with_variables
 from tuchanka.machines import programs
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems.system import Change, Upgrades
 from tuchanka.machines.unattended import run_to_its_end
-from tuchanka.quoting import with_variables
 
 DIES_WITH_US = ("setpriv", "--pdeathsig", "KILL", "--")
 FETCH_S = 1800.0

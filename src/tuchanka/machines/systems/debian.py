@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
+from tuchanka.base.system_paths import DEBIAN_PATHS
 from tuchanka.machines.systems.apt import Apt
 from tuchanka.machines.systems.system import Commands, Packages, StackPackages, System
 from tuchanka.services.extensions import AUDIT, CRON
-from tuchanka.system_paths import DEBIAN_PATHS
 
 PACEMAKER = StackPackages(
     node=(

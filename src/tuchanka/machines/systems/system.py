@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from tuchanka.base.system_paths import SystemPaths
 from tuchanka.machines.base import Node
-from tuchanka.system_paths import SystemPaths
 from tuchanka.topology.failover import IPMI_AGENTS
 from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Topology

@@ -11,7 +11,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from tuchanka.files import printable
+from tuchanka.base.files import printable
 from tuchanka.manage.adopt.verdicts import find_doubts
 from tuchanka.stacks.common.survey import FILES, UNSEEN, Account, Risk, Table, plain_name
 from tuchanka.topology.found import SERVERS, FoundCluster

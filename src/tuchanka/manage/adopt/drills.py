@@ -3,10 +3,10 @@
 import shlex
 from functools import partial
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeploymentError
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres.psql import psql
 from tuchanka.services.heartbeat import CREATE_TABLE, DATABASE, PASSWORD, USER, grants
 from tuchanka.topology.types import NO_VIP, Cluster, Instance
 

@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
+from tuchanka.base.errors import CommandFailed, DeploymentError, InputError, TuchankaError
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import CommandFailed, DeploymentError, InputError, TuchankaError
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import plain
 from tuchanka.measure.events.journal import JOURNAL_POINTS, MONITOR, PROMOTION_DONE, TOKEN_LOST, VIP_UP, JournalRule
 from tuchanka.stacks.reader import readers
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import apart
 
 CAUSE_S, NEAR_S = 300, 30
 """How long before a promotion its cause is looked for; and what belongs to it without one, or after it."""

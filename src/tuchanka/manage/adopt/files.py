@@ -9,11 +9,11 @@ from dataclasses import replace
 from ipaddress import AddressValueError, IPv4Address
 from pathlib import Path
 
-from tuchanka.errors import InputError
-from tuchanka.files import read_text
+from tuchanka.base.errors import InputError
+from tuchanka.base.files import read_text
+from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.manage.adopt.document import Adoption, adoption_of
-from tuchanka.postgres.this_machine import ThisMachine
-from tuchanka.sections import read_sections, side_by_side
+from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.stacks.common.survey import ASK_S, FILES
 from tuchanka.stacks.reader import readers
 

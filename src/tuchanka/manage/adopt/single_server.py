@@ -5,11 +5,11 @@ import re
 from collections.abc import Sequence
 from ipaddress import IPv4Interface
 
-from tuchanka.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError
 from tuchanka.machines import servers
 from tuchanka.postgres.single_server import SingleServer, find_ports, read_single_server
+from tuchanka.services.templating import fill
 from tuchanka.stacks.common.survey import SECTIONS, plain_name
-from tuchanka.templating import fill
 
 USUAL_PORT = 5432
 DEFAULT_ROUTE = "ip -4 route show default | grep -o 'dev [^ ]*' | head -n 1"

@@ -4,17 +4,17 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from tuchanka.errors import DeploymentError, Finding, InputError, NoRoot, TuchankaError
+from tuchanka.base.errors import DeploymentError, Finding, InputError, NoRoot, TuchankaError
+from tuchanka.base.sections import read_sections, side_by_side
+from tuchanka.base.waiting import apart, together
 from tuchanka.machines.base import Node
 from tuchanka.machines.servers import server
 from tuchanka.manage.adopt.document import Adoption, adoption_of, with_choices_of
 from tuchanka.manage.adopt.files import survey_files
 from tuchanka.manage.adopt.verdicts import find_doubts
-from tuchanka.sections import read_sections, side_by_side
 from tuchanka.stacks.common.survey import ASK_S, SECTIONS, UNSEEN, Host, Risk
 from tuchanka.stacks.reader import readers
 from tuchanka.topology.types import Cluster, Topology
-from tuchanka.waiting import apart, together
 
 
 class NoCluster(DeploymentError):

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from tuchanka.prediction import Prediction, TimingSheet
+from tuchanka.topology.prediction import Prediction, TimingSheet
 from tuchanka.topology.remarks import Remark
 from tuchanka.topology.types import NO_VIP, Topology
 

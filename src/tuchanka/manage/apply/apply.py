@@ -5,6 +5,8 @@ from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 
+from tuchanka.base.errors import DeploymentError, TuchankaError
+from tuchanka.base.waiting import apart, together, wait_until
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.folder import STAGES, keep_image, keep_topology
@@ -15,31 +17,30 @@ from tuchanka.cluster.deployment.revision import stamp_folder
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.health import against
 from tuchanka.cluster.proxies import pause_clients
-from tuchanka.errors import DeploymentError, TuchankaError
-from tuchanka.manage.apply import changes, machines, pending, reshaping, updating
-from tuchanka.manage.apply.model import Difference, Plan
-from tuchanka.manage.apply.node import activate_files, reset_and_reload, write_files
-from tuchanka.manage.apply.observe import observe_machine
-from tuchanka.manage.apply.plan import compare_machine, plan_deployment
-from tuchanka.manage.apply.rehearsal import is_tried_late, try_step
-from tuchanka.manage.apply.reshape import find_member_changes
-from tuchanka.manage.apply.steps import Step, Work, find_new_sql, is_below_primary
+from tuchanka.manage.apply import changes, pending
+from tuchanka.manage.apply.acting import machines, membership_steps, update_steps
+from tuchanka.manage.apply.acting.files import activate_files, reset_and_reload, write_files
+from tuchanka.manage.apply.planning.membership import find_member_changes
+from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.observe import observe_machine
+from tuchanka.manage.apply.planning.plan import compare_machine, plan_deployment
+from tuchanka.manage.apply.planning.rehearsal import is_tried_late, try_step
+from tuchanka.manage.apply.planning.steps import Step, Work, find_new_sql, is_below_primary
+from tuchanka.manage.apply.planning.update_order import RELOAD_UNITS, find_outdated_paths
+from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.apply.transition import Transition, make_transition
-from tuchanka.manage.apply.updates import RELOAD_UNITS, find_outdated_paths
-from tuchanka.manage.apply.wanted import render_wanted
 from tuchanka.manage.install import renewal
 from tuchanka.manage.operations import standby, up, update
 from tuchanka.manage.operations.outage import Gap, watch_outage
 from tuchanka.manage.operations.switchover import switch_over
+from tuchanka.node.postgres.controldata import lsn
+from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.controldata import lsn
-from tuchanka.postgres.psql import psql
 from tuchanka.stacks.common.replication_tls import secure_replication
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.differ import differences
 from tuchanka.topology.network import PROXY
 from tuchanka.topology.types import Cluster, Instance, ServiceMachine, Topology, Vip
-from tuchanka.waiting import apart, together, wait_until
 
 READY_S = 60.0
 AGAIN = "check 'tuchanka status', then run apply again to resume"
@@ -148,7 +149,7 @@ async def apply_topology(
         keep_topology(deployment.folder, text, deployment.snapshots())
     await _end_change(transition.deployment, work, change)
     return Outcome(
-        await updating.stamp_current_machines(
+        await update_steps.stamp_current_machines(
             transition.deployment, await plan_deployment(transition.deployment, topology)
         ),
         gaps,
@@ -195,9 +196,9 @@ async def take_steps(
     """Take the steps of the change with this number, and wait until the clusters are healthy."""
     deployment, lasting = transition.deployment, transition.lasting
     for step in steps:
-        if step.action in reshaping.STEPS:
-            await reshaping.STEPS[step.action](transition, step, change, progress)
-        elif step.action in updating.STEPS:
+        if step.action in membership_steps.STEPS:
+            await membership_steps.STEPS[step.action](transition, step, change, progress)
+        elif step.action in update_steps.STEPS:
             await _take_update_step(transition, plan, step, progress)
         elif step.action == "renew":
             renewal.renew(deployment, renewal.Renewable(step.subjects[0]))
@@ -223,7 +224,7 @@ async def take_steps(
 
 async def _take_update_step(transition: Transition, plan: Plan, step: Step, progress: Progress) -> None:
     """Take a step towards this version; after a node's update, wait for a cluster that was healthy before."""
-    await updating.STEPS[step.action](transition, step, progress)
+    await update_steps.STEPS[step.action](transition, step, progress)
     lasting = transition.lasting
     if step.action == "update" and lasting.topology.is_node(step.where):
         cluster = lasting.topology.cluster_of(step.where)

@@ -13,15 +13,15 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Literal
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import write_atomically
 from tuchanka.cluster.contract.blueprint import profile_timeouts
 from tuchanka.cluster.deployment import watchdogs
 from tuchanka.cluster.deployment.disk_sizes import with_recorded_sizes
 from tuchanka.cluster.deployment.inherited import with_recorded_inheritance
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.errors import DeploymentError
-from tuchanka.files import write_atomically
-from tuchanka.manage.apply.scope import find_refused_keys
+from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Cluster, Topology
 

@@ -4,18 +4,18 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.adopted import REPLACED, Adjustment, Comparison, find_comparer
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeploymentError
 from tuchanka.machines.unattended import run_to_its_end
-from tuchanka.manage.apply.adopted import compare_adopted, describe_key_drift
-from tuchanka.manage.apply.model import Difference, Kind, Obstacle, Plan
-from tuchanka.manage.apply.steps import Step
+from tuchanka.manage.apply.planning.adopted import compare_adopted, describe_key_drift
+from tuchanka.manage.apply.planning.model import Difference, Kind, Obstacle, Plan
+from tuchanka.manage.apply.planning.steps import Step
 from tuchanka.manage.lint.topology import lint
 from tuchanka.topology.types import Topology
-from tuchanka.waiting import together
 
 EARLIER_S = 360
 KINDS: dict[str, Kind] = {"share": "shared", "configure": "setting"}

@@ -7,7 +7,7 @@ import json
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from tuchanka.files import write_atomically
+from tuchanka.base.files import write_atomically
 
 PENDING = "changes/pending-files.json"
 

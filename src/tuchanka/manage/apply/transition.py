@@ -9,7 +9,7 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.health import problems
 from tuchanka.manage.apply import changes
-from tuchanka.manage.apply.reshape import list_cluster_versions, narrow_to_lasting
+from tuchanka.manage.apply.planning.membership import list_cluster_versions, narrow_to_lasting
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.types import Topology

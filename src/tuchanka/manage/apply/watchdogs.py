@@ -2,6 +2,8 @@
 
 from dataclasses import dataclass, replace
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.operate import Absence
 from tuchanka.cluster.deployment.disk_sizes import size_instances
 from tuchanka.cluster.deployment.model import Deployment, Lab
@@ -16,17 +18,15 @@ from tuchanka.cluster.deployment.watchdogs import (
     with_factors,
 )
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeploymentError
 from tuchanka.manage.apply import changes
-from tuchanka.manage.apply import watchdog_rules as rules
-from tuchanka.manage.apply.model import Obstacle, Plan
-from tuchanka.manage.apply.plan import plan_deployment
+from tuchanka.manage.apply.planning import watchdog_rules as rules
+from tuchanka.manage.apply.planning.model import Obstacle, Plan
+from tuchanka.manage.apply.planning.plan import plan_deployment
+from tuchanka.manage.apply.planning.watchdog_rules import NodeWatchdog
 from tuchanka.manage.apply.single_server.inspection import add_takeovers, read_sources
-from tuchanka.manage.apply.watchdog_rules import NodeWatchdog
 from tuchanka.manage.operations import watchdog
 from tuchanka.topology.inheritance import with_inheritance
 from tuchanka.topology.types import Topology
-from tuchanka.waiting import apart
 
 
 @dataclass(frozen=True, slots=True)

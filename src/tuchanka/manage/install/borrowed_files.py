@@ -10,16 +10,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.blueprint import blueprint_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import GET_S, Executor
 from tuchanka.manage.install import own_files
-from tuchanka.services.accounts.names import DIRECTORY_PASSWORD
+from tuchanka.node.archive.paths import SECRETS, STORE_CA
+from tuchanka.node.roles.settings import DIRECTORY_PASSWORD
 from tuchanka.services.accounts.nodes import DIRECTORY_CA, SERVER_KEYTAB
-from tuchanka.services.archive.paths import SECRETS, STORE_CA
 from tuchanka.topology.types import Topology
-from tuchanka.waiting import apart
 
 # Arguments: paths. For each that exists it prints the path, the time of its last change, and its content.
 READ = 'for file; do [ ! -f "$file" ] || echo "$file $(stat --format=%Y "$file") $(base64 --wrap=0 "$file")"; done'

@@ -3,7 +3,8 @@
 import base64
 from pathlib import Path
 
-from tuchanka import directories
+from tuchanka.base import directories
+from tuchanka.base.files import File
 from tuchanka.cluster.contract.blueprint import blueprint_of
 from tuchanka.cluster.contract.stack import machine_files, stack_of, stacks_of
 from tuchanka.cluster.deployment.model import Deployment, Lab
@@ -11,15 +12,14 @@ from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.record import REPLACED, with_record
 from tuchanka.cluster.deployment.secrets import authority_files, certificate_files, ssh_files
 from tuchanka.cluster.deployment.system import ENABLE, system_files
-from tuchanka.files import File
 from tuchanka.machines.base import Bmc, LiveSnapshots, Machine, Node, come_to_rest, make_ready
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.install.own_files import certificates_in, keys_in, keytab_in, password_in
+from tuchanka.node.archive.paths import STORE_CA
+from tuchanka.node.roles.settings import DIRECTORY_PASSWORD
 from tuchanka.services import registry, store
-from tuchanka.services.accounts.names import DIRECTORY_PASSWORD
 from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
-from tuchanka.services.archive.paths import STORE_CA
 from tuchanka.services.archive.service import PASSPHRASE, archived_here, secrets_conf
 from tuchanka.stacks.common.instance import replicator_files
 from tuchanka.stacks.common.replication_tls import prepare_node

@@ -10,9 +10,9 @@ import ssl
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from tuchanka.errors import Finding, InputError
-from tuchanka.files import as_text, read_bytes
-from tuchanka.logbook import hide
+from tuchanka.base.errors import Finding, InputError
+from tuchanka.base.files import as_text, read_bytes
+from tuchanka.machines.logbook import hide
 from tuchanka.topology.types import Topology
 
 KEYTAB_BEGINS = b"\x05\x02"

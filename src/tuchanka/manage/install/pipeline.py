@@ -6,17 +6,17 @@ so it is done again from the snapshot that ended the one before it.
 
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 
+from tuchanka.base.errors import DeploymentError, InputError, UnknownName
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.folder import STAGES, topology_at
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.revision import stamp_folder
-from tuchanka.errors import DeploymentError, InputError, UnknownName
 from tuchanka.machines.base import Machine, OwnClock, RunningSnapshots, come_to_rest, make_ready
 from tuchanka.machines.providers.images import all_there
 from tuchanka.manage.install import machines, renewal
 from tuchanka.manage.install.own_files import must_have_own_files
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import together
 
 
 async def make_image(lab: Lab, progress: Progress) -> None:

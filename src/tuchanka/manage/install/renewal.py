@@ -8,18 +8,18 @@ from collections.abc import Collection, Mapping
 from enum import StrEnum
 from pathlib import Path
 
+from tuchanka.base.errors import DeploymentError, TuchankaError
+from tuchanka.base.files import File, write_atomically
+from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import stacks_of
 from tuchanka.cluster.deployment.model import Deployment, needed_by
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.secrets import OF_ALL, certificate_files, ensure_secrets, forget_certificates
-from tuchanka.errors import DeploymentError, TuchankaError
-from tuchanka.files import File, write_atomically
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.services import heartbeat, registry
 from tuchanka.stacks.common.instance import password_files, set_passwords
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import apart, together
 
 NEW = ".tuchanka-new"
 RELOAD_S = 120.0

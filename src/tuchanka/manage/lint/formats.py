@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from itertools import takewhile
 from typing import Any
 
-from tuchanka.errors import Finding
+from tuchanka.base.errors import Finding
 
 SARIF = "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json"
 _PLACE = re.compile(r"\bline ([0-9]+)\b|\(at end of document\)")

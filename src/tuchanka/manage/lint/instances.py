@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from tuchanka.instance_paths import overlap
+from tuchanka.base.instance_paths import overlap
 from tuchanka.postgres import log_files
 from tuchanka.postgres.effective import GUARDED, guarded, weaknesses
 from tuchanka.postgres.known import objection

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Iterator
 
+from tuchanka.base.errors import Finding
 from tuchanka.cluster.contract.blueprint import group_clusters_by_stack, require_complete_stack
-from tuchanka.errors import Finding
 from tuchanka.manage.lint.clusters import (
     fencing_holds,
     stacks_have_votes,

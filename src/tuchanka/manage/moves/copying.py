@@ -7,10 +7,13 @@ import time
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, replace
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.quoting import identifier
+from tuchanka.base.runner import Completed
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
-from tuchanka.machines.base import Completed, Node
+from tuchanka.machines.base import Node
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.definitions import make_database
 from tuchanka.manage.moves.gauge import Gauge
@@ -31,10 +34,8 @@ from tuchanka.manage.moves.global_objects import (
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import PATIENCE_S, Side, blockers, let_in, patiently
 from tuchanka.manage.moves.statements import NAME, OURS, PUBLISHED, passing_slot
-from tuchanka.postgres.long_work import psql_long
-from tuchanka.postgres.psql import psql
-from tuchanka.quoting import identifier
-from tuchanka.waiting import together
+from tuchanka.node.postgres.long_work import psql_long
+from tuchanka.node.postgres.psql import psql
 
 # --- What a database gets so that another can follow it, and how that is taken back while clients go on
 #

@@ -9,8 +9,8 @@ from typing import Any, TypeAlias
 from tuchanka.manage.moves.global_objects import Globals, create_database
 from tuchanka.manage.moves.side import Side
 from tuchanka.manage.moves.statements import OURS
-from tuchanka.postgres.long_work import psql_long, run_long
-from tuchanka.postgres.psql import command, dbname
+from tuchanka.node.postgres.long_work import psql_long, run_long
+from tuchanka.node.postgres.psql import command, dbname
 
 # The dump is in the database's own encoding, and has bytes that are none where that is SQL_ASCII.
 AS_BYTES = ["bash", "-o", "pipefail", "-c", '"$@" | base64 --wrap=0', "dump"]

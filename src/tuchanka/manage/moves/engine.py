@@ -6,9 +6,10 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
+from tuchanka.base.waiting import paced, together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.copying import (
@@ -39,9 +40,8 @@ from tuchanka.manage.moves.hand_over import (
 )
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import Side, databases_of, side_of
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.session import session
-from tuchanka.waiting import paced, together
 
 FAILOVER_S = 180.0
 RETRY_S = 2.0

@@ -3,10 +3,10 @@
 import time
 from collections.abc import Collection
 
+from tuchanka.base.quoting import literal
 from tuchanka.manage.moves.side import Side
-from tuchanka.postgres.long_work import psql_long
-from tuchanka.postgres.work_state import Measurement, make_state
-from tuchanka.quoting import literal
+from tuchanka.node.postgres.long_work import psql_long
+from tuchanka.node.postgres.work_state import Measurement, make_state
 
 EVERY_S = 3.0
 SIZE = "select coalesce(sum(pg_database_size(oid)), 0) from pg_database where datname in ({names});\n"

@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias
 
-from tuchanka.errors import DeploymentError
-from tuchanka.quoting import identifier, literal
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.quoting import identifier, literal
 from tuchanka.services.heartbeat import USER
 
 # --- What a server says of itself, as JSON. Columns that not every version has are read by name

@@ -3,12 +3,12 @@
 from collections.abc import Iterable
 from datetime import UTC, datetime
 
-from tuchanka.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.moves.global_objects import following
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import Side
 from tuchanka.manage.moves.statements import TABLES_OF_USERS
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.session import Session
 from tuchanka.services.heartbeat import DATABASE
 

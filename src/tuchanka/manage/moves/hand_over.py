@@ -7,8 +7,10 @@ import time
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
+from tuchanka.base.quoting import literal
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.copying import SECURE
 from tuchanka.manage.moves.global_objects import (
@@ -27,10 +29,8 @@ from tuchanka.manage.moves.guards import must_have_no_more
 from tuchanka.manage.moves.record import Job, Move
 from tuchanka.manage.moves.side import Side, patiently
 from tuchanka.manage.moves.statements import MARK, PIN, USER_TABLES, wait_for_mark
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.session import Session, session
-from tuchanka.quoting import literal
-from tuchanka.waiting import together
 
 # --- The jobs of pg_cron: they go along with their databases, and rest during the cut, for they would write on
 

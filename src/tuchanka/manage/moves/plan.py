@@ -6,8 +6,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from tuchanka.base.errors import DeploymentError, InputError, UnknownName
+from tuchanka.base.sizes import size
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeploymentError, InputError, UnknownName
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.copying import COMPARABLE, GENERATED_SINCE, poor, read_globals
 from tuchanka.manage.moves.global_objects import Globals, Known, alike
@@ -15,10 +17,8 @@ from tuchanka.manage.moves.guards import OWN_DATABASES, rival
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import Side, databases_of, side_of
 from tuchanka.manage.moves.statements import NAME, OURS, TABLES_OF_USERS
-from tuchanka.postgres.long_work import psql_long
-from tuchanka.sizes import size
+from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.topology.remarks import counted
-from tuchanka.waiting import together
 
 # --- What a plan has to know of both servers
 

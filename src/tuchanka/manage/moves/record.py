@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any, Literal, TypeAlias
 from urllib.parse import quote
 
-from tuchanka.errors import DeploymentError
-from tuchanka.files import write_atomically
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import write_atomically
 from tuchanka.manage.moves.global_objects import Known
 
 Job: TypeAlias = dict[str, Any]

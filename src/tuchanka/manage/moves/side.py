@@ -4,17 +4,17 @@ import asyncio
 import contextlib
 from dataclasses import dataclass, replace
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.system_paths import PATHS
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
-from tuchanka.files import File
-from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Node
 from tuchanka.manage.moves.global_objects import carry_out, failures
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.session import session
-from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Instance
 
 PASSWORD_FILE = f"{PATHS.home}/.tuchanka-move"

@@ -6,7 +6,7 @@ Source: PostgreSQL, "Logical Replication" and "Event Triggers".
 import hashlib
 from collections.abc import Collection, Iterable
 
-from tuchanka.quoting import identifier, literal
+from tuchanka.base.quoting import identifier, literal
 
 NAME = "tuchanka_move"
 

@@ -2,11 +2,11 @@
 
 from dataclasses import dataclass
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.fence import DeviceAnswer, FencingPlan
 from tuchanka.cluster.contract.stack import require_part
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Power, PowerLog
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.topology.failover import FencingDevice

@@ -2,13 +2,13 @@
 
 from dataclasses import replace
 
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
-from tuchanka.postgres.discarded_wal import find_discarded
+from tuchanka.node.postgres.discarded_wal import find_discarded
 from tuchanka.postgres.lost_commits import Loss, count_loss, count_saved_losses
 from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import apart
 
 
 def _reachable(state: ClusterState, instance: Instance) -> list[str]:

@@ -6,22 +6,22 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+from tuchanka.base.errors import DeploymentError, NoWay
+from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import DeploymentError, NoWay
-from tuchanka.instance_paths import PG_SOCKETS
 from tuchanka.machines.base import Node
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.measure.analysis.beats import STABLE_S, OpenBeats, find_lost
 from tuchanka.measure.analysis.outages import is_fresh, longest_without, outages
 from tuchanka.measure.events.kinds import CommitsCounted, Event, Read, Write
 from tuchanka.measure.heartbeat.config import ranges_query
-from tuchanka.postgres.psql import psql
-from tuchanka.ranges import length, to_ranges
+from tuchanka.measure.ranges import length, to_ranges
+from tuchanka.node.postgres.psql import psql
 from tuchanka.services.heartbeat import DATABASE
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import wait_until
 
 STEADY_BEATS = 20
 

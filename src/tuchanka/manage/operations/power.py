@@ -2,13 +2,13 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 
+from tuchanka.base.errors import InputError
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import InputError
 from tuchanka.machines.base import Machine, make_ready
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.operations.up import stop_cluster
-from tuchanka.waiting import together
 
 
 async def power_on(lab: Lab, machines: Sequence[Machine], progress: Progress) -> None:

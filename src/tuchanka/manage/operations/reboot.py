@@ -1,13 +1,13 @@
 """Reboots a lab's machine or a server, and says whether the clusters can do without the witness meanwhile."""
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.deployment.model import Deployment, needed_by
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.manage.operations import up
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import wait_until
 
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
 BOOT_MINUTES = 20

@@ -2,17 +2,17 @@
 
 from dataclasses import dataclass
 
+from tuchanka.base.errors import InputError, UnknownName
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Restore
 from tuchanka.cluster.contract.stack import require_part
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import InputError, UnknownName
 from tuchanka.machines.base import make_ready
 from tuchanka.manage.install import renewal
 from tuchanka.manage.operations.up import prepare_boot
-from tuchanka.postgres import storage
-from tuchanka.postgres.discarded_wal import WalVanished, find_discarded, save_wal
-from tuchanka.postgres.identity import refuse_other_server
+from tuchanka.node.postgres import storage
+from tuchanka.node.postgres.discarded_wal import WalVanished, find_discarded, save_wal
+from tuchanka.node.postgres.identity import refuse_other_server
 from tuchanka.topology.types import Cluster, Instance
 
 

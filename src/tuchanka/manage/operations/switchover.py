@@ -2,14 +2,14 @@
 
 import time
 
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.runner import Runner
+from tuchanka.base.sizes import size
 from tuchanka.cluster.contract.operate import Switch
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import DeadlineExceeded, MachineError
-from tuchanka.machines.base import Runner
 from tuchanka.manage.operations.outage import Watched, watch_outage
 from tuchanka.postgres.prewarm import PREWARM_S, prewarm
-from tuchanka.sizes import size
 from tuchanka.topology.types import Cluster, Instance
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.restore import ColdStart
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment, Lab, needed_by
@@ -11,7 +12,6 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Node, Power
 from tuchanka.manage.install import pipeline, renewal
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import together
 
 
 async def create_and_start(

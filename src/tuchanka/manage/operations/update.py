@@ -10,12 +10,13 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
 
+from tuchanka.base.files import write_atomically
+from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.contract.operate import Absence
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.state import ClusterState
-from tuchanka.files import write_atomically
 from tuchanka.machines.base import Node, Power
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.machines.systems.system import Change, Upgrades
@@ -28,7 +29,6 @@ from tuchanka.manage.operations.reboot import (
 )
 from tuchanka.services.archive import repository
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import apart, together
 
 
 def order_nodes(state: ClusterState, begun: str | None = None) -> tuple[str, ...]:

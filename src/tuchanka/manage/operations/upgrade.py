@@ -5,12 +5,12 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Literal
 
+from tuchanka.base.errors import InputError
 from tuchanka.cluster.deployment.folder import keep_topology, with_version
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.recorded import as_applied
 from tuchanka.cluster.deployment.recording import record_nodes
-from tuchanka.errors import InputError
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.record import Move

@@ -7,14 +7,14 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from importlib import resources
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError
+from tuchanka.base.files import printable
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.watchdogs import Device, Measurement
-from tuchanka.errors import DeadlineExceeded, DeploymentError
-from tuchanka.files import printable
 from tuchanka.machines.base import Node
 from tuchanka.manage.operations.reboot import BOOT_ID, wait_for_boot
-from tuchanka.postgres.long_work import run_long
+from tuchanka.node.postgres.long_work import run_long
 
 DEVICE = "/dev/watchdog"
 REPORT = "/var/lib/tuchanka-watchdog-report"

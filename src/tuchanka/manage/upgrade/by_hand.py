@@ -9,13 +9,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from difflib import SequenceMatcher
 
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.files import File
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Node, Runner
+from tuchanka.machines.base import Node
 from tuchanka.topology.types import Instance
-from tuchanka.waiting import together
 
 SETTINGS = "postgresql.conf"
 SYSTEM = "postgresql.auto.conf"

@@ -8,10 +8,11 @@ import time
 from dataclasses import replace
 from typing import Protocol
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeploymentError
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.global_objects import open_databases
 from tuchanka.manage.moves.hand_over import sessions_with, take
@@ -20,9 +21,8 @@ from tuchanka.manage.moves.side import Side
 from tuchanka.manage.upgrade import logical
 from tuchanka.manage.upgrade.maintenance import reconfigurer_of, set_maintenance
 from tuchanka.manage.upgrade.vip_exchange import VipExchange
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import together
 
 
 class Endpoint(Protocol):

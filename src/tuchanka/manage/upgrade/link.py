@@ -10,11 +10,13 @@ import json
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, InputError
+from tuchanka.base.files import write_atomically
+from tuchanka.base.sizes import size
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeadlineExceeded, DeploymentError, InputError
-from tuchanka.files import write_atomically
 from tuchanka.machines.base import Node
 from tuchanka.manage.upgrade.by_hand import take_system_settings
 from tuchanka.manage.upgrade.maintenance import reconfigurer_of, set_maintenance
@@ -25,16 +27,15 @@ from tuchanka.manage.upgrade.new_version import (
     refuse_shared_directories,
     with_instance,
 )
-from tuchanka.postgres import pg_ctl, pg_upgrade, storage
-from tuchanka.postgres.base_backup import base_backup
-from tuchanka.postgres.copy_space import ask_position, estimate_wal
-from tuchanka.postgres.long_work import run_long
+from tuchanka.node.postgres import pg_ctl, storage
+from tuchanka.node.postgres.base_backup import base_backup
+from tuchanka.node.postgres.copy_space import ask_position, estimate_wal
+from tuchanka.node.postgres.long_work import run_long
+from tuchanka.node.postgres.work_unit import find_work, wait_for_work
+from tuchanka.postgres import pg_upgrade
 from tuchanka.postgres.tls import OFF
-from tuchanka.postgres.work_unit import find_work, wait_for_work
-from tuchanka.sizes import size
 from tuchanka.stacks.common.instance import initdb, refuse_data
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together
 
 # Arguments: the data directory, and where a broken copy may be. Prints the available bytes, then those of the data.
 ROOM = """\

@@ -13,12 +13,13 @@ since PostgreSQL 17. From then on it follows like any other copy. Source: pg_cre
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
+from tuchanka.base.errors import DeploymentError, InputError, TuchankaError
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PG_SOCKETS, InstancePaths
+from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.deployment.folder import keep_topology, with_version
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.errors import DeploymentError, InputError, TuchankaError
-from tuchanka.files import File
-from tuchanka.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.machines.base import Node
 from tuchanka.manage.moves import engine, hand_over, record
 from tuchanka.manage.moves import statements as sql
@@ -30,13 +31,13 @@ from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import Side, databases_of, in_other_version, let_in, side_of
 from tuchanka.manage.upgrade import new_version as servers
 from tuchanka.manage.upgrade.new_version import adopt, put_files, with_instance
-from tuchanka.postgres import pg_ctl, pg_upgrade, storage
-from tuchanka.postgres.base_backup import base_backup, is_fresh_copy
-from tuchanka.postgres.long_work import run_long
-from tuchanka.postgres.psql import psql
-from tuchanka.postgres.work_unit import stop_work, wait_for_work
+from tuchanka.node.postgres import pg_ctl, storage
+from tuchanka.node.postgres.base_backup import base_backup, is_fresh_copy
+from tuchanka.node.postgres.long_work import run_long
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.work_unit import stop_work, wait_for_work
+from tuchanka.postgres import pg_upgrade
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import apart, together
 
 
 @dataclass(frozen=True, slots=True)

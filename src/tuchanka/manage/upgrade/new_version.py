@@ -2,29 +2,29 @@
 
 from dataclasses import replace
 
+from tuchanka.base.directories import parent_of
+from tuchanka.base.errors import InputError
+from tuchanka.base.instance_paths import overlap
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.state import ClusterState
-from tuchanka.directories import parent_of
-from tuchanka.errors import InputError
-from tuchanka.instance_paths import overlap
 from tuchanka.machines.base import Node
 from tuchanka.manage.moves.side import PASSWORD_FILE
 from tuchanka.manage.upgrade.by_hand import take_system_settings, with_changes
 from tuchanka.manage.upgrade.maintenance import reconfigurer_of, set_maintenance
-from tuchanka.postgres import pg_ctl, storage
-from tuchanka.postgres.base_backup import base_backup, is_fresh_copy
-from tuchanka.postgres.psql import psql
-from tuchanka.postgres.replicator import tls_options
-from tuchanka.postgres.work_state import ignore_note
-from tuchanka.postgres.work_unit import stop_work, wait_for_work
+from tuchanka.node.postgres import pg_ctl, storage
+from tuchanka.node.postgres.base_backup import base_backup, is_fresh_copy
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.replicator import tls_options
+from tuchanka.node.postgres.work_state import ignore_note
+from tuchanka.node.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.services.archive.service import SERVER
 from tuchanka.services.extensions import created
 from tuchanka.services.proxy.service import render_lookup
 from tuchanka.stacks.common.instance import initdb, replicator_sql
 from tuchanka.topology.types import Cluster, Instance, Topology
-from tuchanka.waiting import together
 
 
 async def adopt(

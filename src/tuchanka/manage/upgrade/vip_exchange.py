@@ -5,20 +5,20 @@ from dataclasses import dataclass, replace
 from ipaddress import IPv4Address
 from typing import Literal
 
+from tuchanka.base.errors import InputError
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.folder import keep_topology, with_vips
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import InputError
 from tuchanka.machines.base import Node
 from tuchanka.manage.moves.guards import OWN_DATABASES
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import Side, databases_of, side_of
 from tuchanka.manage.upgrade.maintenance import reconfigurer_of, set_maintenance
 from tuchanka.manage.upgrade.new_version import put_files, with_instance
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.tls import listens_everywhere
 from tuchanka.topology.types import Cluster, Instance, Topology, Vip
-from tuchanka.waiting import together, wait_until
 
 STREAM_S = 30.0
 

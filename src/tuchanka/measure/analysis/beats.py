@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from tuchanka.ranges import Range, joined, without
+from tuchanka.measure.ranges import Range, joined, without
 
 STABLE_S = 3.0
 """The service counts as back when nothing has failed for this long."""

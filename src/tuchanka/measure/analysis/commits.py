@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from tuchanka.measure.analysis.beats import find_lost
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched
 from tuchanka.measure.events.kinds import CommitsCounted, LoadServed, Outcome
-from tuchanka.ranges import joined, length, numbers_in, to_ranges, without
+from tuchanka.measure.ranges import joined, length, numbers_in, to_ranges, without
 
 
 @dataclass(frozen=True, slots=True)

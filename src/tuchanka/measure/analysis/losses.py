@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from tuchanka.measure.analysis.beats import Ledger
 from tuchanka.measure.events.kinds import CommitsCounted, Write, WritesServed
-from tuchanka.ranges import Range, joined, length
+from tuchanka.measure.ranges import Range, joined, length
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from tuchanka.measure.analysis.roles import Redundancy, dual_primary_s, handover
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched, trial_records
 from tuchanka.measure.events.journal import Fencing, JournalRule, fencings
 from tuchanka.measure.events.kinds import Event
-from tuchanka.ranges import Range, length, to_ranges
+from tuchanka.measure.ranges import Range, length, to_ranges
 
 
 @dataclass(frozen=True, slots=True)

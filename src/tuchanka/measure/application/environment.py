@@ -7,7 +7,7 @@ from urllib.parse import quote, urlencode
 
 from psycopg import pq
 
-from tuchanka.logbook import without_secrets
+from tuchanka.machines.logbook import without_secrets
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.client.urls import is_url
 

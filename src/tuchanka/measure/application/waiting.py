@@ -2,10 +2,10 @@
 
 import time
 
-from tuchanka.errors import DeadlineExceeded, NotHeld
+from tuchanka.base.errors import DeadlineExceeded, NotHeld
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.measure.analysis.application import ApplicationWatch
 from tuchanka.measure.application.attempts import START_S
-from tuchanka.waiting import truth, wait_until
 
 RECOVERY_S = 60.0
 """How long an application is waited for once the database is back, unless there is an RTO."""

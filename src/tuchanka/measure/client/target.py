@@ -10,7 +10,7 @@ from difflib import get_close_matches
 from psycopg import OperationalError, ProgrammingError, pq
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.client.urls import to_libpq
 
 SHOWN = (

@@ -6,7 +6,7 @@ from urllib.parse import parse_qsl, unquote
 from psycopg import pq
 from psycopg.conninfo import make_conninfo
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 
 URL = re.compile(r"jdbc:|postgres(ql)?(\+\w+)?://")
 JDBC = re.compile(r"jdbc:postgresql:(?://(?P<hosts>[^/?]*)/?)?(?P<database>[^?]*)(?:\?(?P<query>.*))?", re.DOTALL)

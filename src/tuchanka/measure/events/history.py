@@ -7,9 +7,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, get_args
 
-from tuchanka.errors import InputError
-from tuchanka.files import encoding_of
-from tuchanka.limits import read_lines
+from tuchanka.base.errors import InputError
+from tuchanka.base.files import encoding_of
 from tuchanka.measure.events import drill  # noqa: F401 - its events register themselves
 from tuchanka.measure.events.kinds import (
     KINDS,
@@ -23,7 +22,8 @@ from tuchanka.measure.events.kinds import (
     WritesServed,
 )
 from tuchanka.measure.events.shape import misfit
-from tuchanka.ranges import joined, length
+from tuchanka.measure.ranges import joined, length
+from tuchanka.topology.limits import read_lines
 
 FILE = "history.jsonl"
 MOST_COMMITS = 1_000_000

@@ -9,7 +9,7 @@ import re
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 
 HINT = "the recorder reads what heartbeat.config.to_json writes"
 MAX_DURATION_S = 366 * 86400.0

@@ -16,7 +16,7 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from tuchanka.errors import DeadlineExceeded, InputError, TuchankaError
+from tuchanka.base.errors import DeadlineExceeded, InputError, TuchankaError
 from tuchanka.measure.events.history import to_json
 from tuchanka.measure.events.kinds import Event
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from tuchanka.base.quoting import literal
 from tuchanka.measure.client.cancelling import CancellingWriter
 from tuchanka.measure.client.identity import SERVER
 from tuchanka.measure.client.pool import Connections, Pool
@@ -9,7 +10,6 @@ from tuchanka.measure.client.statement import Statement
 from tuchanka.measure.client.streams import STANDBYS, Node, Reader, Stream, Writer, role_query
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.heartbeat.config import InstanceConfig
-from tuchanka.quoting import literal
 
 APPLICATION_NAME = "tuchanka-heartbeat"
 INSERT = "INSERT INTO beat (run, seq, written_mono) VALUES ($1, $2, $3)"

@@ -14,7 +14,7 @@ from tuchanka.measure.client.target import Target
 from tuchanka.measure.events.kinds import Event, LoadServed, Outcome
 from tuchanka.measure.load.config import Config
 from tuchanka.measure.load.schema import ACCOUNTS, BRANCHES, DATABASE, TELLERS, TRANSACTION
-from tuchanka.ranges import to_ranges
+from tuchanka.measure.ranges import to_ranges
 
 
 class Tally:

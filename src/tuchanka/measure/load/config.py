@@ -5,7 +5,7 @@ import re
 from dataclasses import asdict, dataclass, field
 from typing import Self
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 
 CLIENTS = 4
 MOST_RATE, MOST_CLIENTS = 10_000, 50

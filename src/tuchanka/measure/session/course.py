@@ -9,7 +9,7 @@ from tuchanka.measure.analysis.beats import Ledger, OpenBeats
 from tuchanka.measure.analysis.outages import HANGING_S, Outage, Waits, is_fresh, outages, waits
 from tuchanka.measure.events.drill import Attempt
 from tuchanka.measure.events.kinds import Event, Read, RoleProbe, Write, WritesServed
-from tuchanka.ranges import Range, length
+from tuchanka.measure.ranges import Range, length
 
 # So much before and after any trouble is kept beat by beat.
 WHOLE_S = 10.0

@@ -7,10 +7,10 @@ so that the table stays small however long it is written to, and still says of e
 import re
 from dataclasses import dataclass, replace
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
+from tuchanka.base.quoting import identifier, literal
 from tuchanka.measure.client.identity import SERVER, TIMELINE
 from tuchanka.measure.client.streams import role_query
-from tuchanka.quoting import identifier, literal
 
 SCHEMA = "tuchanka_measure"
 COLUMNS = """\

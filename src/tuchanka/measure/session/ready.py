@@ -12,11 +12,11 @@ from typing import Any
 
 from psycopg import OperationalError, pq
 
+from tuchanka.base.sizes import size
 from tuchanka.measure.client.identity import rivals, servers
 from tuchanka.measure.session.facts import MONITOR, ONE_STORAGE, Seen
 from tuchanka.postgres.durability import find_unsafe_settings
 from tuchanka.postgres.readiness import Reason, awaited, named, of_any, of_primary, of_standby, refuses_writes
-from tuchanka.sizes import size
 from tuchanka.topology.types import Instance
 
 # An archive that failed just now may work the next time.

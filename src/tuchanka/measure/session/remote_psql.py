@@ -3,11 +3,11 @@
 import shlex
 from dataclasses import dataclass
 
-from tuchanka.errors import DeadlineExceeded, MachineError
-from tuchanka.machines.base import Runner
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.runner import Runner
 from tuchanka.measure.client.connection import Answer, Deadline, Unreachable
-from tuchanka.postgres.psql import NOT_CONNECTED, as_owner, command
-from tuchanka.postgres.replicator import why_not_in
+from tuchanka.node.postgres.psql import NOT_CONNECTED, as_owner, command
+from tuchanka.node.postgres.replicator import why_not_in
 from tuchanka.topology.types import Instance
 
 LOGIN_S = 15.0

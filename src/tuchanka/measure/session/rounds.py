@@ -8,12 +8,12 @@ import tempfile
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any
 
-from tuchanka.errors import DeadlineExceeded, HostError, TuchankaError
+from tuchanka.base.errors import DeadlineExceeded, HostError, TuchankaError
+from tuchanka.base.waiting import truth, wait_until, within
 from tuchanka.measure.application.attempts import START_S
 from tuchanka.measure.application.waiting import wait_for_recovery, wait_for_start
 from tuchanka.measure.session import words
 from tuchanka.measure.session.session import Session
-from tuchanka.waiting import truth, wait_until, within
 
 COMMAND_S = 600.0
 SERVICE_S = 600.0

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from tuchanka.errors import MachineError
+from tuchanka.base.errors import MachineError
 from tuchanka.measure.client.connection import LOGIN_S, Answer, Connection, Deadline, Rows, Unreachable, connect
 from tuchanka.measure.client.identity import SERVER, About
 from tuchanka.measure.client.pool import UNANSWERED, Connections, about_server, asked

@@ -11,9 +11,9 @@ from tuchanka.measure.analysis.transactions.story import Example, folded, often,
 from tuchanka.measure.client.identity import About
 from tuchanka.measure.events.drill import Attempt
 from tuchanka.measure.events.kinds import WORDS, TransactionsJudged, Write
+from tuchanka.measure.ranges import length
 from tuchanka.measure.session.course import Commits, Over, Reads
 from tuchanka.measure.session.guest import Table
-from tuchanka.ranges import length
 
 # What people read for an outcome that isn't good; programs read the other words.
 OUTCOMES = {"warned": "not waited for by a standby", "indeterminate": WORDS["indeterminate"], "refused": "refused"}

@@ -7,7 +7,7 @@ from contextlib import closing
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from tuchanka.errors import MachineError
+from tuchanka.base.errors import MachineError
 from tuchanka.measure.analysis.transactions.history import History
 from tuchanka.measure.analysis.transactions.judge import Found
 from tuchanka.measure.analysis.transactions.promise import judge, model_of

@@ -3,7 +3,7 @@
 import json
 from dataclasses import asdict, dataclass, field
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Literal, Self, get_args
 
-from tuchanka.errors import InputError
-from tuchanka.quoting import literal
+from tuchanka.base.errors import InputError
+from tuchanka.base.quoting import literal
 
 Kind = Literal["append", "bank"]
 KINDS: tuple[Kind, ...] = get_args(Kind)

@@ -1,8 +1,4 @@
-"""What everything about accounts is called, and what the program is told that makes roles for people. Pure."""
-
-import json
-from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+"""The names of the roles, secrets and Kerberos principals. Pure."""
 
 from tuchanka.topology.types import ServiceMachine, Topology
 
@@ -15,8 +11,6 @@ READER = "directory reader"
 """The name of the secret with which nodes read the directory."""
 MASTER = "kerberos master"
 KDCS = "kerberos host"
-PEOPLE = "people"
-"""The role of PostgreSQL that every person of the directory is a member of."""
 CERTIFIED = "by_certificate"
 """The role of PostgreSQL that every service is a member of which logs in by certificate."""
 KRB5_CONF = "/etc/krb5.conf"
@@ -42,45 +36,3 @@ def server_principals(topology: Topology) -> tuple[str, ...]:
     nodes = [node for cluster in topology.clusters for node in cluster.nodes]
     places = [(str(vip.address), vip.name) for vip in vips] + [(str(node.address), node.name) for node in nodes]
     return tuple(f"postgres/{place}" for address, name in places for place in (address, f"{name}.{topology.domain}"))
-
-
-# --- What the program that makes roles for people is told of an instance, in a file of the node. Pure
-
-SYNCED = "/etc/tuchanka/roles.json"
-DIRECTORY_PASSWORD = "/etc/tuchanka/directory.password"  # noqa: S105 - where it is
-ROLES_PROGRAM = "/usr/lib/tuchanka/roles-sync"
-
-
-@dataclass(frozen=True, slots=True)
-class Synced:
-    """An instance, and the directory that it follows: see ``topology.types.Directory``.
-
-    ``groups`` maps a group of the directory to roles of PostgreSQL.
-    """
-
-    instance: str
-    postgresql: int
-    port: int
-    uri: str
-    base: str
-    reader: str
-    groups: Mapping[str, Sequence[str]]
-
-
-def roles_unit(instance: str) -> str:
-    """Return the name of the unit that makes an instance's roles, without its ending."""
-    return f"roles-{instance}"
-
-
-def synced_json(synced: Sequence[Synced]) -> str:
-    """Return what the program reads: instance → what it has to know."""
-    return json.dumps({one.instance: asdict(one) for one in synced}, indent=2) + "\n"
-
-
-def read_synced(text: str, instance: str) -> Synced:
-    """Read what ``synced_json`` wrote of one instance.
-
-    Raises:
-        KeyError: there is no such instance.
-    """
-    return Synced(**json.loads(text)[instance])

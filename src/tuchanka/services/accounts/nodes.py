@@ -2,33 +2,35 @@
 
 from collections.abc import Mapping
 
-from tuchanka.files import File
-from tuchanka.node_program import program
-from tuchanka.services.accounts.names import (
-    CERTIFIED,
+from tuchanka.base.files import File
+from tuchanka.node.roles.settings import (
     DIRECTORY_PASSWORD,
-    KRB5_CONF,
     PEOPLE,
-    READER,
-    REPLICATOR,
     ROLES_PROGRAM,
-    SERVERS,
-    STANDBYS,
     SYNCED,
     Synced,
     roles_unit,
+    synced_json,
+)
+from tuchanka.services.accounts.names import (
+    CERTIFIED,
+    KRB5_CONF,
+    READER,
+    REPLICATOR,
+    SERVERS,
+    STANDBYS,
     running,
     server_principals,
-    synced_json,
 )
 from tuchanka.services.accounts.servers import keytab_text
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, Sql, client_networks, unless_there
-from tuchanka.templating import fill
+from tuchanka.services.templating import fill
+from tuchanka.services.zabbix.bundle import program
 from tuchanka.topology.services import Directory
 from tuchanka.topology.types import DIRECTORY, KDC, Cluster, Instance, Topology
 
 PACKAGE = "tuchanka.services.accounts"
-ROLES_MODULE = "tuchanka.postgres.accounts.sync"
+ROLES_MODULE = "tuchanka.node.roles.sync"
 SYSTEMD = "/etc/systemd/system"
 KEYTABS = "/etc/tuchanka/keytabs"
 """What a node's keytabs are made from: orders for ktutil(1), or the user's own keytab in Base64."""

@@ -4,7 +4,7 @@ import base64
 import re
 from collections.abc import Mapping
 
-from tuchanka.files import File
+from tuchanka.base.files import File
 from tuchanka.services.accounts.names import (
     ENCRYPTION,
     KDCS,
@@ -18,7 +18,7 @@ from tuchanka.services.accounts.names import (
     server_principals,
 )
 from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY, Service, and_then_primary
-from tuchanka.templating import fill
+from tuchanka.services.templating import fill
 from tuchanka.topology.services import Directory
 from tuchanka.topology.types import DIRECTORY, KDC, Topology
 

@@ -7,9 +7,9 @@ are separate from the package's, so a pgBackRest server that the owner runs ther
 import shlex
 from collections.abc import Mapping
 
-from tuchanka import directories
-from tuchanka.files import File
-from tuchanka.services.archive.paths import CONF, MARKER, REPOSITORY_CONF, pusher_conf
+from tuchanka.base import directories
+from tuchanka.base.files import File
+from tuchanka.node.archive.paths import CONF, MARKER, REPOSITORY_CONF, pusher_conf
 from tuchanka.services.archive.service import (
     KEEP_ALIVE,
     PACKAGE,
@@ -21,7 +21,7 @@ from tuchanka.services.archive.service import (
     server_options,
 )
 from tuchanka.services.base import Service
-from tuchanka.templating import fill
+from tuchanka.services.templating import fill
 from tuchanka.topology.services import Archive
 from tuchanka.topology.types import REPOSITORY, Topology
 

@@ -6,10 +6,9 @@ Source: pgBackRest 2.55, "Configuration Reference".
 from collections.abc import Mapping, Sequence
 from importlib import resources
 
-from tuchanka.files import File
-from tuchanka.instance_paths import PG_SOCKETS
-from tuchanka.node_program import program
-from tuchanka.services.archive.paths import (
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.node.archive.paths import (
     BOUNDED,
     CONF,
     FETCH,
@@ -29,7 +28,8 @@ from tuchanka.services.archive.paths import (
     pusher_conf,
 )
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
-from tuchanka.templating import fill
+from tuchanka.services.templating import fill
+from tuchanka.services.zabbix.bundle import program
 from tuchanka.topology.services import Archive
 from tuchanka.topology.types import DAY_S, Cluster, Instance, Topology
 
@@ -216,7 +216,7 @@ LEAST_VERSION = "2.54"
 """Of pgBackRest: the first that takes a backup from the primary when no standby is there."""
 LEAST_VERSION_WITH_HOST = "2.55"
 """The first pgBackRest that makes a backup on a node when the repository is on another host."""
-KEEPER_MODULE = "tuchanka.cluster.archive.keeper"
+KEEPER_MODULE = "tuchanka.node.archive.keeper"
 UNITS = "/etc/systemd/system"
 
 
@@ -347,5 +347,5 @@ class ArchiveService(Service):
 
 
 def read_resource(name: str) -> str:
-    """Return one of this folder's files."""
-    return resources.files(PACKAGE).joinpath(name).read_text(encoding="utf-8")
+    """Return a file of ``node/archive``."""
+    return resources.files("tuchanka.node.archive").joinpath(name).read_text(encoding="utf-8")

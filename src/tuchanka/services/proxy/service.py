@@ -8,9 +8,15 @@ import hashlib
 from collections.abc import Mapping
 from importlib import resources
 
-from tuchanka.files import File
-from tuchanka.node_program import program
-from tuchanka.scram import verifier
+from tuchanka.base.files import File
+from tuchanka.node.proxy.names import (
+    CHECK_EVERY_S,
+    CHECK_S,
+    CONTROL,
+    FAILED_CHECKS,
+    PRIMARY_CHECK_EVERY_S,
+    ProxyNames,
+)
 from tuchanka.services.base import (
     LAB_CA,
     PATRONI_CA_OF,
@@ -21,15 +27,9 @@ from tuchanka.services.base import (
     client_networks,
     unless_there,
 )
-from tuchanka.services.proxy.names import (
-    CHECK_EVERY_S,
-    CHECK_S,
-    CONTROL,
-    FAILED_CHECKS,
-    PRIMARY_CHECK_EVERY_S,
-    ProxyNames,
-)
-from tuchanka.templating import fill
+from tuchanka.services.scram import verifier
+from tuchanka.services.templating import fill
+from tuchanka.services.zabbix.bundle import program
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.network import PROXY, ROLE_CHECK_OFFSET
 from tuchanka.topology.types import Instance, Topology
@@ -82,7 +82,7 @@ class ProxyService(Service):
         proxied = list_proxied(topology, machine)
         if not proxied:
             return {}
-        files = {f"{CONTROL}/{path}": File(text) for path, text in program(f"{PACKAGE}.control").items()}
+        files = {f"{CONTROL}/{path}": File(text) for path, text in program("tuchanka.node.proxy.control").items()}
         for instance in proxied:
             files |= _render_instance(topology, machine, instance)
         return files

@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from dataclasses import replace
 
-from tuchanka.prediction import Prediction, TimingSheet
-from tuchanka.services.proxy.names import CHECK_EVERY_S, FAILED_CHECKS, PRIMARY_CHECK_EVERY_S
+from tuchanka.node.proxy.names import CHECK_EVERY_S, FAILED_CHECKS, PRIMARY_CHECK_EVERY_S
 from tuchanka.topology.endpoint import find_endpoint
+from tuchanka.topology.prediction import Prediction, TimingSheet
 from tuchanka.topology.types import Topology
 
 NOTICED_S = 0.3

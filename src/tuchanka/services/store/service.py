@@ -9,10 +9,10 @@ import json
 from collections.abc import Mapping
 from importlib import resources
 
-from tuchanka.files import File
+from tuchanka.base.files import File
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
 from tuchanka.services.store import ACCESS_KEY, BUCKET, PORT, REGION, SECRET
-from tuchanka.templating import fill
+from tuchanka.services.templating import fill
 from tuchanka.topology.types import STORE, Topology
 
 PACKAGE = "tuchanka.services.store"

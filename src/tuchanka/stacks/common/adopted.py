@@ -6,16 +6,16 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
+from tuchanka.base.sections import limited, read_sections, side_by_side
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
 from tuchanka.measure.events.kinds import Event
 from tuchanka.postgres.readiness import Reason
-from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.topology.found import FoundCluster, FoundInstance
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import apart
 
 State = TypeVar("State", bound=ClusterState)
 BOOT_UNITS = Path(__file__).with_name("boot_units.sh").read_text(encoding="utf-8")

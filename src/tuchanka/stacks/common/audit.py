@@ -7,16 +7,16 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
-from tuchanka.cluster.archive.contents import archive_status
+from tuchanka.base.errors import DeadlineExceeded, MachineError, TuchankaError
+from tuchanka.base.waiting import paced, together
 from tuchanka.cluster.contract.audit import Unsettled
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeadlineExceeded, MachineError, TuchankaError
 from tuchanka.machines.base import Node, PowerLog, Watchdog
 from tuchanka.measure.events.facts import FEW_FILES, CopyFacts, NodeFacts
 from tuchanka.measure.events.kinds import Audited, Event, MachineStopped
+from tuchanka.node.archive.contents import archive_status
 from tuchanka.stacks.common.node_facts import Moment, differing
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import paced, together
 
 LOOK_S = 15.0
 # Standbys replay, and PAF sets its scores, within a monitor interval or two after the cluster is healthy.

@@ -7,15 +7,15 @@ import shlex
 from collections.abc import Iterable, Mapping
 from typing import Any, TypeAlias
 
-from tuchanka.postgres import work_state
-from tuchanka.postgres.controldata import lsn, parse_history
-from tuchanka.postgres.discarded_wal import HISTORY
-from tuchanka.postgres.identity import STOP_IT, describe_other_server, other_server_command
-from tuchanka.postgres.pg_ctl import runs
-from tuchanka.postgres.psql import as_owner, command
-from tuchanka.postgres.work_state import WorkState
-from tuchanka.sections import MARK_TIMEOUT, TIMED_OUT, limited
-from tuchanka.sizes import size
+from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
+from tuchanka.base.sizes import size
+from tuchanka.node.postgres import work_state
+from tuchanka.node.postgres.controldata import lsn, parse_history
+from tuchanka.node.postgres.discarded_wal import HISTORY
+from tuchanka.node.postgres.identity import STOP_IT, describe_other_server, other_server_command
+from tuchanka.node.postgres.pg_ctl import runs
+from tuchanka.node.postgres.psql import as_owner, command
+from tuchanka.node.postgres.work_state import WorkState
 from tuchanka.topology.types import Cluster, Instance
 
 # pg_current_wal_lsn() is an error on a standby, so each use of it stands behind pg_is_in_recovery(). The control file

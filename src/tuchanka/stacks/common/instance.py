@@ -2,21 +2,21 @@
 
 import os
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeploymentError
-from tuchanka.files import File
-from tuchanka.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
-from tuchanka.machines.base import Runner
-from tuchanka.postgres import pg_ctl, storage
-from tuchanka.postgres.base_backup import base_backup
-from tuchanka.postgres.psql import psql
-from tuchanka.scram import verifier
+from tuchanka.node.postgres import pg_ctl, storage
+from tuchanka.node.postgres.base_backup import base_backup
+from tuchanka.node.postgres.psql import psql
 from tuchanka.services import heartbeat, registry
 from tuchanka.services.proxy.service import render_lookup
+from tuchanka.services.scram import verifier
 from tuchanka.stacks.common.replication_tls import trust_new_instance
 from tuchanka.topology.types import Instance
-from tuchanka.waiting import together
 
 INITDB_S = 120.0
 ALTER = "select format('alter role %I password %L', rolname, '{1}') from pg_roles where rolname = '{0}' \\gexec\n"

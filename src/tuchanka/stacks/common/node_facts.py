@@ -6,15 +6,15 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from tuchanka.base.sections import limited
+from tuchanka.base.waiting import paced
 from tuchanka.measure.events.facts import ArchiveFacts, CopyFacts, NodeFacts
-from tuchanka.postgres.controldata import lsn, parse_history
-from tuchanka.postgres.psql import AS_POSTGRES, command
+from tuchanka.node.archive.paths import SETTINGS, keeper_unit
+from tuchanka.node.postgres.controldata import lsn, parse_history
+from tuchanka.node.postgres.psql import AS_POSTGRES, command
 from tuchanka.postgres.waiting import COUNT, read_count
-from tuchanka.sections import limited
-from tuchanka.services.archive.paths import SETTINGS, keeper_unit
 from tuchanka.services.heartbeat import DATABASE
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import paced
 
 COREDUMPS = "/var/lib/systemd/coredump"
 CRASHES = r"core dumped|code=dumped|terminated (by|with) signal (4|6|7|8|11)\b"

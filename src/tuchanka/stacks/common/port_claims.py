@@ -4,8 +4,8 @@ import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from tuchanka.sections import limited
-from tuchanka.system_paths import PATHS
+from tuchanka.base.sections import limited
+from tuchanka.base.system_paths import PATHS
 
 ASK_S = 4
 

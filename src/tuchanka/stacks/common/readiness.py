@@ -9,10 +9,13 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
+from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
+from tuchanka.base.sizes import size
 from tuchanka.cluster.state import Copy
-from tuchanka.postgres.complaints import complaints
+from tuchanka.node.postgres.complaints import complaints
+from tuchanka.node.postgres.psql import as_owner, command
+from tuchanka.node.postgres.trial_start import glance, read_glance
 from tuchanka.postgres.durability import find_unsafe_settings
-from tuchanka.postgres.psql import as_owner, command
 from tuchanka.postgres.readiness import (
     FACTS,
     FILES,
@@ -25,10 +28,7 @@ from tuchanka.postgres.readiness import (
     of_standby,
     read_facts,
 )
-from tuchanka.postgres.trial_start import glance, read_glance
-from tuchanka.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.services.base import TLS_CERTIFICATE
-from tuchanka.sizes import size
 from tuchanka.stacks.common.copies import streams
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.stacks.common.slot_guard import RESERVE_PERCENT

@@ -3,11 +3,11 @@
 from collections.abc import Mapping
 from pathlib import Path
 
-from tuchanka.files import File
+from tuchanka.base.files import File
+from tuchanka.base.quoting import with_variables
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
-from tuchanka.postgres.psql import AS_POSTGRES
-from tuchanka.quoting import with_variables
+from tuchanka.node.postgres.psql import AS_POSTGRES
 
 REPLACE = Path(__file__).with_name("replace_files.sh").read_text(encoding="utf-8")
 STAGED = "/run/tuchanka-staged"

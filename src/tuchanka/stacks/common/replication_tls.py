@@ -10,21 +10,21 @@ import shlex
 from collections.abc import Iterable, Sequence
 from importlib.resources import files
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError
+from tuchanka.base.files import File
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.configuration import Migration, WriteFiles
 from tuchanka.cluster.deployment.edits import filter_file, replace_file
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.secrets import authority
-from tuchanka.errors import DeadlineExceeded, DeploymentError
-from tuchanka.files import File
 from tuchanka.machines.base import Node
+from tuchanka.node.postgres.psql import AS_POSTGRES
+from tuchanka.node.postgres.replicator import trust_file, verifying
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND
-from tuchanka.postgres.psql import AS_POSTGRES
-from tuchanka.postgres.replicator import trust_file, verifying
 from tuchanka.postgres.tls import listens_everywhere, offers_tls, wanted_settings
 from tuchanka.services.base import LAB_CA
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together, wait_until
 
 OFFER_S = 20.0
 TO_OFFER = ("ssl", "ssl_cert_file", "ssl_key_file")

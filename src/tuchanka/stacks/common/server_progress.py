@@ -3,11 +3,11 @@
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
+from tuchanka.base.waiting import together, while_progressing
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState
-from tuchanka.postgres.long_work import SERVER_STILL_S, Meter
+from tuchanka.node.postgres.long_work import SERVER_STILL_S, Meter
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together, while_progressing
 
 T = TypeVar("T")
 

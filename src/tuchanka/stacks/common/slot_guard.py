@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from importlib import resources
 
-from tuchanka.files import File
-from tuchanka.instance_paths import PG_SOCKETS
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.topology.types import Cluster
 
 RESERVE_PERCENT = 10
@@ -37,7 +37,7 @@ def guard_files(cluster: Cluster, node: str, stack_unit: str, slot_of: Callable[
     ]
     if not instances:
         return {}
-    script = resources.files(__package__).joinpath("slot_guard.sh").read_text(encoding="utf-8")
+    script = resources.files("tuchanka.node").joinpath("slot_guard.sh").read_text(encoding="utf-8")
     unit = UNIT.format(program=PROGRAM, reserve=RESERVE_PERCENT, sockets=PG_SOCKETS, instances=" ".join(instances))
     return {
         PROGRAM: File(script, mode=0o755),

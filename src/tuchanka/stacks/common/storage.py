@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable
 
-from tuchanka import directories
-from tuchanka.directories import OWNER, parent_of
-from tuchanka.files import File
+from tuchanka.base import directories
+from tuchanka.base.directories import OWNER, parent_of
+from tuchanka.base.files import File
 from tuchanka.topology.types import Instance, Topology
 
 PROGRAM = "/usr/lib/tuchanka/directories"

@@ -9,9 +9,9 @@ from ipaddress import IPv4Address, IPv4Interface
 from posixpath import join, normpath
 from typing import Any, Literal
 
-from tuchanka.errors import DeploymentError
-from tuchanka.postgres.psql import as_account
-from tuchanka.sections import knock, limited
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.sections import knock, limited
+from tuchanka.node.postgres.psql import as_account
 from tuchanka.topology.values import SECRET_NAME, is_setting
 
 Table = dict[str, Any]

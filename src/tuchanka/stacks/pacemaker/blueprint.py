@@ -4,7 +4,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
 
 from tuchanka.cluster.contract.blueprint import Blueprint
-from tuchanka.prediction import Reaction, TimingSheet
 from tuchanka.stacks.pacemaker import lint
 from tuchanka.stacks.pacemaker.client_timeout import derive_client_timeout
 from tuchanka.stacks.pacemaker.render.fencing import password_files
@@ -21,6 +20,7 @@ from tuchanka.stacks.pacemaker.timing.predict import (
 from tuchanka.stacks.pacemaker.timing.rules import rules
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.failover import STOCK
+from tuchanka.topology.prediction import Reaction, TimingSheet
 from tuchanka.topology.types import Cluster, Topology
 
 

@@ -2,11 +2,11 @@
 
 import math
 
-from tuchanka.prediction import ClientTimeout
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.one_way import compute_membership_skew_ms
 from tuchanka.stacks.pacemaker.timing.predict import SLACK_S
 from tuchanka.stacks.pacemaker.timing.rules import frozen_lives_ms
+from tuchanka.topology.prediction import ClientTimeout
 from tuchanka.topology.types import Cluster, Topology
 
 

@@ -13,10 +13,10 @@ from itertools import chain
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
+from tuchanka.base.sections import read_sections
 from tuchanka.cluster.alarms import Figure, figures_of
 from tuchanka.cluster.monitoring.prometheus import UNREADABLE, serve, with_alarms
 from tuchanka.postgres.jobs import read_jobs, stuck
-from tuchanka.sections import read_sections
 from tuchanka.services.zabbix.monitored import MONITORED, Monitored, read_monitored
 from tuchanka.services.zabbix.names import AGENT_PORT, IDENTITY, LOOK, PSK, SERVICES, jobs_section
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, read_report

@@ -9,30 +9,31 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from types import MappingProxyType
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.files import File, write_atomically
+from tuchanka.base.quoting import with_variables
+from tuchanka.base.sections import limited
+from tuchanka.base.system_paths import PATHS
+from tuchanka.base.waiting import UNLIMITED_S
 from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Part
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
-from tuchanka.files import File, write_atomically
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import as_tar
 from tuchanka.machines.unattended import run_to_its_end
-from tuchanka.postgres import pg_ctl
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.long_work import STILL_S
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
-from tuchanka.postgres.long_work import STILL_S
-from tuchanka.quoting import with_variables
-from tuchanka.sections import limited
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.common.server_progress import watch_servers
 from tuchanka.stacks.pacemaker import cib
-from tuchanka.stacks.pacemaker.helpers import files as helpers
 from tuchanka.stacks.pacemaker.observe.crm import CIB, device_resource
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate import members as membership
 from tuchanka.stacks.pacemaker.operate.members import RELOAD
 from tuchanka.stacks.pacemaker.operate.setup import SCRIPT_S, WORK
-from tuchanka.stacks.pacemaker.render import pcs_scripts
+from tuchanka.stacks.pacemaker.render import helpers, pcs_scripts
 from tuchanka.stacks.pacemaker.render.fencing import name_commit_fence
 from tuchanka.stacks.pacemaker.render.files import (
     COROSYNC_KEY,
@@ -47,10 +48,8 @@ from tuchanka.stacks.pacemaker.render.role_checks import RESTART_ROLE_CHECKS, RO
 from tuchanka.stacks.pacemaker.restore import node_command
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
-from tuchanka.system_paths import PATHS
 from tuchanka.topology.failover import STOCK
 from tuchanka.topology.types import Cluster, Instance, Topology
-from tuchanka.waiting import UNLIMITED_S
 
 QUERY_S, SETTLE_S = 8, 60
 IN_MAINTENANCE = with_variables(

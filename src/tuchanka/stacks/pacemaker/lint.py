@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from tuchanka.stacks.pacemaker.helpers.files import wrapped
+from tuchanka.stacks.pacemaker.render.helpers import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import timing_of, timing_with_exact_watchdogs, unfenced
 from tuchanka.stacks.pacemaker.timing.predict import predict_lost_standby_s, predict_power_off
 from tuchanka.stacks.pacemaker.timing.rules import LEVELS, PAIR_RULES, least_fencing_ms, rules

@@ -8,9 +8,9 @@ from dataclasses import replace
 from functools import partial
 from xml.etree import ElementTree
 
-from tuchanka.errors import DeploymentError, InputError
+from tuchanka.base.errors import DeploymentError, InputError
+from tuchanka.base.sections import limited
 from tuchanka.measure.events.journal import JournalRule
-from tuchanka.sections import limited
 from tuchanka.stacks.common import survey
 from tuchanka.stacks.common.survey import ASK_S, FILES, Account, Host, Table, plain_name
 from tuchanka.stacks.pacemaker.adopt import fencing, installed, simulation

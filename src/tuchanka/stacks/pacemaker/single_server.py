@@ -3,13 +3,13 @@
 Pacemaker's first probe finds each server in its role, and PAF's probe gives a running primary the highest score.
 """
 
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.stacks.pacemaker.helpers import files as helpers
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control
+from tuchanka.stacks.pacemaker.render import helpers
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together
 
 # Arguments: the helpers' units. They outlast Pacemaker, and first aid would restart a server that stops.
 STOP_HELPERS = """\

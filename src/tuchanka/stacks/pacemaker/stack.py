@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
+from tuchanka.base.files import File
 from tuchanka.cluster.alarms import figures, judged
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.contract.fence import Fencer
@@ -16,19 +17,18 @@ from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.cluster.deployment.service_health import around
 from tuchanka.cluster.deployment.service_health import problems as of_services
 from tuchanka.cluster.health import problems
-from tuchanka.files import File
-from tuchanka.importing import lazily
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.measure.events.journal import JournalRule
-from tuchanka.prediction import Prediction, Reaction
 from tuchanka.services.archive.service import archived_here
-from tuchanka.stacks.pacemaker.helpers.files import AGENT, wrapped
+from tuchanka.stacks.pacemaker.importing import lazily
 from tuchanka.stacks.pacemaker.observe.journal import EVIDENCE, RULES
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
+from tuchanka.stacks.pacemaker.render.helpers import AGENT, wrapped
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.predict import predict
+from tuchanka.topology.prediction import Prediction, Reaction
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 if TYPE_CHECKING:

@@ -3,13 +3,13 @@
 import json
 from dataclasses import replace
 
+from tuchanka.base.sections import limited, read_sections, side_by_side
+from tuchanka.base.system_paths import PATHS
 from tuchanka.measure.events.facts import NodeFacts, QuorumFacts
-from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.stacks.common import node_facts
 from tuchanka.stacks.common.node_facts import Moment
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE
 from tuchanka.stacks.patroni.reports import read_keys
-from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Cluster
 
 DAEMONS = "etcd|patroni|vip-manager"

@@ -3,10 +3,9 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
 
+from tuchanka.base.files import File
 from tuchanka.cluster.contract.blueprint import Blueprint
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.files import File
-from tuchanka.prediction import ClientTimeout, Reaction, TimingSheet
 from tuchanka.stacks.patroni import lint
 from tuchanka.stacks.patroni.settings import (
     KEYS,
@@ -18,6 +17,7 @@ from tuchanka.stacks.patroni.settings import (
     rules,
     settings_of,
 )
+from tuchanka.topology.prediction import ClientTimeout, Reaction, TimingSheet
 from tuchanka.topology.types import Cluster, Topology
 
 

@@ -11,16 +11,16 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
+from tuchanka.base.files import File
 from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Needs, Part, Port
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.record import REPLACED
-from tuchanka.files import File
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.patroni import etcd_tls, lease, operate, planned_work, render
 from tuchanka.stacks.patroni import members as membership
-from tuchanka.stacks.patroni.guard.files import RESTART_GUARDS, is_guard_file
+from tuchanka.stacks.patroni.guard_files import RESTART_GUARDS, is_guard_file
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
     ETCD_CONFIG,

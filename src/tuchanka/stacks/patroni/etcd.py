@@ -7,11 +7,11 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.sizes import size
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.errors import DeploymentError
 from tuchanka.machines.base import Node
-from tuchanka.sizes import size
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, ETCD_CONFIG, ETCD_DATA, ETCDCTL, endpoints, members
 from tuchanka.stacks.patroni.reports import FILLING, QUOTA, QUOTA_OF, read_stores
 from tuchanka.topology.types import Cluster

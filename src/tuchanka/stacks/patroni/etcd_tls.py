@@ -16,6 +16,9 @@ from collections.abc import Sequence
 from importlib import resources
 from typing import get_args
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import File
+from tuchanka.base.waiting import paced, together, wait_until
 from tuchanka.cluster.contract.configuration import Migration, WriteFiles
 from tuchanka.cluster.deployment.edits import (
     ADD_TO_RECORD,
@@ -29,11 +32,9 @@ from tuchanka.cluster.deployment.edits import (
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.record import RECORD
-from tuchanka.errors import DeploymentError
-from tuchanka.files import File
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
-from tuchanka.postgres.replicator import trust_file
+from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.stacks.patroni import render
 from tuchanka.stacks.patroni.names import (
     AS_ETCD_CLIENT,
@@ -50,7 +51,6 @@ from tuchanka.stacks.patroni.names import (
 from tuchanka.stacks.patroni.render import Phase
 from tuchanka.stacks.patroni.restarting import restart_patroni
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import paced, together, wait_until
 
 PHASES: tuple[Phase, ...] = get_args(Phase)
 RESTART_S, HEALTHY_S, TRY_S = 180.0, 90.0, 30

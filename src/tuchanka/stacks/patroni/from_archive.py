@@ -2,17 +2,17 @@
 
 from collections.abc import Sequence
 
+from tuchanka.base.errors import RestoreRefused
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.archive.refill import put_others_aside
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.errors import RestoreRefused
 from tuchanka.machines.base import Node
 from tuchanka.stacks.common.instance import set_passwords
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE, InstanceNames, endpoints
 from tuchanka.stacks.patroni.operate import HEALTHY_S, bring_up, enable, observe, start_etcd, stop_instances
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import wait_until
 
 # How far the instance was, and who may take over: a copy that goes back would never be promoted with that. What an
 # administrator has configured stays. The node is named: else it would have to log in at its own server to learn its

@@ -5,9 +5,9 @@ Pure. To follow another wording of theirs, change ``RULES`` and nothing else.
 
 from collections.abc import Mapping
 
+from tuchanka.base.system_paths import PATHS
 from tuchanka.measure.events.journal import PROMOTION_DONE, PROMOTION_STARTED, TOKEN_LOST, VIP_UP, VOTED, JournalRule
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE
-from tuchanka.system_paths import PATHS
 
 RULES: tuple[JournalRule, ...] = (
     # The key of the lease is empty: it is over. Where vip-manager asks Patroni (a required watchdog), the

@@ -8,12 +8,12 @@ every Patroni has the longer lease, and shrinks before the lease does.
 import json
 from collections.abc import Sequence
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.configuration import PARTS, Part
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeploymentError
 from tuchanka.stacks.patroni.settings import settings_of
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together, wait_until
 
 CACHE = "patroni.dynamic.json"
 """Patroni writes the dynamic configuration that it has taken into this file of the data directory."""

@@ -8,8 +8,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.system_paths import PATHS
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeadlineExceeded, MachineError
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.stacks.patroni import operate
 from tuchanka.stacks.patroni.names import (
@@ -27,9 +29,7 @@ from tuchanka.stacks.patroni.names import (
     patroni_clusters,
 )
 from tuchanka.stacks.patroni.render import etcd_files
-from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together, wait_until
 
 DEAD_S = 15.0
 # Patroni writes the same when it takes a server over.

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import count
 from urllib.parse import urlsplit
 
-from tuchanka.system_paths import PATHS
+from tuchanka.base.system_paths import PATHS
 from tuchanka.topology.found import FoundInstance
 from tuchanka.topology.network import ROLE_CHECK_OFFSET
 from tuchanka.topology.types import Cluster, Instance, Node, Topology, Witness

@@ -9,16 +9,18 @@ from collections.abc import Hashable, Iterable, Sequence
 from pathlib import Path
 from typing import Literal
 
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.runner import Completed
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.asking import ask, why_silent
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.cluster.health import problems
-from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
-from tuchanka.machines.base import Completed, Node, Power, make_ready
-from tuchanka.postgres import pg_ctl
-from tuchanka.postgres.trial_start import NOT_THE_DATA
-from tuchanka.postgres.work_state import Measurement
+from tuchanka.machines.base import Node, Power, make_ready
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.trial_start import NOT_THE_DATA
+from tuchanka.node.postgres.work_state import Measurement
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.patroni import etcd_tls
@@ -39,7 +41,6 @@ from tuchanka.stacks.patroni.names import (
 from tuchanka.stacks.patroni.render import REWIND, REWINDER
 from tuchanka.stacks.patroni.reports import NodeReport, PatroniState, join_reports, read_report, report_script
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together, wait_until
 
 REPORT_S = 8.0
 START_S = 90.0

@@ -3,24 +3,24 @@
 from collections.abc import Iterable
 from typing import Literal
 
+from tuchanka.base.errors import DeploymentError, SwitchoverRefused, UnknownName
+from tuchanka.base.sizes import size
+from tuchanka.base.waiting import UNLIMITED_S, wait_until
 from tuchanka.cluster.contract.operate import Switch, Unfinished, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
 from tuchanka.cluster.proxies import pause_clients
-from tuchanka.errors import DeploymentError, SwitchoverRefused, UnknownName
+from tuchanka.node.postgres.controldata import lsn
+from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.controldata import lsn
-from tuchanka.postgres.psql import psql
 from tuchanka.services.proxy.service import is_pooled
-from tuchanka.sizes import size
 from tuchanka.stacks.common.server_progress import ServerProgress, watch_servers
 from tuchanka.stacks.patroni.operate import observe, patronictl, start_on, stop, wait_healthy
 from tuchanka.stacks.patroni.reports import PatroniState
 from tuchanka.stacks.patroni.restarting import restart_patroni
 from tuchanka.stacks.patroni.switchover_request import request_switchover
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import UNLIMITED_S, wait_until
 
 MOVED_S = 60.0
 """Without progress of a server."""

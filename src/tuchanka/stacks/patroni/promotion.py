@@ -9,12 +9,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from tuchanka.base.sizes import size
 from tuchanka.cluster.state import PairState
-from tuchanka.postgres.controldata import lsn
+from tuchanka.node.guard.values import barring, is_on, read_most_lag
+from tuchanka.node.postgres.controldata import lsn
 from tuchanka.postgres.readiness import Reason
-from tuchanka.sizes import size
 from tuchanka.stacks.patroni.names import NAMESPACE, InstanceNames
-from tuchanka.stacks.patroni.values import barring, is_on, read_most_lag
 
 Value = Mapping[str, Any]
 

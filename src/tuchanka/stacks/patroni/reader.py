@@ -7,16 +7,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from tuchanka.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.sections import limited
 from tuchanka.measure.events.journal import PROMOTION_DONE, TOKEN_LOST, VIP_UP, VOTED, JournalRule
-from tuchanka.sections import limited
+from tuchanka.node.guard.values import is_on
 from tuchanka.stacks.common import survey
 from tuchanka.stacks.common.survey import ASK_S, Account, Host, Risk, Table, plain_name
 from tuchanka.stacks.patroni.adopt import judging, summary
 from tuchanka.stacks.patroni.api import ask_api, read_api
 from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.settings import KEYS, Settings
-from tuchanka.stacks.patroni.values import is_on
 from tuchanka.topology.types import Instance
 
 NEEDS = "a running Patroni"

@@ -5,17 +5,19 @@ from dataclasses import dataclass, replace
 from importlib import resources
 from typing import Literal
 
+from tuchanka.base.files import File
+from tuchanka.base.system_paths import PATHS
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS, wait_for_address
-from tuchanka.files import File
+from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
+from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.postgres.config import instance_files
-from tuchanka.postgres.replicator import trust_file
 from tuchanka.postgres.tls import listen_addresses, offers_tls
-from tuchanka.services.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.services.archive.service import PUSH_S, archived_here, programs_conf
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
+from tuchanka.services.templating import fill
 from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
-from tuchanka.stacks.patroni.guard.files import render_guard_files
+from tuchanka.stacks.patroni.guard_files import render_guard_files
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
     ETCD_CONFIG,
@@ -31,8 +33,6 @@ from tuchanka.stacks.patroni.names import (
     peers,
 )
 from tuchanka.stacks.patroni.settings import sender_timeout_s, settings_of
-from tuchanka.system_paths import PATHS
-from tuchanka.templating import fill
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
 
 PACKAGE = "tuchanka.stacks.patroni"
@@ -174,7 +174,7 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
         names.config: File(patroni_config(topology, cluster, instance, here)),
         **({names.vip_config: File(vip_config(topology, cluster, instance, here))} if instance.has_vip else {}),
         names.pg_isready: File(fill(PACKAGE, "pg_isready.j2", instance=instance), mode=0o755),
-        HTTP_RELAY: File(resources.files(PACKAGE).joinpath("http_relay.py").read_text(encoding="utf-8")),
+        HTTP_RELAY: File(resources.files("tuchanka.node").joinpath("http_relay.py").read_text(encoding="utf-8")),
         HTTP_UNIT: File(fill(PACKAGE, "http_service.j2", program=HTTP_RELAY, ca=PATRONI_CA)),
         f"{DROP_INS}/http.conf": File("[Unit]\nWants=patroni-http@%i.service\n"),
         f"{DROP_INS}/{LATE_ADDRESS}": wait_for_address(here.address),

@@ -11,13 +11,15 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
+from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
+from tuchanka.base.sizes import size
+from tuchanka.base.system_paths import PATHS
+from tuchanka.base.waiting import paced
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, QuorumState, VipState
 from tuchanka.machines.base import PowerState
-from tuchanka.postgres.psql import as_owner
+from tuchanka.node.postgres.psql import as_owner
+from tuchanka.node.postgres.work_state import WorkState, read_running
 from tuchanka.postgres.readiness import Reason
-from tuchanka.postgres.work_state import WorkState, read_running
-from tuchanka.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
-from tuchanka.sizes import size
 from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.copies import Answer, copies, find_base_backups, read_answers
 from tuchanka.stacks.common.copies import sections as of_copies
@@ -37,9 +39,7 @@ from tuchanka.stacks.patroni.names import (
     voters,
 )
 from tuchanka.stacks.patroni.promotion import Race, read_race, value
-from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Cluster, Instance, Topology
-from tuchanka.waiting import paced
 
 ETCD_S = 2
 WATCHDOG = "/dev/watchdog"

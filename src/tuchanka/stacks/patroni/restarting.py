@@ -7,16 +7,16 @@ is lost meanwhile, a timer on the other nodes does. A pause without such a timer
 from collections.abc import Sequence
 from importlib import resources
 
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.proxies import suspend_checks
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
+from tuchanka.services.templating import fill
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE, InstanceNames, endpoints
 from tuchanka.stacks.patroni.render import PACKAGE, UNITS
 from tuchanka.stacks.patroni.settings import settings_of
-from tuchanka.templating import fill
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together
 
 WAIT_S = 40
 """For each of the three waits of restart_patroni.sh, besides Patroni's ``loop_wait``."""

@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass, fields, replace
 from typing import Annotated, Any
 
-from tuchanka.prediction import Phase, Prediction, Reaction, RuleResult
+from tuchanka.topology.prediction import Phase, Prediction, Reaction, RuleResult
 from tuchanka.topology.types import Cluster
 
 DYNAMIC = 'Patroni, "Dynamic Configuration Settings"'

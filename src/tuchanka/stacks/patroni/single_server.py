@@ -4,6 +4,7 @@ Source: Patroni, "Convert a Standalone to a Patroni Cluster". Patroni must start
 running standby it exits while the DCS has no cluster.
 """
 
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
@@ -11,7 +12,6 @@ from tuchanka.stacks.patroni import operate
 from tuchanka.stacks.patroni.names import ETCD, ETCD_DATA, InstanceNames, instances_on, members
 from tuchanka.stacks.patroni.render import REWIND, REWINDER
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together, wait_until
 
 # Arguments: units, of which some may be missing.
 DISABLE = """\

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Literal
 
+from tuchanka.base.files import File
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.contract.operate import Absence, Operation, Switch, Unfinished
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Refill, Restore
@@ -11,15 +12,14 @@ from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
-from tuchanka.files import File
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Event
-from tuchanka.prediction import Prediction, Reaction
 from tuchanka.stacks.common import audit, on_duty
 from tuchanka.stacks.patroni import audit_facts, from_archive, journal, operate, planned_work, render, settings
 from tuchanka.stacks.patroni.reports import PatroniState
+from tuchanka.topology.prediction import Prediction, Reaction
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 

@@ -3,12 +3,12 @@
 Source: Patroni, "Patroni REST API": POST /switchover.
 """
 
-from tuchanka.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.waiting import UNLIMITED_S
 from tuchanka.machines.base import Node
 from tuchanka.services.base import PATRONI_CA
 from tuchanka.stacks.patroni.names import SECRETS, InstanceNames
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import UNLIMITED_S
 
 REQUEST = """
 import base64, http.client, json, os, ssl, sys

@@ -17,10 +17,11 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from tuchanka.errors import MachineError
-from tuchanka.machines.base import ENVIRONMENT, Node
+from tuchanka.base.errors import MachineError
+from tuchanka.base.runner import ENVIRONMENT
+from tuchanka.base.waiting import paced
+from tuchanka.machines.base import Node
 from tuchanka.measure.events.kinds import ClocksCompared
-from tuchanka.waiting import paced
 
 SAMPLE_S = 10.0
 GOOD_S = 0.005

@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from tuchanka import __version__
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, MachineError, TuchankaError
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import CommandFailed, DeadlineExceeded, MachineError, TuchankaError
 from tuchanka.machines.base import Console, Node, Power
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.measure.events.kinds import AlarmsSeen, ClocksCompared, Journal, LogWaits, RunStarted
@@ -24,7 +25,6 @@ from tuchanka.postgres.waiting import COUNT, read_count
 from tuchanka.topology.traits import NAMES, traits_of
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign import clocks
-from tuchanka.waiting import together, wait_until
 
 JOURNAL_S = 30.0
 MARGIN_S = 2.0

@@ -6,8 +6,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from tuchanka.errors import InputError
-from tuchanka.files import encoding_of
+from tuchanka.base.errors import InputError
+from tuchanka.base.files import encoding_of
 from tuchanka.measure.events.history import from_json, load, to_json
 from tuchanka.measure.events.kinds import Event
 

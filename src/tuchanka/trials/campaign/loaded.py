@@ -12,7 +12,7 @@ from tuchanka.manage.operations.outage import query_ranges
 from tuchanka.measure.events.kinds import Event, LoadCounted
 from tuchanka.measure.load import schema
 from tuchanka.measure.load.config import Config, Load, to_json
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres.psql import psql
 from tuchanka.services.heartbeat import PASSWORD, USER
 from tuchanka.topology.endpoint import find_endpoint
 from tuchanka.topology.types import Cluster, Instance

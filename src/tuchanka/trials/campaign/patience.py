@@ -9,11 +9,12 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from random import Random
 
+from tuchanka.base.errors import DeploymentError, InputError
+from tuchanka.base.files import read_text
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress, Silent
-from tuchanka.errors import DeploymentError, InputError
-from tuchanka.files import read_text
 from tuchanka.machines.base import DiskHang, Machine, PowerLog
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.up import bring_up
@@ -21,10 +22,9 @@ from tuchanka.measure.analysis.patience import EDGES, KINDS, Interruption, Kind,
 from tuchanka.measure.events.kinds import Event, Write
 from tuchanka.measure.events.shape import misfit
 from tuchanka.measure.load.config import Load
-from tuchanka.prediction import Reaction
+from tuchanka.topology.prediction import Reaction
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.loaded import loaded
-from tuchanka.waiting import truth, wait_until
 
 FILE = "interruptions.jsonl"
 LEAST_S = EDGES[0]

@@ -10,7 +10,7 @@ from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.outage import count_commits
 from tuchanka.measure.analysis.beats import find_lost
 from tuchanka.measure.events.kinds import CancellingWritesCounted, Event, PinnedWritesCounted, Write
-from tuchanka.ranges import length, to_ranges
+from tuchanka.measure.ranges import length, to_ranges
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.evidence import ask_primary
 

@@ -8,8 +8,8 @@ from itertools import islice, zip_longest
 from random import Random
 from statistics import median
 
+from tuchanka.base.errors import InputError
 from tuchanka.cluster.contract.stack import stack_of
-from tuchanka.errors import InputError
 from tuchanka.measure.events.kinds import CampaignPlanned, Clock, Event, TrialEnded, TrialStarted
 from tuchanka.measure.load.config import Load
 from tuchanka.measure.transactions.work import Wanted

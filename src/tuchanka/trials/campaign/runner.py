@@ -9,12 +9,13 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
+from tuchanka.base.errors import DeploymentError, TuchankaError
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.folder import topology_at
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.manage.adopt.drills import prepare_heartbeat
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.operations.up import bring_up
@@ -22,7 +23,7 @@ from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.analysis.verdict import Verdict, judge
 from tuchanka.measure.application.program import Application
 from tuchanka.measure.events.kinds import EvidenceKept, RolledBack
-from tuchanka.prediction import Prediction
+from tuchanka.topology.prediction import Prediction
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.campaign.evidence import keep_evidence, run_started
 from tuchanka.trials.campaign.history import History
@@ -33,7 +34,6 @@ from tuchanka.trials.faults.drills import is_in_window
 from tuchanka.trials.faults.fault import Fault, Spot, find
 from tuchanka.trials.faults.injection import heal_all, heal_lab
 from tuchanka.trials.faults.targets import machines_of, make_target, resolve
-from tuchanka.waiting import together
 
 START = "setup"
 

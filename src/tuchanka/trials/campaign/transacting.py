@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 
 from psycopg.conninfo import make_conninfo
 
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.heartbeat import running
 from tuchanka.measure.transactions.beside import files
@@ -14,7 +15,6 @@ from tuchanka.services.heartbeat import DATABASE, PASSWORD, USER
 from tuchanka.topology.endpoint import find_endpoint, list_nodes
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.history import History
-from tuchanka.waiting import truth, wait_until
 
 BEGIN_S = 60.0
 JUDGE_S = 180.0

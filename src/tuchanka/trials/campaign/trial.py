@@ -8,9 +8,10 @@ from contextlib import nullcontext
 from dataclasses import dataclass, field
 from itertools import chain
 
+from tuchanka.base.errors import DeadlineExceeded, TuchankaError
+from tuchanka.base.waiting import together, truth, wait_until, within
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.errors import DeadlineExceeded, TuchankaError
 from tuchanka.machines.base import Node, OwnClock, Pause
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.outage import ServiceWatch, are_stable, are_steady, count_commits, describe_missing
@@ -35,8 +36,8 @@ from tuchanka.measure.events.kinds import (
 )
 from tuchanka.measure.load.config import Load
 from tuchanka.measure.transactions.work import Wanted
-from tuchanka.prediction import Prediction
 from tuchanka.services import registry
+from tuchanka.topology.prediction import Prediction
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.application import TrialApplication
 from tuchanka.trials.campaign.clocks import carried, sample
@@ -56,7 +57,6 @@ from tuchanka.trials.campaign.promises import BY_NAME, instances_of, promises
 from tuchanka.trials.campaign.transacting import transacting
 from tuchanka.trials.faults.fault import Fault, Spot, Target
 from tuchanka.trials.faults.injection import inject, take_back
-from tuchanka.waiting import together, truth, wait_until, within
 
 ISOLATED = {"transactions": BY_NAME["transactions"]}
 OF_LABS = frozenset({"bystanders", "fencing", "VIPs", "watchdog"})

@@ -3,7 +3,7 @@
 from itertools import chain
 from typing import get_args
 
-from tuchanka.prediction import Reaction
+from tuchanka.topology.prediction import Reaction
 from tuchanka.topology.traits import StackName
 from tuchanka.trials.faults import (
     double,

@@ -3,9 +3,10 @@
 import asyncio
 import contextlib
 
+from tuchanka.base.errors import TuchankaError
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.stack import find_standby_and_primary
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import TuchankaError
 from tuchanka.machines.base import Power
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
 from tuchanka.topology.types import Cluster
@@ -13,7 +14,6 @@ from tuchanka.trials.faults.conditions import needs_standby, serves
 from tuchanka.trials.faults.etcd import QUORUM_LOST
 from tuchanka.trials.faults.fault import Fault, HealRank, Target
 from tuchanka.trials.faults.power import power_on
-from tuchanka.waiting import wait_until
 
 # Until the others are sure that the standby is fenced.
 LOST_S = 90.0

@@ -7,8 +7,8 @@ from functools import partial
 from typing import Literal
 from zoneinfo import ZoneInfo
 
-from tuchanka.errors import InputError
-from tuchanka.files import File
+from tuchanka.base.errors import InputError
+from tuchanka.base.files import File
 from tuchanka.topology.types import Topology
 from tuchanka.trials.faults import processes
 from tuchanka.trials.faults.fault import Spot

@@ -2,13 +2,14 @@
 
 import time
 
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import primary_of
-from tuchanka.machines.base import Machine, Power, Runner, SlowSystemDisk
+from tuchanka.machines.base import Machine, Power, SlowSystemDisk
 from tuchanka.stacks.patroni.names import ETCD_DATA, members
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
 from tuchanka.trials.faults.processes import processes_of, signal
-from tuchanka.waiting import together
 
 WRITES = 10
 """A second: an fsync takes two."""

@@ -5,11 +5,11 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Literal
 
+from tuchanka.base.errors import UnknownName
 from tuchanka.cluster.deployment.model import Deployment, Lab
-from tuchanka.errors import UnknownName
 from tuchanka.machines.base import Machine, Node
 from tuchanka.measure.events.kinds import Event
-from tuchanka.prediction import Reaction
+from tuchanka.topology.prediction import Reaction
 from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Cluster, Instance
 

@@ -6,9 +6,11 @@ Each comes alone, and followed by the loss of the node that it should have ended
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tuchanka.machines.base import Bmc, BmcBehaviour, Cut, Link, Power, Runner, Traffic, WatchdogFailure, bmc_of
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
+from tuchanka.machines.base import Bmc, BmcBehaviour, Cut, Link, Power, Traffic, WatchdogFailure, bmc_of
 from tuchanka.postgres.config import standbys_in_order
-from tuchanka.prediction import Reaction
+from tuchanka.topology.prediction import Reaction
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.conditions import (
     fenced_by_bmcs,
@@ -32,7 +34,6 @@ from tuchanka.trials.faults.network import (
 )
 from tuchanka.trials.faults.power import power_off, power_on, restore_bmcs
 from tuchanka.trials.faults.processes import PROGRAMS, send_signal, wake
-from tuchanka.waiting import together
 
 
 def set_behaviour(behaviour: BmcBehaviour) -> Apply:

@@ -5,9 +5,10 @@ What was injected and not taken back is noted in the lab's folder: only then a l
 
 from collections.abc import Collection, Iterable
 
+from tuchanka.base.errors import MachineError
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.flushing import flush_changes
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import MachineError
 from tuchanka.machines.base import make_ready
 from tuchanka.machines.providers.machine import track_machines
 from tuchanka.topology.types import Cluster
@@ -15,7 +16,6 @@ from tuchanka.trials.faults import drills
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Fault, Heal, HealRank, Spot, Target
 from tuchanka.trials.faults.marks import has_any_mark, mark, unmark, unmark_all
-from tuchanka.waiting import together
 
 INJECTED = "injected"
 # A watchdog may reset a machine at any moment of a fault, so also in the middle of a healing; and then another's.

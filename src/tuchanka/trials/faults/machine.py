@@ -2,12 +2,13 @@
 
 from collections.abc import Callable
 
-from tuchanka.errors import DeadlineExceeded
-from tuchanka.machines.base import Machine, OwnClock, Panic, Pause, Power, Runner, Stall
+from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
+from tuchanka.machines.base import Machine, OwnClock, Panic, Pause, Power, Stall
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.conditions import needs_witness, survives
 from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target, fits_all
-from tuchanka.waiting import together
 
 
 def clocks(target: Target) -> list[OwnClock]:

@@ -6,11 +6,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Literal
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeadlineExceeded, DeploymentError
-from tuchanka.machines.base import Power, Runner
+from tuchanka.machines.base import Power
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.copying import remove
@@ -20,13 +22,12 @@ from tuchanka.manage.moves.side import side_of
 from tuchanka.manage.operations import move as moving
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.measure.events.kinds import DatabaseMoved
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.faults.conditions import survives
 from tuchanka.trials.faults.fault import Fault, HealRank, Target
 from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.power import power_on
-from tuchanka.waiting import together, wait_until
 
 DATABASE = "tuchanka_trial"
 # Each row of the second table takes a second to be copied, so that there is a middle for a fault to come in.

@@ -7,8 +7,10 @@ import asyncio
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 
-from tuchanka.machines.base import CLIENT, Cut, Latency, Link, Power, Runner, Traffic, bmc_of
-from tuchanka.prediction import Reaction
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
+from tuchanka.machines.base import CLIENT, Cut, Latency, Link, Power, Traffic, bmc_of
+from tuchanka.topology.prediction import Reaction
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.faults import conditions
 from tuchanka.trials.faults.conditions import serves, survives, survives_without_device
@@ -24,7 +26,6 @@ from tuchanka.trials.faults.fault import (
 )
 from tuchanka.trials.faults.inside import run_inside
 from tuchanka.trials.faults.targets import machines_of
-from tuchanka.waiting import together
 
 Cuts = Callable[[Target], Iterable[Cut]]
 

@@ -3,10 +3,10 @@
 import asyncio
 import time
 
+from tuchanka.base.waiting import together
 from tuchanka.machines.base import Machine, Power, make_ready
 from tuchanka.trials.faults.conditions import survives, survives_without_device
 from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
-from tuchanka.waiting import together
 
 # In a blackout: how long the primary outlives its standbys, and how long a machine waits for the one before it.
 STALE_S = 1.0

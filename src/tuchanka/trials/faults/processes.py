@@ -6,14 +6,15 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from tuchanka.errors import MachineError
-from tuchanka.machines.base import Machine, Node, Power, Runner
-from tuchanka.prediction import Reaction
+from tuchanka.base.errors import MachineError
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
+from tuchanka.machines.base import Machine, Node, Power
+from tuchanka.topology.prediction import Reaction
 from tuchanka.topology.traits import StackName
 from tuchanka.trials.faults.fault import Fault, HealRank, Scope, Spot, Target
 from tuchanka.trials.faults.inside import run_inside
 from tuchanka.trials.faults.inside.signals import NOT_FOUND, Processes
-from tuchanka.waiting import together
 
 Verb = Literal["kill", "freeze", "wake"]
 

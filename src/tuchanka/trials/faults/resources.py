@@ -6,11 +6,12 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
-from tuchanka.machines.base import Machine, Power, Runner, make_ready
-from tuchanka.system_paths import PATHS
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.runner import Runner
+from tuchanka.base.system_paths import PATHS
+from tuchanka.base.waiting import together
+from tuchanka.machines.base import Machine, Power, make_ready
 from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target
-from tuchanka.waiting import together
 
 # Units of the machine's own systemd: they outlive the command that started them, and can be found again.
 UNITS = ("tuchanka-fork-bomb", "tuchanka-memory", "tuchanka-cpu")

@@ -2,17 +2,18 @@
 
 import time
 
-from tuchanka.errors import DeploymentError, MachineError
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import DiskFaults, DiskHang, Machine, Power, Runner
-from tuchanka.postgres.psql import psql
+from tuchanka.base.errors import DeploymentError, MachineError
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together, wait_until
+from tuchanka.machines.base import DiskFaults, DiskHang, Machine, Power
+from tuchanka.node.postgres.psql import psql
 from tuchanka.services.heartbeat import DATABASE
 from tuchanka.topology.types import Instance
 from tuchanka.trials.faults.conditions import survives
 from tuchanka.trials.faults.etcd import DATA_LOST, DISK_SLOW
 from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target
 from tuchanka.trials.faults.resources import DISKS
-from tuchanka.waiting import together, wait_until
 
 NEEDS = (Runner, Power)
 DELAY_MS = 100

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from random import Random
 from typing import Literal
 
+from tuchanka.base.errors import DeploymentError, InputError, UnknownName
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import DeploymentError, InputError, UnknownName
 from tuchanka.services import registry
 from tuchanka.topology.types import Cluster, Instance, Topology
 from tuchanka.trials.faults.fault import Fault, Scope, Target

@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
-from tuchanka.errors import DeadlineExceeded, InputError, NotHeld
+from tuchanka.base.errors import DeadlineExceeded, InputError, NotHeld
+from tuchanka.base.waiting import UNLIMITED_S, truth, wait_until, while_progressing
 from tuchanka.trials.pair.keeper import END_S, signal_group
 from tuchanka.trials.pair.servers import Servers
 from tuchanka.trials.pair.workspace import Process
-from tuchanka.waiting import UNLIMITED_S, truth, wait_until, while_progressing
 
 POLL_S = 0.02
 # A build or the collection of tests may precede the first connection.

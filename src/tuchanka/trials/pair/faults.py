@@ -6,11 +6,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from tuchanka.errors import DeadlineExceeded, NotHeld, UnknownName
+from tuchanka.base.errors import DeadlineExceeded, NotHeld, UnknownName
+from tuchanka.base.waiting import UNLIMITED_S, truth, wait_until
 from tuchanka.trials.pair.proxy import can_drop_packets
 from tuchanka.trials.pair.servers import ADMIN, Servers, read_next_xid
 from tuchanka.trials.pair.workspace import POLL_S
-from tuchanka.waiting import UNLIMITED_S, truth, wait_until
 
 DOWNTIME_S = 1.0
 STALL_S = 0.5

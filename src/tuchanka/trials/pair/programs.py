@@ -8,8 +8,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from tuchanka.errors import HostError, InputError
-from tuchanka.system_paths import PATHS
+from tuchanka.base.errors import HostError, InputError
+from tuchanka.base.system_paths import PATHS
 
 VARIABLE = "TUCHANKA_PG_BIN"
 NEEDED = ("postgres", "initdb", "pg_basebackup")

@@ -11,10 +11,10 @@ from typing import Any, LiteralString
 import psycopg
 from psycopg.conninfo import make_conninfo
 
-from tuchanka.errors import CommandFailed, HostError, MachineError
+from tuchanka.base.errors import CommandFailed, HostError, MachineError
+from tuchanka.base.waiting import both, wait_until
 from tuchanka.trials.pair.proxy import HOST, Proxy
 from tuchanka.trials.pair.workspace import FINISH, POLL_S, Process, Workspace, open_private, open_workspace
-from tuchanka.waiting import both, wait_until
 
 OLDEST_VERSION = 13
 ADMIN, APPLICATION = "postgres", "app"

@@ -17,9 +17,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any
 
-from tuchanka.errors import HostError
+from tuchanka.base.errors import HostError
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.trials.pair import keeper
-from tuchanka.waiting import truth, wait_until
 
 PREFIX = "tuchanka-try-"
 SHARED = Path("/tmp")  # noqa: S108 - the directory in it has a random name, and is created exclusively

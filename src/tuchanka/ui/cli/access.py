@@ -9,12 +9,12 @@ import typer
 
 from tuchanka.api.opening import load_topology, open_as_described, open_lab
 from tuchanka.api.running import run
+from tuchanka.base.errors import InputError
+from tuchanka.base.files import write_atomically
+from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.system import hosts as hosts_file
-from tuchanka.errors import InputError
-from tuchanka.files import write_atomically
-from tuchanka.machines.base import ENVIRONMENT
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from tuchanka.api.running import run
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.manage.adopt.files import survey_files
 from tuchanka.manage.adopt.single_server import describe_single_server
 from tuchanka.manage.adopt.survey import NoCluster, survey

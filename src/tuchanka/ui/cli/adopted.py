@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 import typer
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.client.target import Target
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings

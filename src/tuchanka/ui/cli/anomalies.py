@@ -8,8 +8,8 @@ from typing import Annotated
 import typer
 from rich.console import Console
 
-from tuchanka.errors import InputError, UnknownName
-from tuchanka.files import printable
+from tuchanka.base.errors import InputError, UnknownName
+from tuchanka.base.files import printable
 from tuchanka.measure.analysis.transactions.judge import MODELS, Judge
 from tuchanka.measure.analysis.transactions.reading import read_history
 from tuchanka.measure.analysis.transactions.story import as_data, example, folded, often

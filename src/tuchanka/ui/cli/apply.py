@@ -12,7 +12,7 @@ from rich.text import Text
 from tuchanka.api.applying import ApplyResult
 from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.planning import Proposal
-from tuchanka.manage.apply.steps import is_taken
+from tuchanka.manage.apply.planning.steps import is_taken
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.operations import words

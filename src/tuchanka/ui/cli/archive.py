@@ -12,21 +12,21 @@ from rich.text import Text
 
 from tuchanka.api.opening import lock_deployment, open_as_deployed
 from tuchanka.api.running import run
-from tuchanka.cluster.archive import pgbackrest
-from tuchanka.cluster.archive.contents import ArchiveStatus
+from tuchanka.base.errors import InputError, TuchankaError
+from tuchanka.base.sizes import size
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.archive.restore import Aside, Target, make_target
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import InputError, TuchankaError
 from tuchanka.manage.operations import archive
 from tuchanka.manage.operations.archive import select_archived_instances
-from tuchanka.sizes import size
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.contents import ArchiveStatus
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
-from tuchanka.waiting import apart
 
 archive_app = typer.Typer(no_args_is_help=True, help="Manage the WAL archive, backups and point-in-time recovery.")
 OneInstance = Annotated[str, typer.Argument(help="The name of an instance.")]

@@ -17,11 +17,11 @@ from tuchanka.api.checking import refuse_errors
 from tuchanka.api.injecting import explain_unavailable, require_available
 from tuchanka.api.opening import is_built_from, load_topology, locate_lab, lock_deployment, lock_lab, select_clusters
 from tuchanka.api.running import run
+from tuchanka.base.errors import InputError
+from tuchanka.base.files import write_atomically
 from tuchanka.cluster.contract.stack import journal_rules
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import InputError
-from tuchanka.files import write_atomically
 from tuchanka.machines.doctor import require_host
 from tuchanka.machines.providers import registry
 from tuchanka.manage.install import pipeline

@@ -8,14 +8,14 @@ import typer
 
 from tuchanka.api.opening import load_topology, open_as_deployed
 from tuchanka.api.running import run
+from tuchanka.base.errors import InputError
+from tuchanka.base.runner import ENVIRONMENT
+from tuchanka.base.system_paths import PATHS
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.recorded import with_recorded_factors
-from tuchanka.errors import InputError
-from tuchanka.machines.base import ENVIRONMENT
 from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
+from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.clients import Place
-from tuchanka.postgres.psql import AS_POSTGRES
-from tuchanka.system_paths import PATHS
 from tuchanka.topology.endpoint import find_endpoint, list_nodes
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings

@@ -10,8 +10,8 @@ from typing import Annotated
 import typer
 
 from tuchanka.api.call import Call, Frontend
+from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import DeploymentError, TuchankaError
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import sure
 

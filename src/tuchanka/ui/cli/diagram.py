@@ -9,9 +9,10 @@ import typer
 
 from tuchanka.api.opening import load_topology, open_as_described, select_clusters
 from tuchanka.api.running import run
+from tuchanka.base.errors import InputError
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.health import problems
-from tuchanka.errors import InputError
 from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import Clusters, call_of
 from tuchanka.ui.cli.options import settings
@@ -20,7 +21,6 @@ from tuchanka.ui.diagram.draw import svg
 from tuchanka.ui.diagram.live import seen
 from tuchanka.ui.diagram.model import Picture
 from tuchanka.ui.diagram.plan import planned
-from tuchanka.waiting import together
 
 
 def add_to(app: typer.Typer) -> None:

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.application.environment import mask_secrets
 from tuchanka.measure.application.program import Application

@@ -16,10 +16,11 @@ from rich.text import Text
 from tuchanka.api.opening import open_as_described
 from tuchanka.api.running import run as run_to_end
 from tuchanka.api.watching import omit_uncreated
+from tuchanka.base.errors import InputError, UnknownName
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import journal_rules
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import PairState
-from tuchanka.errors import InputError, UnknownName
 from tuchanka.manage.adopt.failover import Entry, read_failovers
 from tuchanka.manage.operations.losses import find_losses
 from tuchanka.measure.events.history import FILE
@@ -30,7 +31,6 @@ from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.report.runs import ReportedTrial, read_report
 from tuchanka.ui.report.story import SAID, Happening, Story, story
 from tuchanka.ui.report.wording import clean, title
-from tuchanka.waiting import together
 
 REPORTS = Path("tuchanka-reports")
 

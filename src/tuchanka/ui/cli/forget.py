@@ -6,8 +6,8 @@ import typer
 
 from tuchanka.api.opening import lock_deployment
 from tuchanka.api.running import run
-from tuchanka.manage.apply import kept
-from tuchanka.sizes import size
+from tuchanka.base.sizes import size
+from tuchanka.manage.apply.acting import kept
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure

@@ -6,7 +6,7 @@ import typer
 
 from tuchanka.api.opening import load_topology, lock_servers
 from tuchanka.api.running import run
-from tuchanka.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.apply.single_server import hand_back as way_back
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings

@@ -15,10 +15,10 @@ from tuchanka import __version__
 from tuchanka.api.checking import check_topology
 from tuchanka.api.opening import borrow_files, load_applied, load_topology, locate_lab
 from tuchanka.api.running import run
+from tuchanka.base.errors import Finding, InputError, TopologyError
 from tuchanka.cluster.contract.blueprint import blueprint_of, group_clusters_by_stack
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.recorded import with_recorded_factors
-from tuchanka.errors import Finding, InputError, TopologyError
 from tuchanka.machines.doctor import console as doctor_console
 from tuchanka.machines.doctor import examine
 from tuchanka.manage.adopt import survey
@@ -26,9 +26,9 @@ from tuchanka.manage.adopt.verdicts import restrict_sheet
 from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
 from tuchanka.manage.install.machines import tree
 from tuchanka.manage.lint.formats import as_github, as_sarif
-from tuchanka.prediction import Prediction, RuleResult, TimingSheet
 from tuchanka.topology.differ import differences
 from tuchanka.topology.load import parse
+from tuchanka.topology.prediction import Prediction, RuleResult, TimingSheet
 from tuchanka.topology.remarks import counted
 from tuchanka.topology.schema import schema as make_schema
 from tuchanka.topology.types import Topology

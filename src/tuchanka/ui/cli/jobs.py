@@ -10,9 +10,10 @@ from rich.text import Text
 
 from tuchanka.api.opening import open_as_deployed
 from tuchanka.api.running import run
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeploymentError
 from tuchanka.postgres.jobs import JobStatus
 from tuchanka.postgres.jobs import jobs as look
 from tuchanka.services.extensions import CRON
@@ -20,7 +21,6 @@ from tuchanka.topology.types import Cluster, Instance
 from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
-from tuchanka.waiting import apart
 
 
 def add_to(app: typer.Typer) -> None:

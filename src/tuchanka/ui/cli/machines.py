@@ -14,11 +14,11 @@ from tuchanka.api.opening import (
     open_lab,
 )
 from tuchanka.api.running import run
+from tuchanka.base.errors import DeploymentError, HostError, InputError
 from tuchanka.cluster.contract.blueprint import watchdog_s, with_topology
 from tuchanka.cluster.deployment.folder import STAGES, recall_topology, topology_at
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import DeploymentError, HostError, InputError
 from tuchanka.machines.base import Machine
 from tuchanka.machines.providers import images, registry
 from tuchanka.manage.apply import changes

@@ -15,8 +15,8 @@ from typer.exceptions import Abort, Exit, TyperException
 from typer.main import get_command
 
 import tuchanka
-from tuchanka import logbook
-from tuchanka.errors import HostError, InputError, TuchankaError
+from tuchanka.base.errors import HostError, InputError, TuchankaError
+from tuchanka.machines import logbook
 from tuchanka.ui.cli.options import Globals, settings, worded
 
 HELP = ["--help", "-h"]

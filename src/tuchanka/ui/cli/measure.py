@@ -15,7 +15,7 @@ from typing import Annotated
 import typer
 
 from tuchanka.api.measuring import record_session
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.client.identity import About
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.client.urls import is_url, to_libpq

@@ -15,21 +15,21 @@ from rich.text import Text
 from tuchanka.api.opening import open_as_described, select_clusters
 from tuchanka.api.running import run
 from tuchanka.api.watching import ClusterWatch, omit_uncreated
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, InputError, MachineError
+from tuchanka.base.waiting import together
 from tuchanka.cluster.alarms import Figure, figures_of, judged
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.prometheus import UNREADABLE, registry, rules, serve, with_alarms
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import CommandFailed, DeadlineExceeded, InputError, MachineError
+from tuchanka.node.postgres.psql import NOT_CONNECTED
 from tuchanka.postgres.jobs import jobs, stuck
-from tuchanka.postgres.psql import NOT_CONNECTED
 from tuchanka.services.extensions import CRON
 from tuchanka.services.zabbix.service import template
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.ui.cli.context import Clusters, call_of
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show, show_json
-from tuchanka.waiting import together
 
 JOBS_S = 3.0
 COLOURS = {"critical": "bold red", "warning": "yellow"}

@@ -11,9 +11,11 @@ from rich.text import Text
 
 from tuchanka.api.opening import load_topology, locate_lab, lock_deployment, open_as_deployed
 from tuchanka.api.running import run
+from tuchanka.base.errors import DeploymentBusy
+from tuchanka.base.sizes import size
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeploymentBusy
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.hand_over import Difference
@@ -21,13 +23,11 @@ from tuchanka.manage.moves.plan import examine, find_request
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import PATIENCE_S
 from tuchanka.manage.operations import move as moving
-from tuchanka.sizes import size
 from tuchanka.topology.remarks import counted
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
-from tuchanka.waiting import truth, wait_until
 
 move_app = typer.Typer(no_args_is_help=True, help="Move databases to another instance by logical replication.")
 What = Annotated[str, typer.Argument(help="INSTANCE.DATABASE, or an INSTANCE with all its databases.")]

@@ -10,7 +10,7 @@ from pathlib import Path
 import typer
 
 from tuchanka.api.call import Call, by_hand
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 
 # In the installed package, or in the checkout.
 PLACES = (Path(__file__).parents[2] / "docs", Path(__file__).parents[4] / "docs")

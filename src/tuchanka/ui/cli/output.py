@@ -16,7 +16,7 @@ from rich.padding import Padding
 from rich.table import Column, Table
 from rich.text import Text
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 
 READABLE = 20
 """Characters of a line that still reads well; text that has fewer beside other columns is shown below them."""

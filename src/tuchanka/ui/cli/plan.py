@@ -15,9 +15,9 @@ from tuchanka.api.opening import (
 )
 from tuchanka.api.planning import Proposal
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.manage.apply import words
 from tuchanka.manage.apply.changes import read_changes
-from tuchanka.manage.apply.model import Difference
+from tuchanka.manage.apply.planning import words
+from tuchanka.manage.apply.planning.model import Difference
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import Globals, settings, worded
 from tuchanka.ui.cli.output import show, show_json

@@ -14,9 +14,9 @@ from rich.progress import SpinnerColumn, TextColumn, TimeElapsedColumn
 from rich.text import Text
 
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.logbook import log_step
-from tuchanka.postgres.work_state import Measurement, thin_out
-from tuchanka.postgres.work_unit import limit_rate, parse_rate
+from tuchanka.machines.logbook import log_step
+from tuchanka.node.postgres.work_state import Measurement, thin_out
+from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
 
 
 def _limit_rate(context: typer.Context, text: str | None) -> None:

@@ -14,7 +14,7 @@ from tuchanka.measure.session.facts import Seen
 from tuchanka.measure.session.look import Visit, examine, look
 from tuchanka.measure.session.ready import Readiness
 from tuchanka.measure.session.remote_psql import RemotePsql
-from tuchanka.postgres.identity import STOP_IT, describe_other_server
+from tuchanka.node.postgres.identity import STOP_IT, describe_other_server
 from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Topology
 from tuchanka.ui.cli.adopted import choose_instance

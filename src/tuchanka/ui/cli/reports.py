@@ -11,8 +11,8 @@ from typing import Annotated
 
 import typer
 
+from tuchanka.base.errors import InputError, UnknownName
 from tuchanka.cluster.contract.stack import journal_rules
-from tuchanka.errors import InputError, UnknownName
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import new_folder, show

@@ -7,12 +7,12 @@ import typer
 
 from tuchanka.api.opening import open_as_deployed
 from tuchanka.api.running import run
+from tuchanka.base.errors import DeploymentError, InputError
+from tuchanka.base.files import write_atomically
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment import secrets
-from tuchanka.errors import DeploymentError, InputError
-from tuchanka.files import write_atomically
-from tuchanka.postgres.accounts.sync import DRY_RUN, YES
-from tuchanka.services.accounts.names import ROLES_PROGRAM
+from tuchanka.node.roles.settings import ROLES_PROGRAM
+from tuchanka.node.roles.sync import DRY_RUN, YES
 from tuchanka.topology.values import ROLE
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings

@@ -14,9 +14,10 @@ import typer
 from tuchanka.api.call import by_hand
 from tuchanka.api.opening import load_topology, locate_lab, open_as_described, open_lab, select_clusters
 from tuchanka.api.watching import omit_uncreated
+from tuchanka.base.errors import HostError, InputError
+from tuchanka.base.waiting import PACE
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import HostError, InputError
 from tuchanka.machines.providers import registry
 from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import Clusters, call_of
@@ -24,7 +25,6 @@ from tuchanka.ui.cli.monitoring import stuck_jobs
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show_json
 from tuchanka.ui.serve.access import read_place
-from tuchanka.waiting import PACE
 
 LISTEN = "127.0.0.1:8750"
 Opened = tuple[Deployment, tuple[Cluster, ...], float]

@@ -11,7 +11,7 @@ from typing import Annotated
 
 import typer
 
-from tuchanka.errors import InputError, NotHeld, TuchankaError
+from tuchanka.base.errors import InputError, NotHeld, TuchankaError
 from tuchanka.measure.application.environment import environment_for, mask_secrets
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.session.session import MeasureOptions

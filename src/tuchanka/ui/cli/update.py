@@ -8,7 +8,7 @@ import typer
 
 from tuchanka.api.opening import lock_deployment
 from tuchanka.api.running import run
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.machines.systems.system import Change
 from tuchanka.manage.operations import update as rolling_update
 from tuchanka.manage.operations.outage import Gap

@@ -10,13 +10,13 @@ from rich.text import Text
 
 from tuchanka.api.opening import load_topology, lock_deployment, open_as_deployed
 from tuchanka.api.running import run
+from tuchanka.base.errors import InputError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.watchdogs import factors_of, read_record
-from tuchanka.errors import InputError
-from tuchanka.manage.apply import watchdog_rules as rules
 from tuchanka.manage.apply import watchdogs
 from tuchanka.manage.apply.apply import settle_earlier_change
-from tuchanka.manage.apply.watchdog_rules import NodeWatchdog
+from tuchanka.manage.apply.planning import watchdog_rules as rules
+from tuchanka.manage.apply.planning.watchdog_rules import NodeWatchdog
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show, show_json, sure

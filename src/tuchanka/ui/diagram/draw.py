@@ -8,8 +8,8 @@ from importlib import resources
 
 from markupsafe import Markup
 
-from tuchanka.svg import element, group
 from tuchanka.ui.diagram.model import CopyBox, MachineBox, Picture, SiteBox, meanings
+from tuchanka.ui.svg import element, group
 
 HUES = 4
 MARGIN, PADDING, GAP = 24.0, 12.0, 14.0

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import get_args
 
+from tuchanka.base.sizes import size
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
-from tuchanka.sizes import size
 from tuchanka.topology.types import Cluster, Node, Topology
 from tuchanka.ui.diagram.model import (
     CopyBox,

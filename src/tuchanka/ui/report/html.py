@@ -13,7 +13,6 @@ from markupsafe import Markup
 
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.measure.events.kinds import WORDS
-from tuchanka.svg import element
 from tuchanka.ui.diagram.draw import svg
 from tuchanka.ui.diagram.plan import planned
 from tuchanka.ui.report import wording
@@ -44,6 +43,7 @@ from tuchanka.ui.report.tables import (
 )
 from tuchanka.ui.report.transactions import Transactions, transactions
 from tuchanka.ui.report.wording import Figure, clean, seconds, title, why_no_reaction
+from tuchanka.ui.svg import element
 
 # So few trials are read one after the other: they lie open.
 OPEN = 5

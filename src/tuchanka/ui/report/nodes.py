@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from tuchanka.base.sizes import size
 from tuchanka.measure.events.kinds import RoleProbe
-from tuchanka.sizes import size
 from tuchanka.ui.report.wording import NONE, clean
 
 RECENT_S = 0.3

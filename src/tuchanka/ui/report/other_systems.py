@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tuchanka.errors import InputError
-from tuchanka.files import printable, read_text
-from tuchanka.limits import parse_toml
+from tuchanka.base.errors import InputError
+from tuchanka.base.files import printable, read_text
 from tuchanka.measure.events.shape import LARGEST_FLOAT
+from tuchanka.topology.limits import parse_toml
 
 HINT = "docs/how-to/report.md explains the format"
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from markupsafe import Markup
 
 from tuchanka.measure.analysis.patience import EDGES, KINDS, Interruption, Share, limits
-from tuchanka.svg import element, group
+from tuchanka.ui.svg import element, group
 
 WIDTH, HEIGHT, LEFT, RIGHT, TOP, BOTTOM = 780.0, 360.0, 56.0, 744.0, 44.0, 316.0
 COLOURS = {"pause": "#3b4cc0", "cut": "#d9730d", "storage": "#3f7f4f"}

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from tuchanka.errors import InputError, TopologyError
+from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.measure.analysis.trial_record import TrialRecord, trial_records
 from tuchanka.measure.analysis.verdict import Verdict, judge_trial
 from tuchanka.measure.events.history import FILE, stream

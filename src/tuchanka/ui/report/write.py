@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from tuchanka.files import write_atomically
+from tuchanka.base.files import write_atomically
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Event
 from tuchanka.ui.report.export import openmetrics, otlp, render_junit, trace_events

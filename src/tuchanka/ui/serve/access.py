@@ -6,7 +6,7 @@ from hmac import compare_digest
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 
 LOOPBACK = ("127.0.0.1", "::1", "localhost")
 TOKEN = re.compile(r"[A-Za-z0-9_-]{22,}")

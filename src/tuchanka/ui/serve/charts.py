@@ -6,12 +6,12 @@ from itertools import groupby, pairwise
 
 from markupsafe import Markup
 
-from tuchanka.svg import element
 from tuchanka.ui.report.charts.lanes import log_height
 from tuchanka.ui.report.charts.timeline import LATENCY
 from tuchanka.ui.serve.clusters import HOUR_S
 from tuchanka.ui.serve.course import WINDOW_S, Moment
 from tuchanka.ui.serve.findings import LEVELS, Level
+from tuchanka.ui.svg import element
 
 WIDTH, HEIGHT = 3000, 90
 # A failover of seconds has to be seen within an hour, and a write that was refused at once among the others.

@@ -9,19 +9,20 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
+from tuchanka.base.errors import DeadlineExceeded, TuchankaError
+from tuchanka.base.runner import Completed
+from tuchanka.base.waiting import paced, together
 from tuchanka.cluster.changes import Change, changes
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.health import with_findings_of
 from tuchanka.cluster.monitoring.prometheus import UNREADABLE
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import DeadlineExceeded, TuchankaError
-from tuchanka.machines.base import Completed, Login, Node
+from tuchanka.machines.base import Login, Node
 from tuchanka.measure.events.kinds import Journal
 from tuchanka.topology.types import Cluster
 from tuchanka.ui.serve.findings import Findings, Level, findings, with_signs
 from tuchanka.ui.serve.pulse import Pulse, Sign, wanted_lines
-from tuchanka.waiting import paced, together
 
 CALM_S, THOROUGH_S = 15.0, 60.0
 # After a change more follows: for so long it is looked at so often.

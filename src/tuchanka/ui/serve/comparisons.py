@@ -10,7 +10,7 @@ import sys
 from collections.abc import Hashable, Sequence
 from pathlib import Path
 
-from tuchanka.errors import InputError, TuchankaError
+from tuchanka.base.errors import InputError, TuchankaError
 from tuchanka.machines import programs
 from tuchanka.measure.events.history import FILE
 from tuchanka.ui.serve.runs import REPORT

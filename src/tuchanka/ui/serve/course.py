@@ -34,7 +34,7 @@ from tuchanka.measure.events.kinds import (
     Write,
     WritesServed,
 )
-from tuchanka.ranges import length
+from tuchanka.measure.ranges import length
 from tuchanka.trials.campaign.plan import Planned, durations, left_s, undone
 from tuchanka.trials.campaign.runner import side_by_side
 from tuchanka.ui.report.nodes import NodeRow, node_rows

@@ -6,14 +6,14 @@ from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from tuchanka.base.errors import TuchankaError
+from tuchanka.base.waiting import at_pace
 from tuchanka.cluster.deployment.folder import StateFolder, lock_file
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import TuchankaError
 from tuchanka.manage.moves import record
 from tuchanka.topology.types import Cluster
 from tuchanka.ui.serve.clusters import Past, StuckJobs, Watch
 from tuchanka.ui.serve.tail import stamp
-from tuchanka.waiting import at_pace
 
 EVERY_S = 1.0
 

@@ -8,9 +8,10 @@ from pathlib import Path
 import jinja2
 from markupsafe import Markup
 
+from tuchanka.base.sizes import size
+from tuchanka.base.waiting import together
 from tuchanka.measure.events.kinds import WORDS
-from tuchanka.ranges import length
-from tuchanka.sizes import size
+from tuchanka.measure.ranges import length
 from tuchanka.trials.campaign.plan import in_words
 from tuchanka.ui.report import wording
 from tuchanka.ui.report.charts.phases import colour
@@ -23,7 +24,6 @@ from tuchanka.ui.serve.course import STEPS, WINDOW_S
 from tuchanka.ui.serve.deployment import Clusters, Source
 from tuchanka.ui.serve.findings import LEVELS, split_commands
 from tuchanka.ui.serve.runs import Runs
-from tuchanka.waiting import together
 
 VIEWS: Mapping[str, tuple[str, ...]] = {
     "clusters": ("verdict", "beats", "clusters", "hour"),

@@ -10,11 +10,12 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Literal
 
-from tuchanka.errors import DeadlineExceeded, MachineError
-from tuchanka.machines.base import ENVIRONMENT, Power, Runner
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.runner import ENVIRONMENT, Runner
+from tuchanka.base.waiting import paced
+from tuchanka.machines.base import Power
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Journal
-from tuchanka.waiting import paced
 
 Sign = Literal["alive", "silent", "off", "unknown"]
 """``unknown``: the command hasn't run there, so only a look can tell."""

@@ -11,9 +11,9 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
 
+from tuchanka.base.errors import InputError
+from tuchanka.base.files import encoding_of
 from tuchanka.cluster.contract.stack import journal_rules
-from tuchanka.errors import InputError
-from tuchanka.files import encoding_of
 from tuchanka.measure.events.history import FILE, read_history
 from tuchanka.measure.events.kinds import Clock, RunStarted, TrialEnded, TrialStarted
 from tuchanka.ui.serve.course import Course

@@ -13,8 +13,8 @@ from tempfile import TemporaryDirectory
 
 import uvicorn
 
-from tuchanka.errors import HostError, InputError
-from tuchanka.files import encoding_of, write_atomically
+from tuchanka.base.errors import HostError, InputError
+from tuchanka.base.files import encoding_of, write_atomically
 from tuchanka.ui.serve.access import TOKEN, Place
 from tuchanka.ui.serve.comparisons import Comparisons
 from tuchanka.ui.serve.page import Page

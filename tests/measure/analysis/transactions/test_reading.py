@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.analysis.transactions.history import Append, History
 from tuchanka.measure.analysis.transactions.reading import read_history
 

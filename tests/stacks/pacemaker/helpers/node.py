@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import tuchanka.node
 from tests.patience import HANGS_S
-from tuchanka.stacks import pacemaker
 
-SOURCES = Path(pacemaker.__file__).parent
+SOURCES = Path(tuchanka.node.__file__).parent
 SHUT_DOWN, IN_RECOVERY, IN_PRODUCTION = 1, 5, 6
 PROGRAMS = {
     **dict.fromkeys(("logger", "journalctl", "pg_isready", "pg_waldump", "ip"), ""),
@@ -41,7 +41,7 @@ class Node:
 
     def __init__(self, home: Path) -> None:
         self.home, self.folder = home, home / "resource.d/tuchanka"
-        for source in (*SOURCES.glob("helpers/*.pl"), *SOURCES.glob("pair/*.pl")):
+        for source in SOURCES.glob("agent/*.pl"):
             if source.name != "own_unit.pl":  # it would call the host's systemd
                 self.write(f"resource.d/tuchanka/{source.name}", source.read_text())
         for name, script in PROGRAMS.items():

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.stacks.pacemaker.helpers.files import OCF_ROOT, text
+from tuchanka.stacks.pacemaker.render.helpers import OCF_ROOT, text
 
 PACKAGED = "resource.d/heartbeat/pgsqlms"
 needs_paf = pytest.mark.skipif(not Path(OCF_ROOT, PACKAGED).exists(), reason="no resource-agents-paf on this host")

@@ -9,7 +9,7 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.test_files import files_of
-from tuchanka.stacks.pacemaker.helpers.files import RULES, SETTINGS, text
+from tuchanka.stacks.pacemaker.render.helpers import RULES, SETTINGS, text
 
 pytestmark = pytest.mark.slow
 VIPS = ["192.168.89.105", "192.168.89.106", "192.168.89.107"]

@@ -12,7 +12,7 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.paf import install_imitation
-from tuchanka.stacks.pacemaker.helpers.files import text
+from tuchanka.stacks.pacemaker.render.helpers import text
 
 FORGET = "ip neigh flush to 192.168.89.105\n"
 WRONG = "ORDER BY location ASC, application_name ASC"

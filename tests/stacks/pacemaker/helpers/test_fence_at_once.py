@@ -13,7 +13,7 @@ import pytest
 
 from tests.patience import HANGS_S, until
 from tests.stacks.pacemaker.helpers.clock import own_clock
-from tuchanka.stacks.pacemaker.helpers.files import text
+from tuchanka.stacks.pacemaker.render.helpers import text
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")]
 

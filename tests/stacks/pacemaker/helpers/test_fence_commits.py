@@ -10,7 +10,7 @@ import pytest
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.node import Node
 from tests.stacks.pacemaker.views import CLUSTER, A, B
-from tuchanka.sections import side_by_side
+from tuchanka.base.sections import side_by_side
 from tuchanka.stacks.pacemaker.observe import readiness
 from tuchanka.stacks.pacemaker.observe.reports import join_reports, read_report
 

@@ -12,9 +12,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tuchanka.files import File
-from tuchanka.stacks.pacemaker import helpers as package
-from tuchanka.stacks.pacemaker.helpers.files import (
+from tuchanka.base.files import File
+from tuchanka.node import agent as package
+from tuchanka.stacks.pacemaker.render.helpers import (
     AGENT,
     CAUGHT_UP,
     FIRST_AID,

@@ -20,7 +20,7 @@ import pytest
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.clock import own_clock
 from tests.stacks.pacemaker.helpers.paf import install_imitation
-from tuchanka.stacks.pacemaker.helpers.files import text
+from tuchanka.stacks.pacemaker.render.helpers import text
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")]
 # The server's user is the one who runs the tests: to become another takes root.

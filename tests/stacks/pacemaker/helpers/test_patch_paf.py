@@ -8,7 +8,7 @@ import pytest
 
 from tests.stacks.pacemaker.helpers.node import Node
 from tests.stacks.pacemaker.helpers.paf import PACKAGED, copy_package, needs_paf
-from tuchanka.stacks.pacemaker.helpers.files import UNKNOWN_PAF, render_paf_check
+from tuchanka.stacks.pacemaker.render.helpers import UNKNOWN_PAF, render_paf_check
 
 pytestmark = needs_paf
 GENERATED = "resource.d/tuchanka/paf.pl"

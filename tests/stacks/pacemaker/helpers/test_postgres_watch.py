@@ -17,7 +17,7 @@ from tests.patience import HANGS_S, until
 from tests.stacks.pacemaker.helpers.paf import install_imitation
 from tests.stacks.pacemaker.helpers.test_files import files_of
 from tests.stacks.pacemaker.helpers.test_first_aid import SETTINGS, Server
-from tuchanka.stacks.pacemaker.helpers.files import POSTGRES_WATCH, text
+from tuchanka.stacks.pacemaker.render.helpers import POSTGRES_WATCH, text
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")]
 CIB = '<cib><nvpair id="a" name="stonith-enabled" value="true"/>{}</cib>'

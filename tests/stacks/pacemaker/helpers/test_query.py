@@ -13,7 +13,7 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.paf import install_imitation
-from tuchanka.stacks.pacemaker.helpers.files import text
+from tuchanka.stacks.pacemaker.render.helpers import text
 
 pytestmark = pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")
 USER = pwd.getpwuid(os.geteuid()).pw_name

@@ -30,7 +30,7 @@ def perl(server: Server, script: str, **environment: str) -> subprocess.Complete
     """Run a script beside the agent's part for the server; it takes ``%server`` as an action does."""
     given = {"pghost": server.folder, "pgport": server.port, "system_user": "postgres", "datadir": server.data}
     environment = {f"OCF_RESKEY_{name}": str(value) for name, value in given.items()} | environment
-    begin = f"require '{files('tuchanka.stacks.pacemaker.helpers')}/server.pl'; my %server = tuchanka_server();"
+    begin = f"require '{files('tuchanka.node.agent')}/server.pl'; my %server = tuchanka_server();"
     command = ["perl", "-e", begin + script]
     environment = {**os.environ, "OCF_RESKEY_CRM_meta_timeout": "60000", **environment}
     return subprocess.run(command, capture_output=True, text=True, check=False, env=environment, timeout=60)
@@ -125,14 +125,14 @@ def test_a_standby_that_was_promoted_by_hand_beside_the_primary_is_known(primary
 def test_a_password_for_the_primary_is_no_argument():
     ways = [r"host=a password='a\'b c' port=1", r"password=x\ y host=a", "host=a"]
     take = r"for (@ARGV) { print tuchanka_take_secret(\$_), qq(;$_;) }"
-    take = f"require '{files('tuchanka.stacks.pacemaker.helpers')}/server.pl'; {take}"
+    take = f"require '{files('tuchanka.node.agent')}/server.pl'; {take}"
     said = subprocess.run(["perl", "-e", take, *ways], capture_output=True, text=True, check=True).stdout
     assert said == "a'b c;host=a  port=1;x y; host=a;;host=a;"
 
 
 def test_an_address_is_known_to_be_of_another_host():
     ways = ["host=127.0.0.1 port=1", "host='192.0.2.1,127.0.0.1'", "host=/run/postgresql", "port=1"]
-    helpers = files("tuchanka.stacks.pacemaker.helpers")
+    helpers = files("tuchanka.node.agent")
     look = f"require '{helpers}/server.pl'; print tuchanka_has_address($_) // '?' for @ARGV"
     assert subprocess.run(["perl", "-e", look, *ways], capture_output=True, text=True, check=True).stdout == "10??"
 

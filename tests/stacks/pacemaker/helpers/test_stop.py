@@ -64,7 +64,7 @@ def test_a_client_that_says_nothing_does_not_keep_a_server_from_its_end(refusing
     assert PROGRAMS is not None
     with silent_client(refusing):
         time.sleep(0.5)
-        programs = str(files("tuchanka.stacks.pacemaker.helpers"))
+        programs = str(files("tuchanka.node.agent"))
         stop = [str(PROGRAMS / "pg_ctl"), "-w", "--timeout", "300", "-D", str(refusing.data), "-m", "fast", "stop"]
         done = subprocess.run(
             ["perl", "-e", STOP, programs, str(refusing.data), *stop],

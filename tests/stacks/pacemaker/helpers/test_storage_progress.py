@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S
-from tuchanka.stacks.pacemaker.helpers.files import text
+from tuchanka.stacks.pacemaker.render.helpers import text
 
 pytestmark = pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")
 WATCH = """

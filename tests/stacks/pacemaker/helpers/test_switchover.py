@@ -14,7 +14,7 @@ import pytest
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import HANGS_S, until
 from tests.stacks.pacemaker.helpers.paf import install_imitation
-from tuchanka.stacks.pacemaker.helpers.files import text
+from tuchanka.stacks.pacemaker.render.helpers import text
 
 PROGRAMS = binaries()
 pytestmark = [

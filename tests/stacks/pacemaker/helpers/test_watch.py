@@ -15,7 +15,7 @@ import pytest
 
 from tests.patience import HANGS_S, until
 from tests.stacks.pacemaker.helpers.test_files import files_of
-from tuchanka.stacks.pacemaker.helpers.files import WATCH, text
+from tuchanka.stacks.pacemaker.render.helpers import WATCH, text
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")]
 

@@ -10,8 +10,8 @@ import pytest
 
 from tests.stacks.pacemaker.pair.simulation.node import Node
 from tests.stacks.pacemaker.pair.simulation.world import World
-from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy
-from tuchanka.stacks.pacemaker.pair.settings import PairFiles
+from tuchanka.node.pair.local_copy import LocalCopy
+from tuchanka.node.pair.settings import PairFiles
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from tests.stacks.pacemaker.pair.simulation.corosync import Client
 from tests.stacks.pacemaker.pair.simulation.node import Node
 from tests.stacks.pacemaker.pair.simulation.postgres import FILE_ERROR, NAMESAKE_PORT
 from tests.stacks.pacemaker.pair.simulation.world import World
-from tuchanka.stacks.pacemaker.pair.commits import NO_STANDBY, Damping, is_too_old
+from tuchanka.node.pair.commits import NO_STANDBY, Damping, is_too_old
 
 
 @pytest.mark.parametrize(("lag_s", "has_clients"), [(0.002, True), (1.2, True), (0.002, False)])

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tuchanka.stacks.pacemaker.pair.corosync import POINTER, U32, U64, Corosync, CorosyncUnavailable, RingId, Standing
-from tuchanka.stacks.pacemaker.pair.host import Host
+from tuchanka.node.corosync import POINTER, U32, U64, Corosync, CorosyncUnavailable, RingId, Standing
+from tuchanka.node.pair.host import Host
 
 OUTPUTS = {"quorum_fd_get": 11, "cpg_fd_get": 12, "votequorum_fd_get": 13, "cpg_local_get": 1, "cmap_get_uint64": 9}
 CALLBACKS = {

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from tuchanka.api.checking import check_topology
+from tuchanka.base.errors import RestoreRefused
 from tuchanka.cluster.state import Copy, InstanceState
-from tuchanka.errors import RestoreRefused
-from tuchanka.postgres.controldata import ControlData
+from tuchanka.node.postgres.controldata import ControlData
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, read_keepers
 from tuchanka.stacks.pacemaker.restore.cold_start import Found, make_cold_plan
 from tuchanka.stacks.pacemaker.restore.pair_marks import Marks

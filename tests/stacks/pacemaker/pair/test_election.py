@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.stacks.pacemaker.pair.corosync import Standing
-from tuchanka.stacks.pacemaker.pair.election import Election
-from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy
-from tuchanka.stacks.pacemaker.pair.settings import PairFiles
+from tuchanka.node.corosync import Standing
+from tuchanka.node.pair.election import Election
+from tuchanka.node.pair.local_copy import LocalCopy
+from tuchanka.node.pair.settings import PairFiles
 
 SYSTEM = 7
 

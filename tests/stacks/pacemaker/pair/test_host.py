@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S, until
-from tuchanka.stacks.pacemaker.pair import host
-from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy
-from tuchanka.stacks.pacemaker.pair.marks import Marks
+from tuchanka.node.pair import host
+from tuchanka.node.pair.local_copy import LocalCopy
+from tuchanka.node.pair.marks import Marks
 
 NO_PROCESS = 2**22 + 1
 """Above the highest process ID of Linux."""

@@ -15,11 +15,11 @@ import pytest
 
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import HANGS_S, until
-from tuchanka import node_session
-from tuchanka.stacks.pacemaker.pair import local_server
-from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy
-from tuchanka.stacks.pacemaker.pair.local_server import LocalServer, Look, Replica
-from tuchanka.stacks.pacemaker.pair.settings import PairFiles, Settings
+from tuchanka.node import session as node_session
+from tuchanka.node.pair import local_server
+from tuchanka.node.pair.local_copy import LocalCopy
+from tuchanka.node.pair.local_server import LocalServer, Look, Replica
+from tuchanka.node.pair.settings import PairFiles, Settings
 
 SETTINGS = Settings("shop", "peer", "127.0.0.1", "data", 5432, ".", "peer", 2.0, 5, ())
 

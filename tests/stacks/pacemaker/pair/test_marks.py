@@ -16,8 +16,8 @@ from tests.stacks.pacemaker.pair.simulation.actions import inject, serve_by_hand
 from tests.stacks.pacemaker.pair.simulation.administrator import find_best, heal, plan_cold_start, start_cold
 from tests.stacks.pacemaker.pair.simulation.node import Node
 from tests.stacks.pacemaker.pair.simulation.world import World
-from tuchanka.stacks.pacemaker.pair.keeper import change_marks
-from tuchanka.stacks.pacemaker.pair.marks import Marks
+from tuchanka.node.pair.keeper import change_marks
+from tuchanka.node.pair.marks import Marks
 
 
 def revert_to_running_alone(primary: Node) -> None:

@@ -5,10 +5,10 @@ import re
 import pytest
 
 from tests.stacks.pacemaker.pair.model import DATA, ELECTION, Layer, search
-from tuchanka.stacks.pacemaker.pair.commits import Commits
-from tuchanka.stacks.pacemaker.pair.election import Election
-from tuchanka.stacks.pacemaker.pair.keeper import Keeper
-from tuchanka.stacks.pacemaker.pair.own_vote import OwnVote
+from tuchanka.node.pair.commits import Commits
+from tuchanka.node.pair.election import Election
+from tuchanka.node.pair.keeper import Keeper
+from tuchanka.node.pair.own_vote import OwnVote
 
 pytestmark = pytest.mark.slow
 

@@ -11,12 +11,12 @@ from unittest.mock import Mock
 import pytest
 
 from tests.patience import HANGS_S
-from tuchanka.stacks.pacemaker.pair import keeper
-from tuchanka.stacks.pacemaker.pair.corosync import Corosync, CorosyncUnavailable
-from tuchanka.stacks.pacemaker.pair.host import Host
-from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy
-from tuchanka.stacks.pacemaker.pair.marks import Marks
-from tuchanka.stacks.pacemaker.pair.settings import Settings, write_settings
+from tuchanka.node.corosync import Corosync, CorosyncUnavailable
+from tuchanka.node.pair import keeper
+from tuchanka.node.pair.host import Host
+from tuchanka.node.pair.local_copy import LocalCopy
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.pair.settings import Settings, write_settings
 
 SETTINGS = Settings("shop", "b", "192.0.2.2", "data", 5432, "sockets", "b", 2.0, 5, ("shop",))
 Program = Callable[..., int]
@@ -31,7 +31,7 @@ def corosync() -> Mock:
 def run(copy: LocalCopy, corosync: Mock, monkeypatch: pytest.MonkeyPatch) -> Program:
     Path("shop.json").write_text(write_settings(SETTINGS))
     Path("run/shop").mkdir(parents=True)
-    monkeypatch.setattr("tuchanka.stacks.pacemaker.pair.settings.SETTINGS", ".")
+    monkeypatch.setattr("tuchanka.node.pair.settings.SETTINGS", ".")
     monkeypatch.setattr(keeper, "PairFiles", lambda _: copy.files)
     monkeypatch.setattr(keeper, "Corosync", lambda _: corosync)
     for name in ("LocalServer", "os.umask", "logging.basicConfig"):

@@ -11,11 +11,11 @@ from tests.stacks.pacemaker.pair.simulation.postgres import Sessions
 from tests.stacks.pacemaker.pair.simulation.progress import list_limits
 from tests.stacks.pacemaker.pair.simulation.schedules import Schedule, Step, draw_schedule, run_schedule, search
 from tests.stacks.pacemaker.pair.simulation.world import load_setup
-from tuchanka.stacks.pacemaker.pair.commits import Commits
-from tuchanka.stacks.pacemaker.pair.corosync import Corosync
-from tuchanka.stacks.pacemaker.pair.election import Election
-from tuchanka.stacks.pacemaker.pair.host import Host
-from tuchanka.stacks.pacemaker.pair.local_server import LocalServer
+from tuchanka.node.corosync import Corosync
+from tuchanka.node.pair.commits import Commits
+from tuchanka.node.pair.election import Election
+from tuchanka.node.pair.host import Host
+from tuchanka.node.pair.local_server import LocalServer
 
 QUICK, SLOW = range(200), range(200, 4700)
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tuchanka.stacks.pacemaker.role_check.answers import Role, decide_status, read_primary
+from tuchanka.node.role_check.answers import Role, decide_status, read_primary
 
 PRIMARY = Role("primary", is_confirmed=True, position=5 << 20, standbys={"sync": "sync", "async": "async"})
 STANDBY = Role("replica", is_confirmed=True, position=3 << 20)

@@ -9,11 +9,11 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Literal, get_args
 
-from tuchanka.errors import MachineError
-from tuchanka.files import write_atomically
+from tuchanka.base.errors import MachineError
+from tuchanka.base.files import write_atomically
+from tuchanka.base.waiting import wait_until
 from tuchanka.machines.base import BmcBehaviour
 from tuchanka.topology.types import Topology
-from tuchanka.waiting import wait_until
 
 
 @dataclass(frozen=True, slots=True)

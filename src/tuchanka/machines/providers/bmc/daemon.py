@@ -21,8 +21,9 @@ from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
-from tuchanka.errors import TuchankaError
-from tuchanka.files import write_atomically
+from tuchanka.base.errors import TuchankaError
+from tuchanka.base.files import write_atomically
+from tuchanka.base.waiting import wait_until
 from tuchanka.machines import programs
 from tuchanka.machines.base import Machine, Power, Provider, bmc_of
 from tuchanka.machines.providers import registry
@@ -30,7 +31,6 @@ from tuchanka.machines.providers.bmc.control import STATE_FILE, BmcSpec, Order, 
 from tuchanka.machines.providers.bridge import BRIDGE, interface
 from tuchanka.topology.failover import BMC_USER
 from tuchanka.topology.load import load
-from tuchanka.waiting import wait_until
 
 CHASSIS = Path(__file__).parent / "chassis.pl"
 # A management controller at the usual address of a BMC (0x20), with an event log: what a server's board has at least.

@@ -14,7 +14,7 @@ from tuchanka.machines import programs
 from tuchanka.machines.providers import layers
 from tuchanka.machines.providers.bridge import BRIDGE, interface, port_name
 from tuchanka.machines.providers.disk_images import Boot
-from tuchanka.templating import fill
+from tuchanka.services.templating import fill
 
 MANAGEMENT_BRIDGE = "mg0"
 """The bridge of the second cards."""

@@ -8,8 +8,8 @@ import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from tuchanka.errors import HostError
-from tuchanka.files import write_atomically
+from tuchanka.base.errors import HostError
+from tuchanka.base.files import write_atomically
 from tuchanka.machines import programs
 from tuchanka.machines.providers.bmc.control import password
 from tuchanka.machines.providers.libvirt.hypervisor import ANSWER_S, LibvirtPaths

@@ -18,11 +18,11 @@ import time
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from tuchanka.errors import HostError
+from tuchanka.base.errors import HostError
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.machines import programs
 from tuchanka.machines.providers import cgroups, linux, powerlog
 from tuchanka.machines.providers.paths import LabPaths
-from tuchanka.waiting import truth, wait_until
 
 CACHE = Path("/var/cache/tuchanka/libvirt")
 """What libvirt found out about the host's QEMU, for all labs: it takes seconds."""

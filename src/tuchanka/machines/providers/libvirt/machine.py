@@ -10,8 +10,9 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any
 
-from tuchanka.errors import MachineError
-from tuchanka.files import File, write_atomically
+from tuchanka.base.errors import MachineError
+from tuchanka.base.files import File, write_atomically
+from tuchanka.base.waiting import wait_until
 from tuchanka.machines.base import PowerState
 from tuchanka.machines.providers import layers, powerlog
 from tuchanka.machines.providers.bridge import interface
@@ -24,7 +25,6 @@ from tuchanka.machines.providers.machine import as_tar, plain
 from tuchanka.machines.providers.paths import DATA, LabPaths
 from tuchanka.machines.ssh import Destination
 from tuchanka.topology.machines import Limits
-from tuchanka.waiting import wait_until
 
 CUT_S = 10.0
 MEMORY_S = 120.0

@@ -5,7 +5,7 @@ import platform
 from collections.abc import Callable
 from pathlib import Path
 
-from tuchanka.errors import HostError
+from tuchanka.base.errors import HostError
 from tuchanka.machines.base import Latency, Missing, SlowSystemDisk, Stall
 from tuchanka.machines.providers import bridge, cgroups, disk_images, host, registry
 from tuchanka.machines.providers.guest import NO_SLOWING, GuestTraffic

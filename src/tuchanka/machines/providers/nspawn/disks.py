@@ -15,13 +15,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tuchanka.errors import DeadlineExceeded, HostError
-from tuchanka.files import File, write_atomically
+from tuchanka.base.errors import DeadlineExceeded, HostError
+from tuchanka.base.files import File, write_atomically
+from tuchanka.base.waiting import wait_until
 from tuchanka.machines import programs
 from tuchanka.machines.providers import linux
 from tuchanka.machines.providers.paths import DATA
 from tuchanka.topology.machines import Limits
-from tuchanka.waiting import wait_until
 
 JOURNAL_MIB = 16  # by default it would be 64, all of which a busy machine comes to use
 MKFS_S = 60.0

@@ -11,10 +11,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tuchanka import logbook
-from tuchanka.errors import DeadlineExceeded, ImageError, MachineError
-from tuchanka.files import File
-from tuchanka.machines.base import ENVIRONMENT, PowerState, WatchdogState
+from tuchanka.base.errors import DeadlineExceeded, ImageError, MachineError
+from tuchanka.base.files import File
+from tuchanka.base.runner import ENVIRONMENT
+from tuchanka.base.waiting import wait_until
+from tuchanka.machines import logbook
+from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.machines.programs import start_with_pipes
 from tuchanka.machines.providers import cgroups, layers
 from tuchanka.machines.providers.bridge import BRIDGE
@@ -23,7 +25,6 @@ from tuchanka.machines.providers.nspawn import disks, supervisor
 from tuchanka.machines.providers.nspawn.supervisor import SupervisorSpec
 from tuchanka.machines.providers.paths import LabPaths, MachinePaths
 from tuchanka.topology.machines import Limits
-from tuchanka.waiting import wait_until
 
 ANSWER_S = 10.0
 START_S = 20.0

@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from tuchanka.errors import Finding
+from tuchanka.base.errors import Finding
 from tuchanka.machines.base import DiskFaults, Missing, OwnClock, Panic
 from tuchanka.machines.providers import cgroups, host, registry
 from tuchanka.machines.providers.host import HostCheck, of_cgroups, of_inotify, of_kernel, read

@@ -21,13 +21,13 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from tuchanka.errors import DeadlineExceeded, HostError
+from tuchanka.base.errors import DeadlineExceeded, HostError
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.machines.providers import linux, powerlog
 from tuchanka.machines.providers.bridge import PORT, interface
 from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.watchdog import SBD_SETTINGS, Watchdog, WatchdogDevice, WatchdogFifo
 from tuchanka.machines.providers.paths import DATA
-from tuchanka.waiting import truth, wait_until
 
 LIMIT_BYTES = 2 << 20
 """How much a file takes; there are two, the current one and the one before it."""

@@ -5,7 +5,7 @@ import os
 import struct
 from pathlib import Path
 
-from tuchanka.errors import ImageError
+from tuchanka.base.errors import ImageError
 from tuchanka.machines import programs
 from tuchanka.machines.providers import disk_images
 

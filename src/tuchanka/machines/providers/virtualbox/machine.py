@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from tuchanka.errors import MachineError
-from tuchanka.files import File, write_atomically
+from tuchanka.base.errors import MachineError
+from tuchanka.base.files import File, write_atomically
 from tuchanka.machines.base import PowerState
 from tuchanka.machines.providers import powerlog
 from tuchanka.machines.providers.guest import GuestMachine, data_disk_files

@@ -4,11 +4,11 @@ import os
 import re
 from collections.abc import Sequence
 
-from tuchanka.errors import MachineError
+from tuchanka.base.errors import MachineError
+from tuchanka.base.runner import Completed
+from tuchanka.base.waiting import paced
 from tuchanka.machines import programs
-from tuchanka.machines.base import Completed
 from tuchanka.machines.providers.host import search_path
-from tuchanka.waiting import paced
 
 PROGRAM = "VBoxManage"
 ABSENT = "install VirtualBox; see 'tuchanka doctor'"

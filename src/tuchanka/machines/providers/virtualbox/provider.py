@@ -8,7 +8,7 @@ from dataclasses import replace
 from ipaddress import IPv4Network, ip_network
 from pathlib import Path
 
-from tuchanka.errors import Finding, HostError, MachineError
+from tuchanka.base.errors import Finding, HostError, MachineError
 from tuchanka.machines.base import Bmc, Cut, Latency, Missing, SlowSystemDisk, Stall, Traffic, WatchdogFailure
 from tuchanka.machines.providers import disk_images, registry
 from tuchanka.machines.providers.guest import NO_SLOWING

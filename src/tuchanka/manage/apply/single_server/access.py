@@ -3,15 +3,15 @@
 import os
 from pathlib import Path
 
+from tuchanka.base.sections import knock
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
-from tuchanka.postgres.psql import command, psql
+from tuchanka.node.postgres.psql import command, psql
 from tuchanka.postgres.single_server import MARK
-from tuchanka.scram import verifier
-from tuchanka.sections import knock
 from tuchanka.services.base import unless_there
+from tuchanka.services.scram import verifier
 from tuchanka.topology.types import Instance
-from tuchanka.waiting import wait_until
 
 HOLD_WAL, RELAY = (Path(__file__).with_name(name).read_text(encoding="utf-8") for name in ("hold_wal.sh", "relay.pl"))
 SLOT = "tuchanka_first_copy"

@@ -4,17 +4,17 @@ import re
 import shlex
 from collections.abc import Iterator, Mapping
 
+from tuchanka.base.sizes import size
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.machines.systems import SYSTEM
-from tuchanka.manage.apply.model import Obstacle
-from tuchanka.manage.apply.steps import AT_LEAST
+from tuchanka.manage.apply.planning.model import Obstacle
+from tuchanka.manage.apply.planning.steps import AT_LEAST
 from tuchanka.postgres.effective import weaknesses
 from tuchanka.postgres.known import amount
 from tuchanka.postgres.single_server import SingleServer
 from tuchanka.postgres.sizing import SLOT_BOUND
 from tuchanka.postgres.tls import listens_everywhere
 from tuchanka.services import heartbeat
-from tuchanka.sizes import size
 from tuchanka.topology.inheritance import list_own_settings, split_list
 from tuchanka.topology.types import Cluster, Instance, Topology
 

@@ -5,16 +5,16 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Literal
 
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.quoting import with_variables
+from tuchanka.base.waiting import UNLIMITED_S
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.instance_paths import InstancePaths
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
-from tuchanka.postgres.long_work import SERVER_STILL_S, Meter
-from tuchanka.quoting import with_variables
+from tuchanka.node.postgres.long_work import SERVER_STILL_S, Meter
 from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.types import Instance
-from tuchanka.waiting import UNLIMITED_S
 
 SCRIPT = Path(__file__).with_name("exchange.sh").read_text(encoding="utf-8")
 SUFFIX = ".before-cluster"

@@ -7,29 +7,30 @@ deployed, so no other command touches the server. One restart follows. Each step
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.quoting import literal
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.deployment.inherited import read_inheritance, record_inheritance
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.errors import DeploymentError
-from tuchanka.manage.apply import changes, copies, machines
+from tuchanka.manage.apply import changes
+from tuchanka.manage.apply.acting import copies, machines
 from tuchanka.manage.apply.single_server import access, standbys
 from tuchanka.manage.apply.single_server.conflicts import list_own_roles
 from tuchanka.manage.apply.single_server.exchange import is_handed_over, locate_own_config, restart_as
 from tuchanka.manage.apply.single_server.hand_over import is_primary
-from tuchanka.postgres import data_files, pg_ctl, storage
+from tuchanka.node.postgres import data_files, pg_ctl, storage
+from tuchanka.node.postgres.long_work import psql_long
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.work_unit import stop_work
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.long_work import psql_long
-from tuchanka.postgres.psql import psql
 from tuchanka.postgres.single_server import MARK
-from tuchanka.postgres.work_unit import stop_work
-from tuchanka.quoting import literal
 from tuchanka.services import heartbeat
 from tuchanka.stacks.common import slot_guard
 from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together
 
 CLAIMED = ("create",)
 """The stages of a server on which nothing is installed."""

@@ -6,26 +6,26 @@ primary on the same timeline, and the stack takes over the servers that it finds
 
 import re
 
+from tuchanka.base.errors import CommandFailed, DeploymentError
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.deployment.inherited import read_inheritance
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import CommandFailed, DeploymentError
 from tuchanka.manage.apply.single_server import access, conflicts, standbys
 from tuchanka.manage.apply.single_server.exchange import is_handed_over, restart_as
 from tuchanka.manage.apply.single_server.inspection import compare_other_nodes, read_source
 from tuchanka.manage.apply.single_server.settings import list_overruled
-from tuchanka.postgres import pg_ctl, trial_start
+from tuchanka.node.postgres import pg_ctl, trial_start
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.psql import psql
-from tuchanka.postgres.replicator import trust_file
 from tuchanka.postgres.single_server import MARK, SingleServer
 from tuchanka.services import heartbeat, registry
 from tuchanka.services.base import Sql
 from tuchanka.stacks.common.replication_tls import trust_new_instance
 from tuchanka.topology.inheritance import Inheritance, list_own_settings
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together
 
 TOLERANT = "\\set ON_ERROR_STOP off\n"
 ERROR = re.compile(r"^psql:\S+ \S+: +([0-9A-Z]{5}): (.*)", re.MULTILINE)

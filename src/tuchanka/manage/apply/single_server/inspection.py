@@ -3,6 +3,9 @@
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.sections import read_sections, side_by_side
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.contract.stack import machine_files
@@ -10,20 +13,17 @@ from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.inherited import read_inheritance
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.shared_state import server_of
-from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Node
-from tuchanka.manage.apply.model import Obstacle, Plan, Takeover
+from tuchanka.manage.apply.planning.model import Obstacle, Plan, Takeover
+from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.manage.apply.single_server import conflicts
 from tuchanka.manage.apply.single_server.exchange import is_handed_over
 from tuchanka.manage.apply.single_server.settings import derive_inheritance, list_changes
 from tuchanka.manage.apply.single_server.standbys import is_copy_begun
-from tuchanka.manage.apply.wanted import parse_settings
-from tuchanka.postgres.long_work import run_long
+from tuchanka.node.postgres.long_work import run_long
 from tuchanka.postgres.single_server import SingleServer, read_single_server
-from tuchanka.sections import read_sections, side_by_side
 from tuchanka.topology.inheritance import FOR_REWIND, Inheritance
 from tuchanka.topology.types import Instance, Topology
-from tuchanka.waiting import together
 
 LOOK_S = 60.0
 

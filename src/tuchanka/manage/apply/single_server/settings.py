@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from tuchanka.instance_paths import PG_SOCKETS
-from tuchanka.manage.apply.compare import mask_secrets
+from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.manage.apply.planning.compare import mask_secrets
 from tuchanka.postgres.known import amount
 from tuchanka.postgres.single_server import SingleServer, list_other_sockets
 from tuchanka.postgres.sizing import SLOT_BOUND, UNSIZED

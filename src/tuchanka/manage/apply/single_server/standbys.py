@@ -2,30 +2,31 @@
 
 from pathlib import PurePosixPath
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PGPASS
+from tuchanka.base.sizes import size
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.shared_state import server_of
 from tuchanka.cluster.health import BUSY_LAG_BYTES, BUSY_LAG_S, CAUGHT_UP_BYTES
-from tuchanka.errors import DeadlineExceeded, DeploymentError
-from tuchanka.files import File
-from tuchanka.instance_paths import PGPASS
 from tuchanka.machines.base import Node
-from tuchanka.manage.apply import changes, copies
+from tuchanka.manage.apply import changes
+from tuchanka.manage.apply.acting import copies
 from tuchanka.manage.apply.single_server.exchange import OF_CLUSTER, join_names
 from tuchanka.manage.apply.single_server.settings import CERTIFICATE_FILES
-from tuchanka.postgres import data_files, pg_ctl
-from tuchanka.postgres.base_backup import base_backup
+from tuchanka.node.postgres import data_files, pg_ctl
+from tuchanka.node.postgres.base_backup import base_backup
+from tuchanka.node.postgres.controldata import lsn
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.replicator import refusal, tls_options
+from tuchanka.node.postgres.work_unit import wait_for_work
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.controldata import lsn
-from tuchanka.postgres.psql import psql
-from tuchanka.postgres.replicator import refusal, tls_options
 from tuchanka.postgres.single_server import read_as_postgres
-from tuchanka.postgres.work_unit import wait_for_work
-from tuchanka.sizes import size
 from tuchanka.stacks.common.instance import refuse_data
 from tuchanka.topology.types import Instance
-from tuchanka.waiting import wait_until
 
 STILL_S = 60.0
 # Arguments: postgresql.auto.conf, the pattern of the parameters that leave it, and the line that it gets.

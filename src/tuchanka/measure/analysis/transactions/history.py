@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, Literal, NamedTuple, TypeGuard
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 
 Outcome = Literal["ok", "fail", "info"]
 """Committed, not committed, or unknown."""

@@ -10,10 +10,10 @@ from itertools import chain, count, islice
 from pathlib import Path
 from typing import IO, Any, cast
 
-from tuchanka.errors import InputError
-from tuchanka.files import encoding_of, printable
-from tuchanka.limits import DEEPEST, read_lines
+from tuchanka.base.errors import InputError
+from tuchanka.base.files import encoding_of, printable
 from tuchanka.measure.analysis.transactions.history import History, collect
+from tuchanka.topology.limits import DEEPEST, read_lines
 
 HINT = "a history has a JSON object for each line, or Jepsen's EDN"
 LONGEST_DOCUMENT = 256 * 2**20

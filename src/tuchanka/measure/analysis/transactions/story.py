@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from textwrap import wrap
 from typing import Any
 
-from tuchanka.files import printable
+from tuchanka.base.files import printable
 from tuchanka.measure.analysis.transactions.dependencies import Anomaly, Kind
 from tuchanka.measure.analysis.transactions.history import TIMELINE, Append, History, Read, Transaction
 from tuchanka.measure.analysis.transactions.judge import Found

@@ -14,14 +14,15 @@ from dataclasses import dataclass, replace
 from functools import partial
 from xml.etree.ElementTree import fromstring, tostring
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import File
+from tuchanka.base.sections import limited, read_sections, side_by_side
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.adopted import Adjustment, Comparison, describe_change
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeploymentError
-from tuchanka.files import File
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
-from tuchanka.postgres.psql import psql
-from tuchanka.sections import limited, read_sections, side_by_side
+from tuchanka.node.postgres.psql import psql
 from tuchanka.stacks.common.replacing import keep_file_of_postgres, keep_output, replace_files
 from tuchanka.stacks.common.survey import ASK_S
 from tuchanka.stacks.pacemaker import cib, configuration
@@ -30,15 +31,14 @@ from tuchanka.stacks.pacemaker.adopt.cib import read_cib
 from tuchanka.stacks.pacemaker.adopt.corosync import read_corosync
 from tuchanka.stacks.pacemaker.adopt.tools import Tools, clone_of
 from tuchanka.stacks.pacemaker.configuration import BOTH_CIBS, EXCHANGE, PATCH, SETTLE_S, SIMULATE, Patch
-from tuchanka.stacks.pacemaker.helpers import files as helpers
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.operate.members import RELOAD
 from tuchanka.stacks.pacemaker.reader import WITHOUT_SECRETS
+from tuchanka.stacks.pacemaker.render import helpers
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.types import Cluster, Instance, Topology
-from tuchanka.waiting import together, wait_until
 
 OF_POSTGRES = ("wal_receiver_timeout", "wal_retrieve_retry_interval", "wal_sender_timeout")
 NEEDED = ("/usr/sbin/nft", "/usr/lib/pacemaker/pacemaker-controld")

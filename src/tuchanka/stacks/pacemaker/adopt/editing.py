@@ -10,17 +10,17 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from xml.etree.ElementTree import Element, SubElement
 
-from tuchanka.files import File
+from tuchanka.base.files import File
+from tuchanka.services.templating import fill
 from tuchanka.stacks.pacemaker.adopt.addresses import PLAIN
 from tuchanka.stacks.pacemaker.adopt.cib import PROMOTED, Cib, is_true, pairs, read_cib, seconds
 from tuchanka.stacks.pacemaker.adopt.corosync import read_corosync
 from tuchanka.stacks.pacemaker.adopt.installed import MARK
-from tuchanka.stacks.pacemaker.helpers import files as helpers
+from tuchanka.stacks.pacemaker.render import helpers
 from tuchanka.stacks.pacemaker.render.files import noticed_ms
 from tuchanka.stacks.pacemaker.render.pcs import SILENT_SLACK_S
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
-from tuchanka.templating import fill
 from tuchanka.topology.failover import ALL
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.types import Cluster, Instance

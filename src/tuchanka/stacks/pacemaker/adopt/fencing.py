@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from xml.etree.ElementTree import Element
 
-from tuchanka.sections import limited
+from tuchanka.base.sections import limited
 from tuchanka.stacks.common.survey import Account, Member, Table
 from tuchanka.stacks.pacemaker.adopt.cib import Cib, is_true, pairs, seconds
 from tuchanka.stacks.pacemaker.adopt.simulation import Outcome

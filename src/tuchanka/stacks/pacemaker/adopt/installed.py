@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from tuchanka.stacks.common.survey import Host, Table
 from tuchanka.stacks.pacemaker.adopt.cib import Database
-from tuchanka.stacks.pacemaker.helpers.files import SETTINGS
+from tuchanka.stacks.pacemaker.render.helpers import SETTINGS
 from tuchanka.stacks.pacemaker.timing.timeouts import MONITOR_BUSY
 
 MARK = "ADOPTED=yes"

@@ -7,16 +7,16 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
+from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.cluster.contract.restore import PlannedStep, Restore
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.unknowns import find_node_unknowns
-from tuchanka.errors import DeploymentError, RestoreRefused
 from tuchanka.machines.base import make_ready
-from tuchanka.postgres.controldata import ControlData, lsn, parse_controldata, parse_history
-from tuchanka.postgres.discarded_wal import HISTORY
-from tuchanka.postgres.long_work import run_long
-from tuchanka.postgres.psql import psql
+from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata, parse_history
+from tuchanka.node.postgres.discarded_wal import HISTORY
+from tuchanka.node.postgres.long_work import run_long
+from tuchanka.node.postgres.psql import psql
 from tuchanka.stacks.pacemaker.adopt.tools import Tools, has_lock_file
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control

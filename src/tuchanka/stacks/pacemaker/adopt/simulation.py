@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree.ElementTree import Element, SubElement, tostring
 
-from tuchanka.sections import limited
+from tuchanka.base.sections import limited
 from tuchanka.stacks.common.survey import ASK_S
 from tuchanka.stacks.pacemaker.adopt.addresses import moves_address
 from tuchanka.stacks.pacemaker.adopt.cib import Cib, Database, pairs, resource_ids

@@ -4,13 +4,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Literal
 
+from tuchanka.base.errors import SwitchoverRefused
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.operate import Operation, Switch, Unfinished
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Restore
 from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress, Silent
-from tuchanka.errors import SwitchoverRefused
 from tuchanka.postgres.readiness import Reason
 from tuchanka.stacks.common.adopted import ASK_S, begin_empty_audit, complete_state
 from tuchanka.stacks.pacemaker.adopt import rejoin
@@ -20,7 +21,6 @@ from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control, switchover
 from tuchanka.stacks.pacemaker.stack import Pacemaker
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import apart
 
 
 async def _with_followers(deployment: Deployment, cluster: Cluster, state: PacemakerState) -> PacemakerState:

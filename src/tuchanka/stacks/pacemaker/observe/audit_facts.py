@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from xml.etree import ElementTree
 
+from tuchanka.base.sections import limited, read_sections, side_by_side
 from tuchanka.measure.events.facts import NodeFacts, QuorumFacts
-from tuchanka.sections import limited, read_sections, side_by_side
 from tuchanka.stacks.common import node_facts
 from tuchanka.stacks.common.node_facts import Moment
 from tuchanka.stacks.pacemaker.observe.crm import parse, read_quorum

@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
+from tuchanka.base.system_paths import PATHS
 from tuchanka.measure.events.journal import (
     ANEW,
     ENDED,
@@ -31,7 +32,6 @@ from tuchanka.measure.events.journal import (
     JournalRule,
     fencings,
 )
-from tuchanka.system_paths import PATHS
 
 FENCER = r"pacemaker-fenced"
 # A node that is to be fenced at its own wish has another do it, whose fencer then names itself as the client.

@@ -2,18 +2,18 @@
 
 import shlex
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.sections import limited, side_by_side
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.asking import ask, why_silent
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.machines.base import Node, Power, Watchdog, WatchdogState
-from tuchanka.sections import limited, side_by_side
 from tuchanka.stacks.common import copies
 from tuchanka.stacks.pacemaker.observe import pairs, readiness
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, read_report
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.render.fencing import agent_names
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import together
 
 SINCE = "-24h"
 LINES = 200

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from tuchanka.cluster.state import InstanceState, PairState
-from tuchanka.stacks.pacemaker.pair.settings import PairFiles
+from tuchanka.node.pair.settings import PairFiles
 from tuchanka.topology.types import Cluster
 
 

@@ -9,12 +9,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from xml.etree import ElementTree
 
+from tuchanka.base.instance_paths import HELPERS_RUN, PGPASS
+from tuchanka.base.sections import knock, limited
 from tuchanka.cluster.state import Copy, InstanceState
-from tuchanka.instance_paths import HELPERS_RUN, PGPASS
-from tuchanka.postgres.psql import AS_POSTGRES
+from tuchanka.node.postgres.psql import AS_POSTGRES
+from tuchanka.node.postgres.replicator import trust_file, verifying, why_not_in
 from tuchanka.postgres.readiness import Kind, Reason
-from tuchanka.postgres.replicator import trust_file, verifying, why_not_in
-from tuchanka.sections import knock, limited
 from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.readiness import places, read_places
 from tuchanka.stacks.pacemaker.observe.crm import CIB, COMMIT_AGENT

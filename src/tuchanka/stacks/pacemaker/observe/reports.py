@@ -4,6 +4,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
+from tuchanka.base.sections import read_sections
 from tuchanka.cluster.state import (
     DeviceState,
     InstanceState,
@@ -12,9 +13,8 @@ from tuchanka.cluster.state import (
     VipState,
 )
 from tuchanka.machines.base import PowerState, WatchdogState
+from tuchanka.node.postgres.work_state import WorkState, read_running
 from tuchanka.postgres.tls import listen_addresses
-from tuchanka.postgres.work_state import WorkState, read_running
-from tuchanka.sections import read_sections
 from tuchanka.stacks.common.copies import Answer, copies, read_answers
 from tuchanka.stacks.common.readiness import check_durability, list_unchecked, pending
 from tuchanka.stacks.pacemaker.observe.crm import CrmView, device_resource, parse, read_quorum

@@ -5,14 +5,15 @@ from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
 from typing import Literal
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, TuchankaError
+from tuchanka.base.instance_paths import START_AGREED
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.cluster.health import problems
-from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, TuchankaError
-from tuchanka.instance_paths import START_AGREED
 from tuchanka.machines.base import Node, Power, make_ready
-from tuchanka.postgres.long_work import wait_for_servers
+from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
@@ -20,7 +21,6 @@ from tuchanka.stacks.pacemaker.operate.switchover import catch_up_without, stand
 from tuchanka.stacks.pacemaker.render.files import services
 from tuchanka.stacks.pacemaker.restore.on_boot import ON_BOOT, SHOWN
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import together, wait_until
 
 HEALTHY_S = 120.0
 START_S = 90.0

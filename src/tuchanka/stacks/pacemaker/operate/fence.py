@@ -6,11 +6,12 @@ Source: the FenceAgentAPI of fence-agents (status of ``status``: 0 on, 2 off, an
 import time
 from typing import Literal
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.fence import DeviceAnswer, FencingPlan
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused
 from tuchanka.machines.base import Node
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.stacks.pacemaker.observe.nodes import observe
@@ -19,7 +20,6 @@ from tuchanka.stacks.pacemaker.render.fencing import agent_input
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.failover import FencingDevice
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import together
 
 ANSWER_S = 30.0
 FENCED_S = 120

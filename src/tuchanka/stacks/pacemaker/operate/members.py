@@ -5,11 +5,13 @@ Sources: corosync.conf(5) on what a reload takes; Pacemaker Administration, "Clu
 
 from collections.abc import Sequence
 
+from tuchanka.base.system_paths import PATHS
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.configuration import Needs, Port
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.machines.systems import SYSTEM
-from tuchanka.postgres.identity import forget_identifier
+from tuchanka.node.postgres.identity import forget_identifier
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.observe.nodes import observe
@@ -18,11 +20,9 @@ from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_
 from tuchanka.stacks.pacemaker.operate.setup import CLIENT, enroll_strangers
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
 from tuchanka.stacks.pacemaker.render.role_checks import list_checked
-from tuchanka.system_paths import PATHS
 from tuchanka.topology.endpoint import list_callers
 from tuchanka.topology.network import ROLE_CHECK_OFFSET
 from tuchanka.topology.types import Cluster, Instance, Topology
-from tuchanka.waiting import together, wait_until
 
 RELOAD = "corosync-cfgtool -R"
 QNETD_PORT = 5403

@@ -1,14 +1,14 @@
 """Restarts, a node's absence for an update, and the end of planned work that was interrupted."""
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError
+from tuchanka.base.waiting import UNLIMITED_S
 from tuchanka.cluster.contract.operate import Absence, Unfinished
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.errors import DeadlineExceeded, DeploymentError
 from tuchanka.stacks.common.server_progress import watch_servers
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control, switchover
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import UNLIMITED_S
 
 RESTART_S = 120
 """Without progress of a server."""

@@ -12,21 +12,21 @@ slow processor in protecting the key on its way.
 from collections.abc import Sequence
 from pathlib import Path
 
+from tuchanka.base.files import File
+from tuchanka.base.quoting import with_variables
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.cluster.deployment.system import ENABLE
-from tuchanka.files import File
 from tuchanka.machines.base import Node, make_ready
-from tuchanka.postgres.identity import RECORDS
-from tuchanka.quoting import with_variables
-from tuchanka.services.archive.paths import REFUSED
+from tuchanka.node.archive.paths import REFUSED
+from tuchanka.node.postgres.identity import RECORDS
 from tuchanka.stacks.common import instance as instances
-from tuchanka.stacks.pacemaker.helpers.files import AGENT
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.render import pcs_scripts
+from tuchanka.stacks.pacemaker.render.helpers import AGENT
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import together
 
 SERVER = "/etc/corosync/qnetd/nssdb"
 CLIENT = "/etc/corosync/qdevice/net"

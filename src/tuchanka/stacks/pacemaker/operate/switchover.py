@@ -13,24 +13,24 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, UnknownName
+from tuchanka.base.files import write_atomically
+from tuchanka.base.waiting import paced, wait_until
 from tuchanka.cluster.contract.operate import Switch, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
 from tuchanka.cluster.proxies import is_paused, pause_clients
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
-from tuchanka.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, UnknownName
-from tuchanka.files import write_atomically
+from tuchanka.node.postgres.controldata import lsn
+from tuchanka.node.postgres.long_work import Meter
+from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.controldata import lsn
-from tuchanka.postgres.long_work import Meter
-from tuchanka.postgres.psql import psql
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import NEVER_BACK
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import paced, wait_until
 
 
 def choose_standby(state: PacemakerState, instance: Instance, to: str | None = None) -> Switch:

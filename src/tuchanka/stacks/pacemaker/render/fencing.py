@@ -6,11 +6,11 @@ Sources: pcs(8), stonith; Pacemaker Explained, "Fencing"; the FenceAgentAPI of f
 import math
 from collections.abc import Mapping
 
-from tuchanka.files import File
-from tuchanka.stacks.pacemaker.helpers.files import at_once
+from tuchanka.base.files import File
+from tuchanka.services.templating import fill
 from tuchanka.stacks.pacemaker.observe import crm
+from tuchanka.stacks.pacemaker.render.helpers import at_once
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
-from tuchanka.templating import fill
 from tuchanka.topology.failover import IPMI_AGENTS, FencingDevice
 from tuchanka.topology.types import Cluster
 

@@ -3,28 +3,30 @@
 import math
 import shlex
 
+from tuchanka.base.files import File
+from tuchanka.base.sections import limited, side_by_side
+from tuchanka.base.system_paths import PATHS
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS, wait_for_address
-from tuchanka.files import File
 from tuchanka.machines.providers import registry as providers
-from tuchanka.node_program import program
+from tuchanka.node.archive.paths import SETTINGS
+from tuchanka.node.pair.settings import PairFiles
+from tuchanka.node.postgres.psql import AS_POSTGRES, command
 from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.jobs import QUERY
-from tuchanka.postgres.psql import AS_POSTGRES, command
-from tuchanka.sections import limited, side_by_side
 from tuchanka.services import registry
 from tuchanka.services.archive import service
-from tuchanka.services.archive.paths import SETTINGS
 from tuchanka.services.extensions import CRON
+from tuchanka.services.templating import fill
+from tuchanka.services.zabbix.bundle import program
 from tuchanka.services.zabbix.names import SERVICES, jobs_section
 from tuchanka.services.zabbix.service import LOOK_PROGRAM, ZabbixAgents
 from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
-from tuchanka.stacks.pacemaker.helpers.files import FOLLOWING, UNITS, is_told_primary, slot_name, wrapped
 from tuchanka.stacks.pacemaker.observe import readiness
 from tuchanka.stacks.pacemaker.observe.nodes import report_sections
-from tuchanka.stacks.pacemaker.pair.settings import PairFiles
 from tuchanka.stacks.pacemaker.render import pcs
 from tuchanka.stacks.pacemaker.render.fencing import fencing_files
+from tuchanka.stacks.pacemaker.render.helpers import FOLLOWING, UNITS, is_told_primary, slot_name, wrapped
 from tuchanka.stacks.pacemaker.render.pairs import render_pair_files
 from tuchanka.stacks.pacemaker.render.role_checks import render_role_check_files
 from tuchanka.stacks.pacemaker.restore import node_command, on_boot
@@ -32,8 +34,6 @@ from tuchanka.stacks.pacemaker.restore.node_state import KeptInstance, NodeSetti
 from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
-from tuchanka.system_paths import PATHS
-from tuchanka.templating import fill
 from tuchanka.topology.types import Cluster, Topology
 
 COROSYNC_KEY = "/etc/corosync/authkey"

@@ -3,13 +3,10 @@
 import math
 from importlib import resources
 
-from tuchanka.files import File
-from tuchanka.node_program import program
-from tuchanka.postgres.config import synchronous_standby_names
-from tuchanka.quoting import with_variables
-from tuchanka.stacks.pacemaker.helpers.files import FOLDER, SBIN, UNITS
-from tuchanka.stacks.pacemaker.pair.own_vote import STEP_ASIDE
-from tuchanka.stacks.pacemaker.pair.settings import (
+from tuchanka.base.files import File
+from tuchanka.base.quoting import with_variables
+from tuchanka.node.pair.own_vote import STEP_ASIDE
+from tuchanka.node.pair.settings import (
     KEPT,
     PROGRAM,
     RUN,
@@ -18,11 +15,14 @@ from tuchanka.stacks.pacemaker.pair.settings import (
     find_settings_file,
     write_settings,
 )
+from tuchanka.postgres.config import synchronous_standby_names
+from tuchanka.services.zabbix.bundle import program
 from tuchanka.stacks.pacemaker.render.fencing import COMMIT_AGENT
+from tuchanka.stacks.pacemaker.render.helpers import FOLDER, SBIN, UNITS, text
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.types import Cluster, Instance
 
-PACKAGE = "tuchanka.stacks.pacemaker.pair"
+PACKAGE = "tuchanka.node.pair"
 UNIT = "pair-keeper@.service"
 DROP_IN = f"{UNITS}/pacemaker.service.d/pairs.conf"
 QDEVICE_DROP_IN = f"{UNITS}/corosync-qdevice.service.d/pairs.conf"
@@ -62,8 +62,8 @@ def render_pair_files(cluster: Cluster, node: str, timing: Timing) -> dict[str, 
         f"{UNITS}/{UNIT}": File(_read(UNIT)),
         DROP_IN: File(f"[Unit]\n{wants}"),
         QDEVICE_DROP_IN: File(STEPS_ASIDE),
-        f"{FOLDER}/pair.pl": File(_read("pair.pl")),
-        f"{SBIN}/{COMMIT_AGENT}": File(_read(f"{COMMIT_AGENT}.pl"), mode=0o755),
+        f"{FOLDER}/pair.pl": File(text("pair.pl")),
+        f"{SBIN}/{COMMIT_AGENT}": File(text(f"{COMMIT_AGENT}.pl"), mode=0o755),
     }
 
 

@@ -9,14 +9,14 @@ holds only where a transient node attribute says that the copy has caught up; Pa
 its node.
 """
 
-from tuchanka.files import File
-from tuchanka.instance_paths import PG_SOCKETS
-from tuchanka.stacks.pacemaker.helpers.files import Settings, agent, helper_files
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.services.templating import fill
 from tuchanka.stacks.pacemaker.render import fencing
 from tuchanka.stacks.pacemaker.render.fencing import wrapped_agents
+from tuchanka.stacks.pacemaker.render.helpers import Settings, agent, helper_files
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
-from tuchanka.templating import fill
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 # A walreceiver that works ends by itself after wal_receiver_timeout without a word from the primary.

@@ -3,15 +3,15 @@
 import json
 from importlib import resources
 
-from tuchanka.files import File
-from tuchanka.node_program import program
-from tuchanka.quoting import with_variables
+from tuchanka.base.files import File
+from tuchanka.base.quoting import with_variables
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
-from tuchanka.stacks.pacemaker.helpers.files import UNITS
+from tuchanka.services.zabbix.bundle import program
+from tuchanka.stacks.pacemaker.render.helpers import UNITS
 from tuchanka.topology.network import ROLE_CHECK_OFFSET
 from tuchanka.topology.types import Cluster, Instance
 
-PACKAGE = "tuchanka.stacks.pacemaker.role_check"
+PACKAGE = "tuchanka.node.role_check"
 PROGRAM, SETTINGS = "/usr/lib/tuchanka/role-check", "/etc/tuchanka/role-check"
 UNIT = "role-check@.service"
 DROP_IN = f"{UNITS}/pacemaker.service.d/role-checks.conf"

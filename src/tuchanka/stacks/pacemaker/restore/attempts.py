@@ -8,19 +8,19 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import get_args
 
-from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError
-from tuchanka.instance_paths import PGPASS, InstancePaths
-from tuchanka.machines.base import Runner
-from tuchanka.postgres import pg_ctl, replicator, trial_start
-from tuchanka.postgres.base_backup import base_backup
-from tuchanka.postgres.data_files import handle
-from tuchanka.postgres.discarded_wal import save_wal
-from tuchanka.postgres.identity import forget_identifier_command
-from tuchanka.postgres.long_work import run_long
-from tuchanka.postgres.recover import recover
-from tuchanka.postgres.trial_start import NOT_THE_DATA
-from tuchanka.postgres.work_state import Note, ignore_note
-from tuchanka.postgres.work_unit import Command, find_work, wait_for_work
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
+from tuchanka.base.instance_paths import PGPASS, InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.node.postgres import pg_ctl, replicator, trial_start
+from tuchanka.node.postgres.base_backup import base_backup
+from tuchanka.node.postgres.data_files import handle
+from tuchanka.node.postgres.discarded_wal import save_wal
+from tuchanka.node.postgres.identity import forget_identifier_command
+from tuchanka.node.postgres.long_work import run_long
+from tuchanka.node.postgres.recover import recover
+from tuchanka.node.postgres.trial_start import NOT_THE_DATA
+from tuchanka.node.postgres.work_state import Note, ignore_note
+from tuchanka.node.postgres.work_unit import Command, find_work, wait_for_work
 from tuchanka.stacks.pacemaker.restore.plan import Method, RestoreStep
 
 # Of what the server itself can't read a base backup can't be made. Its user is asked, as the server would be; what is

@@ -3,11 +3,12 @@
 from collections.abc import Collection
 from functools import partial
 
+from tuchanka.base.errors import DeadlineExceeded, RestoreRefused
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.unknowns import find_start_unknowns, find_unknown_copies, observe_until_known
-from tuchanka.errors import DeadlineExceeded, RestoreRefused
 from tuchanka.machines.base import Power, make_ready
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
@@ -19,7 +20,6 @@ from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan
 from tuchanka.stacks.pacemaker.restore.needs import may_serve, need_of, nodes_down, to_restore
 from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import together, wait_until
 
 SETTLE_S = 60.0
 ATTEMPTS = 3

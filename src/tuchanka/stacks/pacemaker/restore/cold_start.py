@@ -4,25 +4,25 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import permutations
 
+from tuchanka.base.errors import DeploymentError, RestoreRefused
+from tuchanka.base.sizes import size
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import DeploymentError, RestoreRefused
 from tuchanka.machines.base import Node
-from tuchanka.postgres.controldata import ControlData, lsn, position_text
-from tuchanka.postgres.identity import refuse_other_server
-from tuchanka.postgres.recover import recover
-from tuchanka.postgres.wal import NO_LOG, SEGMENT_BYTES, Log
-from tuchanka.sizes import size
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.controldata import ControlData, lsn, position_text
+from tuchanka.node.postgres.identity import refuse_other_server
+from tuchanka.node.postgres.recover import recover
+from tuchanka.node.postgres.wal import NO_LOG, SEGMENT_BYTES, Log
 from tuchanka.stacks.pacemaker.observe.readiness import LAST_RECORDS
 from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node
-from tuchanka.stacks.pacemaker.pair.marks import Marks
 from tuchanka.stacks.pacemaker.render.files import services
 from tuchanka.stacks.pacemaker.restore.copy_facts import hash_log, look_at_copy
 from tuchanka.stacks.pacemaker.restore.pair_marks import declare_sole, find_lost_copy, read_marks
 from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
 from tuchanka.stacks.pacemaker.restore.scores import keep_scores
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together
 
 ONLY_THERE = "any commit that only {} has is lost if {} is promoted"
 

@@ -6,17 +6,26 @@ Asked by commands on the copy's machine, from outside or by the machine itself.
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 
-from tuchanka.instance_paths import InstancePaths
-from tuchanka.machines.base import Runner
-from tuchanka.postgres import replicator, storage
-from tuchanka.postgres.controldata import ControlData, lsn, parse_controldata, parse_history, position_text
-from tuchanka.postgres.copy_space import estimate_wal
-from tuchanka.postgres.long_work import run_long
-from tuchanka.postgres.pg_ctl import runs
-from tuchanka.postgres.wal import NO_LOG, Log, Segment, end_of_run, newest_run, parse_waldump, segment_name, segments
-from tuchanka.postgres.written import NO_TAIL, STOPPED_BYTES, Tail, written_after
-from tuchanka.sections import read_sections
-from tuchanka.stacks.pacemaker.pair.settings import find_settings_file
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.base.sections import read_sections
+from tuchanka.node.pair.settings import find_settings_file
+from tuchanka.node.postgres import replicator, storage
+from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata, parse_history, position_text
+from tuchanka.node.postgres.copy_space import estimate_wal
+from tuchanka.node.postgres.long_work import run_long
+from tuchanka.node.postgres.pg_ctl import runs
+from tuchanka.node.postgres.wal import (
+    NO_LOG,
+    Log,
+    Segment,
+    end_of_run,
+    newest_run,
+    parse_waldump,
+    segment_name,
+    segments,
+)
+from tuchanka.node.postgres.written import NO_TAIL, STOPPED_BYTES, Tail, written_after
 from tuchanka.stacks.pacemaker.restore.pair_marks import KEEPER, parse_marks
 from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room, Seen, choose
 

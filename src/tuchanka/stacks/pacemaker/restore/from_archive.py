@@ -7,20 +7,20 @@ further than what was filled, and a node that isn't started at all would be fenc
 
 from collections.abc import Sequence
 
+from tuchanka.base.errors import RestoreRefused
+from tuchanka.base.waiting import together
 from tuchanka.cluster.archive.refill import put_others_aside
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.errors import RestoreRefused
 from tuchanka.machines.base import Power, make_ready
-from tuchanka.postgres import storage
-from tuchanka.postgres.identity import forget_identifier
+from tuchanka.node.postgres import storage
+from tuchanka.node.postgres.identity import forget_identifier
 from tuchanka.stacks.common.instance import set_passwords
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.restore import bring_up, cold_start
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import together
 
 # The resource agent starts no server whose data is marked as half changed. A mark that is there already stays.
 HOLD = """

@@ -2,9 +2,9 @@
 
 from typing import Literal
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.restore import Purpose
 from tuchanka.cluster.state import ClusterState
-from tuchanka.errors import DeploymentError
 
 Need = Literal["nothing", "time", "cold start"]
 

@@ -12,15 +12,16 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
-from tuchanka.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
-from tuchanka.machines.base import Runner
-from tuchanka.postgres import replicator, trial_start
-from tuchanka.postgres.controldata import lsn
-from tuchanka.postgres.long_work import Meter, wait_for_servers
-from tuchanka.postgres.recover import recover
-from tuchanka.postgres.this_machine import ThisMachine
-from tuchanka.postgres.work_state import thin_out
-from tuchanka.postgres.work_unit import limit_rate, parse_rate
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import wait_until
+from tuchanka.node.postgres import replicator, trial_start
+from tuchanka.node.postgres.controldata import lsn
+from tuchanka.node.postgres.long_work import Meter, wait_for_servers
+from tuchanka.node.postgres.recover import recover
+from tuchanka.node.postgres.this_machine import ThisMachine
+from tuchanka.node.postgres.work_state import thin_out
+from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
 from tuchanka.stacks.pacemaker.restore import attempts as able
 from tuchanka.stacks.pacemaker.restore import on_boot
 from tuchanka.stacks.pacemaker.restore.attempts import (
@@ -44,7 +45,6 @@ from tuchanka.stacks.pacemaker.restore.node_state import (
     read_settings,
 )
 from tuchanka.stacks.pacemaker.restore.plan import Action, RestoreStep, Seen, make_plan
-from tuchanka.waiting import wait_until
 
 SETTINGS = "/etc/tuchanka/restore.json"
 START_S = 90.0

@@ -14,15 +14,15 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, UnknownName
+from tuchanka.base.instance_paths import PGPASS, InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
 from tuchanka.cluster.state import QuorumState
-from tuchanka.errors import DeadlineExceeded, DeploymentError, UnknownName
-from tuchanka.instance_paths import PGPASS, InstancePaths
-from tuchanka.machines.base import Runner
-from tuchanka.postgres.controldata import parse_history
-from tuchanka.postgres.identity import refuse_other_server
-from tuchanka.postgres.psql import AS_POSTGRES, command
-from tuchanka.postgres.replicator import tablespaces
-from tuchanka.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
+from tuchanka.node.postgres.controldata import parse_history
+from tuchanka.node.postgres.identity import refuse_other_server
+from tuchanka.node.postgres.psql import AS_POSTGRES, command
+from tuchanka.node.postgres.replicator import tablespaces
 from tuchanka.stacks.pacemaker.observe.crm import CrmView, parse, read_quorum
 from tuchanka.stacks.pacemaker.restore.copy_facts import (
     has_other_log,

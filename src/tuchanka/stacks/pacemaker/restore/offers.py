@@ -4,11 +4,12 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
 
+from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Restore
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
-from tuchanka.errors import DeadlineExceeded
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.render.files import noticed_ms
@@ -17,7 +18,6 @@ from tuchanka.stacks.pacemaker.restore.needs import has_primaries, need_of, refu
 from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster
-from tuchanka.waiting import wait_until
 
 # A failover that is under way has ended by then, unless the timeouts are long.
 FAILOVER_S = 30.0

@@ -15,14 +15,15 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal
 
-from tuchanka.errors import DeadlineExceeded, DeploymentError
-from tuchanka.instance_paths import START_AGREED
-from tuchanka.machines.base import Runner
-from tuchanka.postgres import pg_ctl
-from tuchanka.postgres.controldata import lsn, position_text
-from tuchanka.postgres.long_work import wait_for_servers
-from tuchanka.stacks.pacemaker.pair.marks import Marks
-from tuchanka.stacks.pacemaker.pair.settings import PairFiles
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError
+from tuchanka.base.instance_paths import START_AGREED
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together, wait_until
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.pair.settings import PairFiles
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.controldata import lsn, position_text
+from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.stacks.pacemaker.restore.copy_facts import has_other_log, look_at_copy
 from tuchanka.stacks.pacemaker.restore.node_state import (
     KeptInstance,
@@ -34,7 +35,6 @@ from tuchanka.stacks.pacemaker.restore.node_state import (
 from tuchanka.stacks.pacemaker.restore.pair_marks import read_marks
 from tuchanka.stacks.pacemaker.restore.plan import CopySeen
 from tuchanka.stacks.pacemaker.restore.scores import keep_scores
-from tuchanka.waiting import together, wait_until
 
 ON_BOOT = "tuchanka-on-boot.service"
 """The unit that runs this."""

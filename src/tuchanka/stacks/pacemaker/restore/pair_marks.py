@@ -3,9 +3,9 @@
 import json
 from collections.abc import Mapping, Sequence
 
-from tuchanka.machines.base import Runner
-from tuchanka.stacks.pacemaker.pair.marks import EPOCH_LEAP, Marks
-from tuchanka.stacks.pacemaker.pair.settings import PROGRAM
+from tuchanka.base.runner import Runner
+from tuchanka.node.pair.marks import EPOCH_LEAP, Marks
+from tuchanka.node.pair.settings import PROGRAM
 
 KEEPER = ("python3", "-IB", PROGRAM)
 

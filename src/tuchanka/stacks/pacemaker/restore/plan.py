@@ -4,15 +4,15 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
-from tuchanka.cluster.archive.contents import ArchiveSeen
-from tuchanka.errors import DeploymentError, RestoreRefused
-from tuchanka.postgres.controldata import ControlData, lsn, position_text
-from tuchanka.postgres.copy_space import RESERVE_BYTES
-from tuchanka.postgres.discarded_wal import DiscardedWal
-from tuchanka.postgres.wal import NO_LOG, Log, Segment, common_redo, holds, newest_run, segment_name
-from tuchanka.postgres.written import NO_TAIL, Tail
-from tuchanka.sizes import size
-from tuchanka.stacks.pacemaker.pair.marks import Marks
+from tuchanka.base.errors import DeploymentError, RestoreRefused
+from tuchanka.base.sizes import size
+from tuchanka.node.archive.contents import ArchiveSeen
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.controldata import ControlData, lsn, position_text
+from tuchanka.node.postgres.copy_space import RESERVE_BYTES
+from tuchanka.node.postgres.discarded_wal import DiscardedWal
+from tuchanka.node.postgres.wal import NO_LOG, Log, Segment, common_redo, holds, newest_run, segment_name
+from tuchanka.node.postgres.written import NO_TAIL, Tail
 
 Method = Literal["restart", "rewind", "delta", "base-backup"]
 # Beyond this a local copy of the data, to keep it, costs about what pg_rewind saves.

@@ -6,26 +6,28 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import partial
 
-from tuchanka.cluster.archive.contents import ArchiveSeen, look_at_archive
-from tuchanka.cluster.archive.lineage import Lineage
+from tuchanka.base.errors import DeadlineExceeded, UnknownName
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.archive.restore import delta_restore
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.unknowns import find_node_unknowns, observe_until_known
-from tuchanka.errors import DeadlineExceeded, UnknownName
-from tuchanka.machines.base import Node, Runner, make_ready
-from tuchanka.postgres import replicator, trial_start
+from tuchanka.machines.base import Node, make_ready
+from tuchanka.node.archive.contents import ArchiveSeen, look_at_archive
+from tuchanka.node.archive.lineage import Lineage
+from tuchanka.node.postgres import replicator, trial_start
+from tuchanka.node.postgres.controldata import lsn, parse_history
+from tuchanka.node.postgres.copy_space import ask_position
+from tuchanka.node.postgres.data_files import handle
+from tuchanka.node.postgres.identity import refuse_other_server
+from tuchanka.node.postgres.long_work import psql_long
+from tuchanka.node.postgres.replicator import tablespaces
+from tuchanka.node.postgres.wal import SEGMENT_BYTES, segments
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.controldata import lsn, parse_history
-from tuchanka.postgres.copy_space import ask_position
-from tuchanka.postgres.data_files import handle
-from tuchanka.postgres.identity import refuse_other_server
-from tuchanka.postgres.long_work import psql_long
-from tuchanka.postgres.replicator import tablespaces
 from tuchanka.postgres.rewind import rewind, tidy
-from tuchanka.postgres.wal import SEGMENT_BYTES, segments
 from tuchanka.stacks.common.instance import replicator_files
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
@@ -59,7 +61,6 @@ from tuchanka.stacks.pacemaker.restore.plan import (
 )
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import wait_until
 
 # The control file's timeline is the old one until the first checkpoint after a promotion; the log's own is right.
 # (Before PostgreSQL 16 the whole of a file that may be missing can't be asked for without its length.)

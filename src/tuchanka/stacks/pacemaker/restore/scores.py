@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
-from tuchanka.machines.base import Runner
+from tuchanka.base.runner import Runner
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 
 # PAF gives the best standby of a running primary this much.

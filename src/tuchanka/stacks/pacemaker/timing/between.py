@@ -9,10 +9,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import permutations
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import PARTS, Part
-from tuchanka.errors import DeploymentError
-from tuchanka.prediction import RuleResult
-from tuchanka.stacks.pacemaker.helpers.files import wrapped
+from tuchanka.stacks.pacemaker.render.helpers import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import KEYS
 from tuchanka.stacks.pacemaker.timing.rules import (
     PAIR_RULES,
@@ -21,6 +20,7 @@ from tuchanka.stacks.pacemaker.timing.rules import (
     stale_vote_expires_in_time,
 )
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
+from tuchanka.topology.prediction import RuleResult
 
 OF_COROSYNC = ("token_ms", "consensus_ms", "qdevice_timeout_ms", "qdevice_sync_timeout_ms")
 OF_NODES = (

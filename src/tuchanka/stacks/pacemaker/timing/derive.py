@@ -7,8 +7,8 @@ from contextlib import suppress
 from dataclasses import fields, replace
 from typing import Any
 
+from tuchanka.base.errors import DeadlineExceeded, MachineError, TopologyError
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.errors import DeadlineExceeded, MachineError, TopologyError
 from tuchanka.stacks.pacemaker.adopt.cib import seconds
 from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.timing.one_way import compute_least_sync_timeout_ms

@@ -7,9 +7,9 @@ import math
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from tuchanka.prediction import Phase, Prediction, Reaction
 from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
+from tuchanka.topology.prediction import Phase, Prediction, Reaction
 
 SLACK_S = 0.5
 """The least safety margin: room for late timers and for clocks that tick differently."""

@@ -2,10 +2,10 @@
 
 from collections.abc import Callable
 
-from tuchanka.prediction import RuleResult
 from tuchanka.stacks.pacemaker.timing import one_way, qdevice
 from tuchanka.stacks.pacemaker.timing.predict import SBD_LOOP_S, SLACK_S, safety_margin_s
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
+from tuchanka.topology.prediction import RuleResult
 
 AID_S = 5
 """What first aid needs of a monitor's timeout beside the time it waits for an answer."""

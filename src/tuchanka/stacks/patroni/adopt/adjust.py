@@ -5,9 +5,10 @@ import re
 from collections.abc import Iterator, Mapping
 from functools import partial
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.adopted import Adjustment, Comparison, describe_change
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.errors import DeploymentError
 from tuchanka.stacks.common.replacing import keep_file_of_postgres
 from tuchanka.stacks.patroni.api import ask_api, read_api
 from tuchanka.stacks.patroni.lease import CACHE
@@ -16,7 +17,6 @@ from tuchanka.stacks.patroni.operate import patronictl
 from tuchanka.stacks.patroni.reader import read_settings
 from tuchanka.stacks.patroni.settings import KEYS, WATCHDOG_S, Settings, settings_of
 from tuchanka.topology.types import Cluster, Instance, Topology
-from tuchanka.waiting import together
 
 HALF_OF_THE_LEASE = -1
 """With this ``safety_margin`` the watchdog's timeout follows ``ttl``."""

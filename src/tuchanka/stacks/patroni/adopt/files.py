@@ -6,7 +6,7 @@ from typing import Any
 
 import yaml
 
-from tuchanka.errors import InputError
+from tuchanka.base.errors import InputError
 from tuchanka.stacks.common.survey import Host, Table
 from tuchanka.stacks.patroni.adopt.summary import summarize
 

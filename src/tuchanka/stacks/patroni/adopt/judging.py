@@ -8,12 +8,12 @@ import shlex
 from collections.abc import Iterator, Mapping
 from urllib.parse import urlsplit
 
-from tuchanka.errors import DeploymentError
-from tuchanka.sections import limited
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.sections import limited
+from tuchanka.node.guard.values import barring, is_synchronous
 from tuchanka.stacks.common.survey import Account, Risk, Table
 from tuchanka.stacks.patroni.lint import LEAST_MEMBERS
 from tuchanka.stacks.patroni.settings import KEYS
-from tuchanka.stacks.patroni.values import barring, is_synchronous
 from tuchanka.topology.remarks import counted
 
 UNDERSTOOD = frozenset(KEYS) | {

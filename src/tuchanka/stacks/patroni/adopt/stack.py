@@ -5,15 +5,16 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
+from tuchanka.base.errors import DeploymentError, RestoreRefused, SwitchoverRefused
+from tuchanka.base.files import File
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.operate import Operation, Unfinished
 from tuchanka.cluster.contract.restore import PlannedStep, Restore
 from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.errors import DeploymentError, RestoreRefused, SwitchoverRefused
-from tuchanka.files import File
 from tuchanka.machines.base import make_ready
-from tuchanka.postgres.long_work import run_long, wait_for_servers
+from tuchanka.node.postgres.long_work import run_long, wait_for_servers
 from tuchanka.stacks.common.adopted import begin_empty_audit, complete_state
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.patroni import operate, planned_work
@@ -22,7 +23,6 @@ from tuchanka.stacks.patroni.reports import PatroniCopy, PatroniState
 from tuchanka.stacks.patroni.settings import settings_of
 from tuchanka.stacks.patroni.stack import Patroni
 from tuchanka.topology.types import Cluster, Instance
-from tuchanka.waiting import together, wait_until
 
 REWIND_LOOPS = 3
 """A Patroni that can rewind a copy has begun within so many of its loops."""

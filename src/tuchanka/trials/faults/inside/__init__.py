@@ -2,7 +2,7 @@
 
 from importlib.resources import files
 
-from tuchanka.machines.base import Completed, Runner
+from tuchanka.base.runner import Completed, Runner
 
 
 def text_of(program: str) -> str:

@@ -5,11 +5,13 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Literal
 
+from tuchanka.base.errors import SwitchoverRefused
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.operate import Unfinished
 from tuchanka.cluster.contract.stack import primary_of
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import SwitchoverRefused
-from tuchanka.machines.base import Power, Runner
+from tuchanka.machines.base import Power
 from tuchanka.manage.operations import restart as restarts
 from tuchanka.manage.operations import restore, standby, switchover, up
 from tuchanka.manage.operations import update as updates
@@ -19,7 +21,6 @@ from tuchanka.trials.faults.conditions import needs_standby, survives
 from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Scope, Spot, Target, comes_back, fits_all
 from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.power import power_on
-from tuchanka.waiting import together
 
 NODE = (Runner,)
 

@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeploymentError
 from tuchanka.manage.moves import record
 from tuchanka.manage.operations import move as moving
 from tuchanka.manage.operations.upgrade import UpgradeRequest, upgrade_online

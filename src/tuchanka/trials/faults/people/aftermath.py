@@ -3,20 +3,21 @@
 import asyncio
 import time
 
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.runner import Runner
+from tuchanka.base.system_paths import PATHS
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.stack import find_standby_and_primary, primary_of
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeploymentError
-from tuchanka.machines.base import Power, Runner, make_ready
+from tuchanka.machines.base import Power, make_ready
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
 from tuchanka.measure.events.kinds import RestoreStarted
-from tuchanka.system_paths import PATHS
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.faults.conditions import needs_standby, survives
 from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
 from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.people.mistakes import run_script
 from tuchanka.trials.faults.power import power_off, power_on
-from tuchanka.waiting import together, wait_until
 
 NEEDS = (Runner, Power)
 SECOND_PRIMARY, PROMOTED = "second-primary", "standby-promoted"

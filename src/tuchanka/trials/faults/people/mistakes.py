@@ -9,15 +9,16 @@ from pathlib import Path
 from time import monotonic
 from typing import Literal
 
+from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.base.quoting import with_variables
+from tuchanka.base.runner import Runner
 from tuchanka.cluster.contract.stack import find_standby_and_primary
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.instance_paths import PG_SOCKETS
-from tuchanka.machines.base import Power, Runner
+from tuchanka.machines.base import Power
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.events.kinds import RestoreStarted
-from tuchanka.postgres.psql import AS_POSTGRES
-from tuchanka.quoting import with_variables
+from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.services.heartbeat import DATABASE
 from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Cluster, Instance

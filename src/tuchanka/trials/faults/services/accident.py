@@ -7,10 +7,11 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import pairwise
 
+from tuchanka.base.runner import Runner
 from tuchanka.cluster.archive.restore import Aside
 from tuchanka.cluster.archive.restore import Target as PointInTime
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.machines.base import Machine, Power, Runner
+from tuchanka.machines.base import Machine, Power
 from tuchanka.manage.operations import archive
 from tuchanka.measure.events.kinds import PointRestored
 from tuchanka.topology.types import Instance

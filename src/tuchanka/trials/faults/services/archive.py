@@ -5,15 +5,17 @@ import contextlib
 import time
 from dataclasses import replace
 
+from tuchanka.base.errors import DeploymentError, MachineError, RestoreRefused
+from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.archive.backup import must_be_archived
-from tuchanka.cluster.archive.contents import info
-from tuchanka.cluster.archive.pgbackrest import Unavailable
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.errors import DeploymentError, MachineError, RestoreRefused
-from tuchanka.instance_paths import PG_SOCKETS
-from tuchanka.machines.base import Machine, Pause, Power, Runner, make_ready
+from tuchanka.machines.base import Machine, Pause, Power, make_ready
 from tuchanka.manage.operations.archive import plan_total_loss, recover_from_archive
 from tuchanka.measure.events.kinds import CopiesLost, RestoreStarted
+from tuchanka.node.archive.contents import info
+from tuchanka.node.archive.pgbackrest import Unavailable
 from tuchanka.topology.types import STORE, Instance
 from tuchanka.trials.faults.conditions import needs_standby, survives
 from tuchanka.trials.faults.fault import Apply, Fault, Heal, HealRank, Target, waits_for_healing
@@ -25,7 +27,6 @@ from tuchanka.trials.faults.power import power_off, power_on
 from tuchanka.trials.faults.resources import empty_disks, fill
 from tuchanka.trials.faults.services.servers import NEEDS, apply_script, heal_script, machines_on, that_run
 from tuchanka.trials.faults.storage import ask, copies, on_data, primary_machine
-from tuchanka.waiting import together, wait_until
 
 BACKUP_S = 180.0
 

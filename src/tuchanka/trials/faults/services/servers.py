@@ -4,14 +4,15 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from tuchanka.machines.base import Machine, Power, Runner
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
+from tuchanka.machines.base import Machine, Power
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.services.zabbix.names import ZABBIX
 from tuchanka.topology.types import DIRECTORY, KDC
 from tuchanka.trials.faults.conditions import survives
 from tuchanka.trials.faults.fault import Apply, Fault, Heal, HealRank, Target
 from tuchanka.trials.faults.power import power_off, power_on
-from tuchanka.waiting import together
 
 NEEDS = (Runner, Power)
 

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from markupsafe import Markup
 
-from tuchanka.svg import element, group
 from tuchanka.ui.report.wording import clean
+from tuchanka.ui.svg import element, group
 
 WIDTH, LEFT, RIGHT = 1000.0, 60.0, 940.0
 BOX, GAP = 44.0, 34.0

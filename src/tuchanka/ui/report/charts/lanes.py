@@ -10,8 +10,8 @@ from markupsafe import Markup
 
 from tuchanka.measure.analysis.trial_record import TrialRecord
 from tuchanka.measure.events.kinds import RoleProbe
-from tuchanka.svg import element, group
 from tuchanka.ui.report.wording import between, clean
+from tuchanka.ui.svg import element, group
 
 __all__ = ["Scale", "element", "group", "log_height"]
 

@@ -106,7 +106,7 @@ sub run_row {
     }
     replace_built_ins();
     if ($package) {
-        { package main; require "$SOURCES/$_" for $package eq 'FirstAid' ? () : 'helpers/server.pl', $file }
+        { package main; require "$SOURCES/$_" for $package eq 'FirstAid' ? () : 'agent/server.pl', $file }
         for my $name ( grep { !exists $BUILT_IN{$_} } keys %given, keys %acts ) {
             *{ $name =~ /::/ ? $name : $name =~ /^tuchanka_/ ? "main::$name" : "${package}::$name" } = sub { call( $name, @_ ) };
         }

@@ -2,7 +2,7 @@ use strict;
 use warnings;
 use Table;
 
-subject 'helpers/first_aid.pl', 'FirstAid', note => undef;
+subject 'agent/first_aid.pl', 'FirstAid', note => undef;
 
 my @standby = ( 'data/standby.signal' => '' );
 sub after { my ( $seconds, $answer ) = @_; return sub { Table::pause($seconds); $answer } }
@@ -98,7 +98,7 @@ table deaf => { output => "20\n" }, [ 'a silent walreceiver hangs', '= *20 s', @
 
 sub storage { my ($advances) = @_; return ( 'StorageProgress::watch' => list( sub { $advances } ) ) }
 my %probed = ( start_probe => sub { +{ error => '' } }, late_probes => sub { @_[ 1 .. $#_ ] }, acts => 'children', children => list() );
-table unwritable => { %probed, before => sub { $INC{"$Table::SOURCES/helpers/storage_progress.pl"} = 1 } },
+table unwritable => { %probed, before => sub { $INC{"$Table::SOURCES/agent/storage_progress.pl"} = 1 } },
     [ 'a prompt write is enough',         '=',           late_probes => list() ],
     [ 'busy storage is healthy',          'children, =', storage(1) ],
     [ 'storage without progress hangs',   'children, = a write takes longer*, +run/db.first-aid.hung', storage(0) ];

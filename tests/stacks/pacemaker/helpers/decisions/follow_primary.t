@@ -2,7 +2,7 @@ use strict;
 use warnings;
 use Table;
 
-subject 'helpers/follow_primary.pl', 'FollowPrimary', TUCHANKA_FOLLOWING => 'run/', acts => 'tuchanka_ask';
+subject 'agent/follow_primary.pl', 'FollowPrimary', TUCHANKA_FOLLOWING => 'run/', acts => 'tuchanka_ask';
 
 my $file = 'run/db.primary.conf';
 sub action { return ( args => [ 'db', $_[0], a => '192.0.2.1', b => '192.0.2.2' ] ) }

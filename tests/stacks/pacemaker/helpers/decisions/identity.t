@@ -2,7 +2,7 @@ use strict;
 use warnings;
 use Table;
 
-subject 'helpers/identity.pl', 'Identity';
+subject 'agent/identity.pl', 'Identity';
 
 my @foreign = ( 'identities/db' => "8\ndata\n" );
 table check => { control(5), other_server => undef, own_postmaster => 0, is_port_taken => 0, args => ['start'], acts => 'kill()' },

@@ -2,7 +2,7 @@ use strict;
 use warnings;
 use Table;
 
-subject 'helpers/last_record.pl', 'LastRecord', control(5), 'data/pg_wal/000000010000000000000001' => '';
+subject 'agent/last_record.pl', 'LastRecord', control(5), 'data/pg_wal/000000010000000000000001' => '';
 
 sub demote {
     LastRecord::begin_demotion();

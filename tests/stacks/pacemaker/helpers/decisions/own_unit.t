@@ -2,7 +2,7 @@ use strict;
 use warnings;
 use Table;
 
-subject 'helpers/own_unit.pl', 'OwnUnit';
+subject 'agent/own_unit.pl', 'OwnUnit';
 
 my %outside = ( server_processes => list( 9, 10 ), is_outside => 1, fork => 0, move_server => '' );
 table move_in_background => { %outside, args => [ 'run/failed', 0 ], acts => 'move_server pause system' },

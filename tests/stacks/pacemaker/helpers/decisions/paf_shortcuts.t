@@ -4,7 +4,7 @@ use Table;
 
 use Socket;
 
-subject 'helpers/paf_shortcuts.pl', 'main';
+subject 'agent/paf_shortcuts.pl', 'main';
 
 table tuchanka_delete => { args => [ 'run/db', 'x' ], _get_priv_attr => 'set', acts => 'tuchanka_paf_delete' },
     [ 'a set attribute is deleted',     'tuchanka_paf_delete, =, +run/db.attribute.x' ],

@@ -2,7 +2,7 @@ use strict;
 use warnings;
 use Table;
 
-subject 'pair/pair.pl', 'Pair', acts => 'LastRecord::set_score()', 'LastRecord::has_refused' => 0, 'LastRecord::score' => 0;
+subject 'agent/pair.pl', 'Pair', acts => 'LastRecord::set_score()', 'LastRecord::has_refused' => 0, 'LastRecord::score' => 0;
 
 table allow_promotion => {},
     [ 'the keeper agrees',             '= 1',                                                         ask => [ '', 'yes' ] ],

@@ -4,7 +4,7 @@ use Table;
 
 # The agent's main file runs among outlines of its parts, whose functions return what a row gives. "paf" is PAF's exit status.
 my %parts = ( 'agent/patch_paf.pl' => '', 'agent/paf.pl' => q{exit Table::call('paf');} );
-for my $path ( 'pair/pair', map { "helpers/$_" } qw(server paf_shortcuts first_aid identity last_record switchover own_unit wal_slots follow_primary) ) {
+for my $path ( 'agent/pair', map { "agent/$_" } qw(server paf_shortcuts first_aid identity last_record switchover own_unit wal_slots follow_primary) ) {
     my $source    = Table::read_file("$Table::SOURCES/$path.pl");
     my $package   = $source =~ /^package (\w+);/m ? "$1::" : '';
     my @functions = map { "sub $package$_ { Table::call( '$package$_', \@_ ) }\n" } $source =~ /^sub (\w+)/mg;
@@ -17,7 +17,7 @@ sub notify { return ( action('notify'), meta_notify_type => $_[0], meta_notify_o
 
 sub agent {
     ( $0, @ARGV ) = ( Cwd::getcwd() . '/agent/pgsqlms', @_ );
-    return require "$Table::SOURCES/helpers/pgsqlms.pl";
+    return require "$Table::SOURCES/agent/pgsqlms.pl";
 }
 my %node = ( TUCHANKA_HELPERS_CONF => 'settings', COROSYNC_PID => 'run/corosync.pid', 'run/db.lock' => '', output => "runtime.members.1.x\nruntime.members.2.x\n" );
 subject '', '', %parts, %node, paf => 0, tuchanka_strays => 0, acts => 'paf';

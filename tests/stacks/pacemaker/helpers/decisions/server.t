@@ -2,7 +2,7 @@ use strict;
 use warnings;
 use Table;
 
-subject 'helpers/server.pl', 'main', tuchanka_warn => undef;
+subject 'agent/server.pl', 'main', tuchanka_warn => undef;
 
 my @recurring = ( meta_interval => 1000 );
 my $auto      = 'data/postgresql.auto.conf';

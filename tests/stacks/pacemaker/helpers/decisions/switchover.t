@@ -2,7 +2,7 @@ use strict;
 use warnings;
 use Table;
 
-subject 'helpers/switchover.pl', 'Switchover', meta_notify_demote_uname => 'b', meta_notify_promote_uname => 'a', args => ['run/n'];
+subject 'agent/switchover.pl', 'Switchover', meta_notify_demote_uname => 'b', meta_notify_promote_uname => 'a', args => ['run/n'];
 
 sub kind { return ( meta_notify_type => $_[0], meta_notify_operation => $_[1] ) }
 sub notify { return !!Switchover::notify( 'run/n', './parts' ), -e 'run/n' && Table::read_file('run/n') }

@@ -2,7 +2,7 @@ use strict;
 use warnings;
 use Table;
 
-subject 'helpers/wal_slots.pl', 'WalSlots';
+subject 'agent/wal_slots.pl', 'WalSlots';
 
 table keep_aside => { args => [ 'run/s', undef, 'b:x' ], 'run/s' => [ '', 60 ], fork => 0, acts => 'keep()' },
     [ 'a child keeps the slots',       'keep(b x), exec(true)' ],

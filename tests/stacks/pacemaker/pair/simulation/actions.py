@@ -6,7 +6,7 @@ from functools import partial
 from tests.stacks.pacemaker.pair.simulation.administrator import replace_data, restore_node, start_cold
 from tests.stacks.pacemaker.pair.simulation.clock import Timers
 from tests.stacks.pacemaker.pair.simulation.node import Node
-from tuchanka.stacks.pacemaker.pair.settings import KEPT
+from tuchanka.node.pair.settings import KEPT
 from tuchanka.stacks.pacemaker.timing.predict import SBD_LOOP_S
 
 Action = Callable[[Node, float], None]

@@ -11,9 +11,9 @@ from tests.stacks.pacemaker.pair.simulation.host import SYSTEM
 from tests.stacks.pacemaker.pair.simulation.judge import Violation
 from tests.stacks.pacemaker.pair.simulation.node import Node
 from tests.stacks.pacemaker.pair.simulation.world import World
-from tuchanka.postgres.controldata import ControlData, position_text
-from tuchanka.postgres.wal import Log
-from tuchanka.stacks.pacemaker.pair.keeper import change_marks
+from tuchanka.node.pair.keeper import change_marks
+from tuchanka.node.postgres.controldata import ControlData, position_text
+from tuchanka.node.postgres.wal import Log
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan, Found, make_cold_plan
 from tuchanka.stacks.pacemaker.restore.pair_marks import KEEPER, declare_sole
 

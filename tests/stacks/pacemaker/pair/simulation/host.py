@@ -10,8 +10,8 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from tests.stacks.pacemaker.pair.simulation.clock import Process
-from tuchanka.stacks.pacemaker.pair.local_copy import CONTROL
-from tuchanka.stacks.pacemaker.pair.settings import KEPT
+from tuchanka.node.pair.local_copy import CONTROL
+from tuchanka.node.pair.settings import KEPT
 
 if TYPE_CHECKING:
     from tests.stacks.pacemaker.pair.simulation.node import Node

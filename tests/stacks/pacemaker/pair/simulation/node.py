@@ -13,10 +13,10 @@ from tests.stacks.pacemaker.pair.simulation.corosync import Client, Daemon
 from tests.stacks.pacemaker.pair.simulation.host import DATA, REQUESTS, SYSTEM, Disk, SimulatedHost
 from tests.stacks.pacemaker.pair.simulation.pacemaker import Pacemaker, Request
 from tests.stacks.pacemaker.pair.simulation.postgres import Data, Server, Sessions
-from tuchanka.stacks.pacemaker.pair.keeper import Keeper
-from tuchanka.stacks.pacemaker.pair.local_copy import LocalCopy
-from tuchanka.stacks.pacemaker.pair.marks import Marks
-from tuchanka.stacks.pacemaker.pair.settings import PairFiles
+from tuchanka.node.pair.keeper import Keeper
+from tuchanka.node.pair.local_copy import LocalCopy
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.pair.settings import PairFiles
 
 if TYPE_CHECKING:
     from tests.stacks.pacemaker.pair.simulation.world import World

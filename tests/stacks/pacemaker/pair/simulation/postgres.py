@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from tests.stacks.pacemaker.pair.simulation.clock import Process
-from tuchanka.node_session import ASK_S
-from tuchanka.stacks.pacemaker.pair.local_server import Look, Replica
+from tuchanka.node.pair.local_server import Look, Replica
+from tuchanka.node.session import ASK_S
 
 if TYPE_CHECKING:
     from tests.stacks.pacemaker.pair.simulation.node import Node

@@ -13,7 +13,7 @@ from tests.stacks.pacemaker.pair.simulation.clock import START, Clock, Process, 
 from tests.stacks.pacemaker.pair.simulation.judge import Judge, Violation
 from tests.stacks.pacemaker.pair.simulation.node import Node
 from tests.stacks.pacemaker.pair.simulation.witness import Qnetd
-from tuchanka.stacks.pacemaker.pair.settings import find_settings_file, read_settings
+from tuchanka.node.pair.settings import find_settings_file, read_settings
 from tuchanka.stacks.pacemaker.render.pairs import render_pair_files
 from tuchanka.stacks.pacemaker.timing import one_way, qdevice
 from tuchanka.stacks.pacemaker.timing.derive import timing_of

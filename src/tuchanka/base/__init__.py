@@ -1,0 +1,1 @@
+"""The small modules that every package may use, on this host and on the nodes."""

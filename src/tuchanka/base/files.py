@@ -1,0 +1,169 @@
+"""Files: those that are put on machines, what people typed or saved, and the one way to write what others read."""
+
+import codecs
+import os
+import select
+import stat
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+
+from tuchanka.base.errors import HostError, InputError
+
+
+@dataclass(frozen=True, slots=True)
+class File:
+    """Text, mode, and owner and group by their names on the machine."""
+
+    content: str
+    mode: int = 0o644
+    owner: str = "root"
+    group: str = "root"
+
+
+# --- The one way to read a text that a person typed or saved, with whatever program on whatever system
+#
+# What a file itself marks is heeded: a byte-order mark, UTF-16, the line ends of Windows. Nothing is guessed.
+
+LARGEST_BYTES = 2**20
+"""The size limit of a hand-written file; a larger file (a disk, a log) was specified by mistake."""
+PIPE_S, OPEN_S, LOOK_S = 30, 1, 1
+"""The seconds that a pipe's writer may stay silent, and the seconds that a pipe may have no writer."""
+MARKS = (
+    (codecs.BOM_UTF8, "utf-8"),
+    (codecs.BOM_UTF32_LE, "utf-32-le"),  # begins like the next one
+    (codecs.BOM_UTF16_LE, "utf-16-le"),
+    (codecs.BOM_UTF16_BE, "utf-16-be"),
+)
+
+
+def printable(text: str) -> str:
+    """Return the text as it can be shown in one line: letters of any language as they are, the rest escaped. Pure."""
+    return "".join(one if one.isprintable() else repr(one)[1:-1] for one in text)
+
+
+def encoding_of(begin: bytes) -> tuple[str, int]:
+    """Return in what a text is that begins like this, and how many bytes its mark has: UTF-8 where none says else."""
+    return next(((name, len(mark)) for mark, name in MARKS if begin.startswith(mark)), ("utf-8", 0))
+
+
+def decoded(content: bytes) -> str:
+    """Return the text without its mark, each line ended by a newline alone. Pure.
+
+    Raises:
+        UnicodeDecodeError: it isn't in what it is marked as, or isn't UTF-8.
+    """
+    encoding, mark = encoding_of(content)
+    return content[mark:].decode(encoding).replace("\r\n", "\n").replace("\r", "\n")
+
+
+def read_text(path: Path, *, hint: str) -> str:
+    """Return the text in the file, or what comes through the pipe; ``hint`` says what to do where there is none.
+
+    Raises:
+        InputError: it can't be read, is not text, or exceeds ``LARGEST_BYTES``.
+    """
+    return as_text(read_bytes(path, hint=hint), path)
+
+
+def as_text(content: bytes, path: Path) -> str:
+    """Return the text that was read from the file.
+
+    Raises:
+        InputError: it is none.
+    """
+    try:
+        return decoded(content)
+    except UnicodeDecodeError as error:
+        line = content.count(b"\n", 0, error.start) + 1
+        where = f"{printable(str(path))}: line {line}"
+        raise InputError("isn't UTF-8", where=where, hint="save the file as UTF-8") from error
+
+
+def read_bytes(path: Path, *, hint: str) -> bytes:
+    """Return what is in the file or comes through the pipe; see ``read_text``.
+
+    Raises:
+        InputError: it can't be read, or exceeds ``LARGEST_BYTES``.
+    """
+    name = printable(str(path))
+    try:
+        content = _content(path)
+    except IsADirectoryError as error:
+        raise InputError("is a directory, not a file", where=name, hint=hint) from error
+    except OSError as error:
+        raise InputError(f"can't be read ({error.strerror})", where=name, hint=hint) from error
+    except ValueError as error:  # a NUL in the path
+        raise InputError("is not a valid file name", where=name, hint=hint) from error
+    if content is None:
+        raise InputError("is not a regular file", where=name, hint=hint)
+    if len(content) > LARGEST_BYTES:
+        raise InputError("is larger than 1 MiB", where=name, hint=hint)
+    return content
+
+
+def _content(path: Path) -> bytes | None:
+    """Return what is there, at least a byte more than fits; ``None`` where it is no file, nor a pipe that speaks."""
+    # Opening a pipe without a writer would block indefinitely.
+    with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
+        kind = os.fstat(file.fileno()).st_mode
+        if stat.S_ISDIR(kind):
+            raise IsADirectoryError
+        if stat.S_ISREG(kind):
+            return file.read(LARGEST_BYTES + 1)
+        return _through_pipe(file.fileno()) if stat.S_ISFIFO(kind) else None
+
+
+def _through_pipe(pipe: int) -> bytes | None:
+    """Return what is written until the last writer has closed the pipe; ``None`` if there is no writer.
+
+    Raises:
+        TimeoutError: who writes says nothing for ``PIPE_S``.
+    """
+    content, waited = b"", 0
+    ready = select.poll()
+    ready.register(pipe, select.POLLIN)
+    while len(content) <= LARGEST_BYTES:
+        ready.poll(1000 * LOOK_S)
+        try:
+            some = os.read(pipe, 2**16)
+        except BlockingIOError:  # a writer has the pipe open
+            waited += LOOK_S
+            if waited > PIPE_S:
+                raise TimeoutError(0, f"no data arrived through the pipe for {PIPE_S} s") from None
+            continue
+        if content and not some:
+            return content
+        waited = 0 if some else waited + LOOK_S
+        if waited > OPEN_S:
+            return None
+        content += some
+    return content
+
+
+# --- The one way to write a file that others read: in one step
+
+
+def write_atomically(path: Path, content: str | bytes, *, mode: int = 0o644) -> None:
+    """Write the file (text as UTF-8) so that a reader, or a crash, sees what was there or what is new.
+
+    Raises:
+        HostError: it can't be written.
+    """
+    try:
+        handle, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
+        try:
+            with os.fdopen(handle, "wb") as file:
+                file.write(content.encode() if isinstance(content, str) else content)
+                file.flush()
+                os.fsync(file.fileno())
+            Path(name).chmod(mode)
+            Path(name).replace(path)
+        finally:
+            Path(name).unlink(missing_ok=True)
+    except OSError as error:
+        raise HostError(
+            f"can't write: {error.strerror}",
+            where=str(path),
+            hint="check the directory's permissions and free disk space",
+        ) from error

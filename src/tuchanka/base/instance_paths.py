@@ -1,0 +1,115 @@
+"""Where an instance is on a node, and what is put beside its data while it is restored."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from tuchanka.base.system_paths import PATHS
+
+PGPASS = f"{PATHS.home}/.pgpass"
+SPARE_PGPASS = "/etc/tuchanka/pgpass"
+"""The same for root, on another disk than the data: a new data disk gets it from there."""
+PG_SOCKETS = PATHS.sockets
+HELPERS_RUN = "/run/tuchanka"
+"""What the helpers on a node tell each other, until it reboots."""
+START_AGREED = f"{HELPERS_RUN}/start-agreed"
+"""Newer than corosync where the copies were compared before the start (``wait_for_others`` in ``pgsqlms.pl``)."""
+
+
+def for_version(directory: str | Mapping[str, str], version: int) -> str:
+    """Return the path that ``data_directory`` or ``wal_directory`` gives a major version.
+
+    A table without the version gives its last path, so an upgrade finds that directory in use.
+    """
+    if not isinstance(directory, str):
+        directory = directory.get(str(version)) or [*directory.values()][-1]
+    return directory.replace("{version}", str(version))
+
+
+def overlap(first: str, second: str) -> bool:
+    """Say whether one directory is the other, is inside it, or has a name that the other's copies take."""
+    shorter, longer = sorted((first, second), key=len)
+    return f"{longer}/".startswith((f"{shorter}/", f"{shorter}."))
+
+
+@dataclass(frozen=True, slots=True)
+class InstancePaths:
+    """The folders of one instance; ``found`` has those that the topology puts elsewhere."""
+
+    version: int
+    instance: str
+    found: Mapping[str, str] = field(default_factory=dict, hash=False, kw_only=True)
+
+    @property
+    def user(self) -> str:
+        """The system account that owns the folders."""
+        return self.found.get("user", "postgres")
+
+    @property
+    def sockets(self) -> str:
+        """Where its server has its socket."""
+        return self.found.get("sockets", PG_SOCKETS)
+
+    @property
+    def programs(self) -> str:
+        """PostgreSQL's programs."""
+        return self.found.get("programs", PATHS.programs.format(version=self.version))
+
+    @property
+    def config(self) -> str:
+        """The configuration, which a base backup doesn't touch."""
+        return self.found.get("config", f"{PATHS.config}/{self.version}/{self.instance}")
+
+    @property
+    def data(self) -> str:
+        """The data directory."""
+        return self.found.get("data", f"{PATHS.home}/{self.version}/{self.instance}")
+
+    @property
+    def wal(self) -> str:
+        """The directory that ``pg_wal`` is a link to; empty where the topology names none."""
+        return self.found.get("wal", "")
+
+    @property
+    def storage(self) -> tuple[str, ...]:
+        """The data directory, then the WAL directory if there is one."""
+        return (self.data, self.wal) if self.wal else (self.data,)
+
+    def beside(self, suffix: str) -> "InstancePaths":
+        """Return the paths of a temporary server on the same disk, whose WAL is in its own data directory."""
+        found = {"data": f"{self.data}{suffix}"} if "data" in self.found else {}
+        return InstancePaths(self.version, f"{self.instance}{suffix}", found=found)
+
+    @property
+    def log(self) -> str:
+        """What the server says before it has read where it is to log."""
+        return f"{PATHS.logs}/postgresql-{self.version}-{self.instance}.log"
+
+    @property
+    def log_files(self) -> str:
+        """The directory of the logging collector, which Debian's logrotate leaves alone."""
+        return f"{PATHS.logs}/{self.version}-{self.instance}"
+
+    @property
+    def old(self) -> str:
+        """Where the data of before a restore is kept until the new standby streams."""
+        return f"{self.data}.old"
+
+    @property
+    def copying(self) -> str:
+        """A base backup that is on its way to ``data``."""
+        return f"{self.data}.copying"
+
+    @property
+    def rewinding(self) -> str:
+        """The file that is there while pg_rewind works, and afterwards if it didn't come to its end."""
+        return f"{self.data}.rewinding"
+
+    @property
+    def stray(self) -> str:
+        """The mark of data that was promoted by hand beside the primary (``server.pl``); a copy or rewind ends it."""
+        return f"{self.data}/tuchanka.promoted-by-hand"
+
+    @property
+    def rewinder(self) -> str:
+        """The password file of a run of pg_rewind."""
+        return f"{self.data}.rewinder"

@@ -1,0 +1,1 @@
+"""Takes the steps of ``apply`` on the machines."""

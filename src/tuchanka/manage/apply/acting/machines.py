@@ -1,0 +1,211 @@
+"""Installs, reconfigures and removes machines, and creates clusters on newly installed machines."""
+
+from collections.abc import Collection, Sequence
+
+from tuchanka.base.directories import line_for
+from tuchanka.base.errors import DeploymentError, TuchankaError
+from tuchanka.base.waiting import together
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.contract.stack import machine_files, require_part, stack_of
+from tuchanka.cluster.deployment.folder import STAGES
+from tuchanka.cluster.deployment.hold import STATE
+from tuchanka.cluster.deployment.model import Deployment, Lab
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.record import RECORD
+from tuchanka.cluster.deployment.secrets import certificate_files, forget_certificates
+from tuchanka.cluster.deployment.servers import Bare, Servers
+from tuchanka.cluster.deployment.system import system_files
+from tuchanka.machines.base import Node, Power, make_ready
+from tuchanka.machines.systems import SYSTEM
+from tuchanka.manage.apply import changes
+from tuchanka.manage.apply.acting import copies
+from tuchanka.manage.apply.acting.files import write_files
+from tuchanka.manage.apply.planning.archive_place import open_shared_directory
+from tuchanka.manage.apply.single_server import hand_over
+from tuchanka.manage.install import machines, pipeline
+from tuchanka.manage.install.needs import instances_on, needs_of
+from tuchanka.manage.operations import up
+from tuchanka.node.archive.paths import PROBE
+from tuchanka.node.postgres.long_work import run_long
+from tuchanka.services import registry
+from tuchanka.services.archive import repository
+from tuchanka.services.archive.service import SERVER
+from tuchanka.topology.network import PROXY
+from tuchanka.topology.types import Cluster, Instance
+
+
+async def install_machines(deployment: Deployment, names: Sequence[str], progress: Progress) -> None:
+    """Install the packages, files and secrets of their roles on bare machines.
+
+    A lab first creates its new machines, and installs them with a snapshot of each stage. Servers, and lab machines
+    that have lost their installation, are installed in place.
+    """
+    for name in names:
+        changes.record_note(deployment.path, "machine", name, changes.BEGUN)
+    in_place = names
+    if isinstance(deployment, Lab):
+        in_place = [name for name in names if "install" in deployment.stages(name)]
+        await pipeline.make_machines(deployment, names, progress)
+        await together(*(make_ready(deployment.machine(name)) for name in names))
+    await together(*(_install_in_place(deployment, name, progress) for name in in_place))
+    await open_shared_directory(deployment, names)
+    if isinstance(deployment, Lab):  # a lab owns its S3 store, KDC and Zabbix server, so it waits for them
+        # A new proxy finds the primary only when the nodes have their role checks.
+        services = [one.name for one in deployment.topology.services if one.name in names and PROXY not in one.runs]
+        await together(*(up.start_service_machine(deployment, name, (), progress) for name in services))
+
+
+async def _install_in_place(deployment: Deployment, name: str, progress: Progress) -> None:
+    """Install a running machine. No snapshot or boot follows, so start its units and flush its disks."""
+    machine = deployment.machine(name)
+    deployment.keep_stages(name, deployment.stages(name) or ("create",))
+    with progress.step("install", name) as note:
+        await machines.install(deployment, machine, note)
+        if units := registry.units(deployment.topology, name):
+            await machine.run(["systemctl", "start", "--no-block", *units])
+        await sync_disks(machine)
+    if "install" not in deployment.stages(name):
+        deployment.keep_stages(name, (*deployment.stages(name), "install"))
+
+
+async def sync_disks(machine: Node, instances: Sequence[Instance] = ()) -> None:
+    """Flush the system's file systems, and those of the machine's copies of new instances."""
+    created = [instance for instance in instances if machine.name in instance.nodes and not instance.data_from]
+    storage = [path for instance in created for path in instance.paths.storage]
+    script = 'for path; do [ ! -d "$path" ] || sync --file-system "$path/"; done'
+    await run_long(machine, ["sh", "-ec", script, "sync", "/etc", "/usr", "/var/lib", *storage], what="sync")
+
+
+async def create_cluster(deployment: Deployment, cluster: Cluster, change: int, progress: Progress) -> None:
+    """Create a cluster on installed machines, and start it.
+
+    The stack's ``setup`` is the same for labs and servers. Only its surroundings differ: a lab undoes an interrupted
+    setup by a rollback, but a server has no snapshot and may hold its owner's data, so its directories are checked
+    and set aside. A lab's network can't reach a real fencing device, so only servers query theirs.
+
+    Raises:
+        DeploymentError: a data directory isn't empty, or a fencing device doesn't say that its node is on.
+    """
+    if isinstance(deployment, Lab):
+        await up.create_and_start(deployment, (cluster,), progress)
+        return
+    assert isinstance(deployment, Servers)  # noqa: S101 - there is no third kind
+    if not changes.is_set_up(deployment, cluster):
+        await ask_devices(deployment, cluster, progress)
+        with progress.step("setup", cluster.name):
+            for instance in (instance for instance in cluster.instances if not instance.data_from):
+                await copies.clear_directories(deployment, instance, change)
+            await stack_of(cluster).setup(Bare(deployment.topology, deployment.stack_of, deployment.hold), cluster)
+            await together(*(sync_disks(node, cluster.instances) for node in deployment.nodes(cluster)))
+        for instance in (instance for instance in cluster.instances if instance.data_from):
+            await hand_over.hand_over(deployment, instance, progress)
+    changes.record_note(deployment.path, "cluster", cluster.name, changes.MADE)
+    await start_new_cluster(deployment, cluster, progress)
+
+
+async def ask_devices(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
+    """Check that every other node can query each node's fencing device, and is told that the node is on.
+
+    Raises:
+        DeploymentError: one doesn't.
+    """
+    for device in cluster.fencing.devices:
+        with progress.step("device", device.node):
+            for answer in await require_part(stack_of(cluster).fencer, cluster).ask_device(
+                deployment, cluster, device
+            ):
+                if answer.says != "on":
+                    what = f"its fencing device, queried from {answer.by}, reports: {answer.says or answer.problem}"
+                    raise DeploymentError(
+                        what,
+                        where=device.node,
+                        hint="correct the device's parameters or password, and run apply again",
+                    )
+
+
+async def start_new_cluster(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
+    """Start a newly created cluster. From here on, its data is never created again."""
+    if not any("setup" in deployment.stages(node.name) for node in cluster.nodes):
+        await hand_over.start_stack(deployment, cluster, progress)
+    for node in cluster.nodes:
+        deployment.keep_stages(node.name, STAGES)
+    for instance in cluster.instances:
+        changes.record_note(deployment.path, "instance", instance.name, "")
+    try:
+        await up.bring_up(deployment, cluster, progress)
+    except TuchankaError:
+        changes.record_note(deployment.path, "cluster", cluster.name, "")
+        raise
+    changes.record_note(deployment.path, "cluster", cluster.name, "")
+
+
+async def equip_machine(
+    deployment: Deployment, earlier: Sequence[Deployment], name: str, paths: Collection[str]
+) -> None:
+    """Give a running machine the packages, secrets and units of its changed role, and write these files."""
+    topology, machine = deployment.topology, deployment.machine(name)
+    if topology.on_servers:  # a lab's machines can't reach a mirror, and keep the packages of their image
+        await SYSTEM.installer.install(
+            machine, await SYSTEM.installer.find_missing(machine, needs_of(topology, name).packages)
+        )
+    before = [other for other in earlier if other.topology.has_machine(name)]
+    if PROBE in paths:  # the node begins to use an archive
+        await open_shared_directory(deployment, [name])
+    certifies = name in registry.certified(topology) and any(
+        one.topology.accounts != topology.accounts for one in before
+    )
+    if certifies:  # one that was made for backups may lack VIPs that have come since
+        forget_certificates(deployment.folder, [name])
+    units, secrets = registry.units(topology, name), machines.all_secrets(deployment, name)
+    if old := sorted({unit for other in before for unit in registry.units(other.topology, name)} - {*units}):
+        await machine.run(["systemctl", "disable", "--quiet", "--now", *old], check=False)
+    consumed = {path for service in registry.used(topology) for path in service.consumes} & secrets.keys()
+    other = {path for one in before for path, _ in machines.all_secrets(one, name).items() ^ secrets.items()}
+    if certifies:
+        other |= certificate_files(deployment.folder, topology, topology.machine(name)).keys()
+    await write_files(machine, topology, {*paths, *consumed, *other}, secrets)
+    await machines.prepare(topology, machine)
+    await machine.run(["systemctl", "daemon-reload"])
+    for server in {SERVER, repository.UNIT}.intersection(units):  # it reads its configuration when it starts
+        await machine.run(["systemctl", "try-restart", server])
+    if units:
+        await machine.run(["systemctl", "start", "--no-block", *units])
+
+
+async def retire_node(deployment: Deployment, name: str, change: int) -> None:
+    """Remove tuchanka's files from a former node, and set its data aside; ``deployment`` still has the node."""
+    topology, machine = deployment.topology, deployment.machine(name)
+    cluster = topology.cluster_of(name)
+    changes.record_note(deployment.path, "machine", name, changes.BEGUN)
+    await stop_services(deployment, name)
+    await configuration_of(cluster).members.dismiss(cluster, machine)
+    for instance in instances_on(topology, name):
+        await copies.set_data_aside(machine, instance.paths, change)
+    await remove_installation(deployment, name)
+
+
+async def stop_services(deployment: Deployment, name: str) -> None:
+    """Stop and disable the units of a machine's services."""
+    if units := registry.units(deployment.topology, name):
+        await deployment.machine(name).run(["systemctl", "disable", "--quiet", "--now", *units], check=False)
+
+
+async def remove_installation(deployment: Deployment, name: str) -> None:
+    """Remove tuchanka's files and secrets from a machine; its data and its packages stay."""
+    topology, machine = deployment.topology, deployment.machine(name)
+    own = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()
+    own |= {*machines.all_secrets(deployment, name), RECORD}
+    removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(own))
+    await machine.run(["sh", "-e"], stdin=f"{removals}systemctl daemon-reload\n".encode())
+
+
+async def release_machine(deployment: Deployment, name: str, text: str, *, answers: bool) -> None:
+    """Record a removed machine with the ``text`` of the last topology that had it; a lab's machine is shut down."""
+    machine = deployment.machine(name)
+    changes.record_retired_machine(deployment.path, name, text)
+    if isinstance(machine, Power):
+        await machine.shut_down()
+        return
+    deployment.keep_stages(name, ())
+    if answers and deployment.topology.is_node(name):
+        await machine.run(["rm", "-f", STATE])

@@ -1,0 +1,1 @@
+"""Observes, compares and rehearses, and decides the steps of ``apply``."""

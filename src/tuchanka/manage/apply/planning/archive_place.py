@@ -1,0 +1,149 @@
+"""Checks and prepares the place of an archive that is in a shared directory or on a repository host."""
+
+import secrets
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from pathlib import Path
+
+from tuchanka.base.directories import OWNER
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.machines.systems import SYSTEM
+from tuchanka.manage.apply.planning.model import Obstacle
+from tuchanka.node.archive.contents import probe_command
+from tuchanka.node.archive.paths import MARKER
+from tuchanka.node.postgres import storage
+from tuchanka.services.archive.repository import mark_command
+from tuchanka.services.archive.service import archive_of, archived_here
+from tuchanka.topology.services import Archive
+from tuchanka.topology.types import Cluster, Topology
+
+SCRIPT = Path(__file__).with_name("shared_directory.sh").read_text(encoding="utf-8")
+ANSWER_S = 30.0
+
+
+def archiving_nodes(cluster: Cluster) -> list[str]:
+    """Return the nodes of the cluster that have an archived instance."""
+    return [node.name for node in cluster.nodes if archived_here(cluster, node.name)]
+
+
+def _all_archiving_nodes(topology: Topology) -> list[str]:
+    return [name for cluster in topology.clusters for name in archiving_nodes(cluster)] if topology.archive else []
+
+
+def _is_shared_directory(archive: Archive | None) -> bool:
+    return bool(archive and archive.directory and not archive.host)
+
+
+async def inspect_place(
+    deployment: Deployment, earlier: Sequence[Topology], *, bare: Collection[str], seen: Collection[str]
+) -> tuple[list[Obstacle], list[Obstacle]]:
+    """Return the obstacles on nodes that are about to use the archive, and warnings about nodes that use it already.
+
+    Nothing is changed. Nodes that are neither ``bare`` nor ``seen`` are not asked.
+    """
+    topology = deployment.topology
+    if not (topology.archive and topology.archive.directory):
+        return [], []
+    nodes = [name for name in _all_archiving_nodes(topology) if name in {*bare, *seen}]
+    using = [name for name in nodes if name in seen and all(name in _all_archiving_nodes(was) for was in earlier)]
+    coming = [name for name in nodes if name not in using and _is_shared_directory(topology.archive)]
+
+    async def check_mount(name: str) -> Obstacle | None:
+        return await _run_script(deployment.machine(name), archive_of(topology), "mounted")
+
+    async def probe(name: str) -> Obstacle | None:
+        instance = archived_here(topology.cluster_of(name), name)[0].name
+        return await _find_problem(deployment.machine(name), probe_command(instance), user=OWNER)
+
+    found = await together(*map(check_mount, coming), *map(probe, using))
+    return [*filter(None, found[: len(coming)])], [*filter(None, found[len(coming) :])]
+
+
+async def _find_problem(
+    machine: Runner, argv: Sequence[str], *, user: str | None, stdin: str = ""
+) -> Obstacle | None:
+    """Run a check that reports ``what is wrong; what to do`` when it fails."""
+    try:
+        done = await machine.run(argv, stdin=stdin.encode(), user=user, timeout=ANSWER_S, check=False)
+    except (MachineError, DeadlineExceeded) as error:
+        return Obstacle(machine.name, f"can't check the archive: {error.what}", "check the node and its mounts")
+    if not done.status:
+        return None
+    what, _, hint = done.stderr.strip().rpartition("\n")[2].partition("; ")
+    return Obstacle(
+        machine.name, what or "can't use the archive", hint or "run 'tuchanka status' to check the services"
+    )
+
+
+async def _run_script(machine: Runner, archive: Archive, verb: str, name: str = "") -> Obstacle | None:
+    argv = ["sh", "-s", verb, archive.directory or "", archive.path, name]
+    return await _find_problem(machine, argv, user=None if verb == "mounted" else OWNER, stdin=SCRIPT)
+
+
+def _refuse(obstacle: Obstacle | None) -> None:
+    if obstacle:
+        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+
+
+async def prove_shared(nodes: Sequence[Runner], archive: Archive) -> None:
+    """Have postgres on each node write into a directory that the first node has made; nothing is left behind.
+
+    Raises:
+        DeploymentError: the nodes don't share the directory, or postgres can't use it.
+    """
+    first, name = nodes[0], f"{MARKER}-test-{secrets.token_hex(8)}"
+    try:
+        _refuse(await _run_script(first, archive, "offer", name))
+        for node in nodes[1:]:
+            _refuse(await _run_script(node, archive, "answer", name))
+    finally:
+        left = await _run_script(first, archive, "remove", name)
+    _refuse(left)
+
+
+async def open_directory(nodes: Sequence[Runner], archive: Archive) -> None:
+    """Make the archive's subdirectory, and its marker once the nodes are known to share it; safe to repeat.
+
+    Raises:
+        DeploymentError: the directory is not mounted or not shared, or postgres can't use it.
+    """
+    for node in nodes:
+        _refuse(await _run_script(node, archive, "mounted"))
+    await storage.run_as_root(nodes[0], "give", (archive.path,))
+    await prove_shared(nodes, archive)
+    await nodes[0].run(mark_command(archive), timeout=ANSWER_S)
+
+
+async def open_shared_directory(deployment: Deployment, machines: Collection[str]) -> None:
+    """Open the shared directory, if the archive has one, for each cluster that has any of these machines."""
+    topology = deployment.topology
+    for cluster in topology.clusters if _is_shared_directory(topology.archive) else ():
+        # A node that has the archive already comes first, so that a new node's directory is compared with it.
+        names = sorted(archiving_nodes(cluster), key=lambda name: name in machines)
+        if {*names} & {*machines}:
+            await open_directory([*map(deployment.machine, names)], archive_of(topology))
+
+
+def find_version_conflicts(versions: Mapping[str, str], host: str) -> Iterator[Obstacle]:
+    """Yield an obstacle for each node whose pgBackRest differs from the repository host's. Pure."""
+    for name, version in versions.items():
+        if version != versions[host]:
+            what = f"has or would get pgBackRest {version}, and the repository host {host} {versions[host]}"
+            yield Obstacle(
+                name, what, "install the same version on both machines, because pgBackRest refuses any other version"
+            )
+
+
+async def refuse_other_versions(deployment: Deployment, machines: Collection[str]) -> None:
+    """Raise ``DeploymentError`` if these servers' pgBackRest would differ between a node and the repository host."""
+    topology = deployment.topology
+    host, nodes = topology.archive and topology.archive.host, _all_archiving_nodes(topology)
+    names = nodes if host in machines else [name for name in nodes if name in machines]
+    if host and names:
+        asked = [host, *names]
+        command = ["sh", "-c", SYSTEM.commands.find_version, "version", "pgbackrest"]
+        answers = await together(*(deployment.machine(name).run(command) for name in asked))
+        versions = {name: done.stdout.strip() for name, done in zip(asked, answers, strict=True)}
+        _refuse(next(find_version_conflicts(versions, host), None))

@@ -1,0 +1,221 @@
+"""Checks that servers are fit for their roles, before anything on them is changed.
+
+The host name, network, sshd, time, locales and /etc/hosts stay as their owner set them. Clusters use only addresses.
+"""
+
+import asyncio
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.instance_paths import PGPASS
+from tuchanka.base.sections import limited, read_sections, side_by_side
+from tuchanka.base.waiting import paced, together
+from tuchanka.cluster.contract.configuration import Port
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.asking import ask
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.machines.base import Node
+from tuchanka.machines.systems import SYSTEM
+from tuchanka.manage.apply.planning.model import Obstacle
+from tuchanka.manage.apply.single_server.exchange import locate_own_config
+from tuchanka.manage.install.needs import instances_on, needs_of
+from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
+from tuchanka.topology.types import Topology, Vip
+
+LOOK_S, KNOCK_S = 60, 10
+# One corosync-qnetd serves the clusters of several deployments.
+LISTENING = "ss --no-header --listening --tcp --numeric --processes | awk '!/\"corosync-qnetd\"/ { print $4 }'"
+HIDES_PROCESSES = """\
+findmnt --noheadings --output OPTIONS /proc | grep -q hidepid= &&
+    ! setpriv --reuid=hacluster --regid=haclient --init-groups test -r /proc/1/status && echo hidden"""
+LISTEN = Path(__file__).with_name("listen.pl").read_text(encoding="utf-8")
+KNOCK = Path(__file__).with_name("knock.pl").read_text(encoding="utf-8")
+
+
+def list_checks(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[str, str]:
+    """Return the name of each check of a server → the shell command that performs it. Pure."""
+    paths = shlex.join([*machine_files(topology, machine), *([PGPASS] if topology.is_node(machine) else [])])
+    inherited = (one.inherited for one in instances_on(topology, machine) if one.data_from == machine)
+    own_config = next((locate_own_config(record) for record in inherited if record), "-")
+    return {
+        "system": f"test -d /run/systemd/system && {SYSTEM.commands.detect}",
+        "addresses": "ip -4 -oneline address show | awk '{ print $4 }' | cut -d / -f 1",
+        "watchdog": "ls /dev/watchdog",
+        "hidepid": HIDES_PROCESSES,
+        "locales": "locale -a",
+        "listening": LISTENING,
+        "claims": claims_command((port.number for port in needs_of(topology, machine).ports), own_config),
+        "taken": needs_of(topology, machine).taken or "true",
+        "files": f"set -- {paths}\n{SYSTEM.commands.find_modified}",
+    } | _list_vip_checks(vips)
+
+
+def _list_vip_checks(vips: Iterable[Vip]) -> dict[str, str]:
+    """Return a check for each VIP's address; a host that drops pings still answers ARP."""
+    return {
+        f"vip {vip.name}": f"ip neigh flush to {vip.address}; {{ {limited(3, f'ping -c 1 -W 1 {vip.address}')} || "
+        f"ip neigh show to {vip.address} | grep lladdr; }} > /dev/null && echo answers"
+        for vip in vips
+    }
+
+
+def _report_used_vips(machine: str, shown: Mapping[str, str]) -> Iterator[Obstacle]:
+    for name in (name.partition(" ")[2] for name, answer in shown.items() if name.startswith("vip ") and answer):
+        yield Obstacle(machine, f"the address of the VIP {name} is already in use", "choose a free address")
+
+
+def _report_used_ports(machine: str, ports: Iterable[int], listening: str) -> Iterator[Obstacle]:
+    taken = {place.rpartition(":")[2] for place in listening.split()}
+    for port in (port for port in dict.fromkeys(ports) if str(port) in taken):
+        yield Obstacle(
+            machine, f"the port {port} is in use", "stop the program that 'ss -lntp' names, or change its port"
+        )
+
+
+def _report_claims(machine: str, claims: Iterable[PortClaim]) -> Iterator[Obstacle]:
+    yield from (Obstacle(machine, claim.problem, claim.remedy) for claim in claims)
+
+
+def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: bool) -> Iterator[Obstacle]:
+    """Yield the obstacles that a server's checks show; ``ours``: ``apply`` has begun to install it. Pure."""
+    needs, address = needs_of(topology, machine), str(topology.machine(machine).address)
+    if not shown["system"]:
+        yield Obstacle(machine, f"has no systemd, or no {SYSTEM.installer.name}", f"install {SYSTEM.releases}")
+        return
+    if address not in shown["addresses"].split():
+        yield Obstacle(machine, f"no interface has the address {address}", "correct address in the topology")
+    if needs.watchdog and not shown["watchdog"]:
+        yield Obstacle(machine, "has no /dev/watchdog", "load the hardware watchdog's driver, also at boot")
+    if topology.is_node(machine) and topology.cluster_of(machine).fencing.watchdog and shown.get("hidepid"):
+        what = "/proc is mounted with hidepid, so Pacemaker would not see sbd, and the watchdog would reset the node"
+        yield Obstacle(
+            machine, what, "mount /proc without hidepid, or with gid= set to a group of the user hacluster"
+        )
+    locales = shown["locales"].replace(".utf8", ".UTF-8").split()
+    if topology.is_node(machine) and topology.locale not in locales:
+        yield Obstacle(
+            machine, f"lacks the locale {topology.locale}", f"generate it with '{SYSTEM.commands.make_locale}'"
+        )
+    yield from _report_used_vips(machine, shown)
+    yield from _report_claims(machine, read_claims(shown["claims"]))
+    if ours:
+        return
+    if taken := shown["taken"].splitlines():
+        yield Obstacle(
+            machine, f"is already in use: {taken[0]}", "run 'tuchanka adopt' to monitor an existing cluster"
+        )
+        return
+    serving = {instance.port for instance in instances_on(topology, machine) if instance.data_from == machine}
+    tcp_ports = (port.number for port in needs.ports if port.protocol == "tcp" and port.number not in serving)
+    yield from _report_used_ports(machine, tcp_ports, shown["listening"])
+    yield from _report_foreign_files(machine, shown["files"])
+
+
+def _report_foreign_files(machine: str, paths: str) -> Iterator[Obstacle]:
+    for path in paths.splitlines():
+        yield Obstacle(machine, f"{path} was not written by tuchanka, and would be replaced", "move the file away")
+
+
+async def find_foreign_files(server: Node, paths: Collection[str]) -> list[Obstacle]:
+    """Return an obstacle for each of these paths that exists on a deployed server and is not tuchanka's."""
+    shown = (
+        await server.run(["sh", "-c", SYSTEM.commands.find_modified, "files", *paths], timeout=LOOK_S)
+        if paths
+        else None
+    )
+    return [*_report_foreign_files(server.name, shown.stdout if shown else "")]
+
+
+async def inspect_deployed_server(
+    deployment: Deployment, machine: str, earlier: Sequence[Topology]
+) -> tuple[list[Obstacle], list[Obstacle]]:
+    """Return obstacles to a deployed server's new ports and VIPs, and warnings about its existing ports."""
+    topology = deployment.topology
+    ports = [port.number for port in needs_of(topology, machine).ports]
+    had = {port.number for one in earlier if one.has_machine(machine) for port in needs_of(one, machine).ports}
+    addresses = {vip.address for one in earlier for c in one.clusters for i in c.instances for vip in i.vips}
+    homed = (instance for instance in instances_on(topology, machine) if instance.home == machine)
+    vips = [vip for instance in homed for vip in instance.vips if vip.address not in addresses]
+    asked = {"listening": LISTENING, "claims": claims_command(ports)} | _list_vip_checks(vips)
+    shown = read_sections((await ask(deployment.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
+    claims, new = read_claims(shown.get("claims", "")), [port for port in ports if port not in had]
+    obstacles = [
+        *_report_used_vips(machine, shown),
+        *_report_used_ports(machine, new, shown.get("listening", "")),
+        *_report_claims(machine, (claim for claim in claims if claim.port in new)),
+    ]
+    return obstacles, [*_report_claims(machine, (claim for claim in claims if claim.port not in new))]
+
+
+async def inspect_bare_server(
+    deployment: Deployment, machine: str, vips: Collection[Vip], *, ours: bool, known: bool
+) -> list[Obstacle]:
+    """Return the obstacles on a bare server; a ``known`` server may still have our password file on its data disk."""
+    asked = list_checks(deployment.topology, machine, vips)
+    try:
+        shown = read_sections((await ask(deployment.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
+    except (MachineError, DeadlineExceeded) as error:
+        return [Obstacle(machine, error.what, error.hint)]
+    if shown.keys() != asked.keys():
+        return [Obstacle(machine, "cannot be inspected", "check the free space in the server's /tmp")]
+    if known:
+        shown["files"] = shown["files"].replace(PGPASS, "").strip()
+    return list(find_obstacles(deployment.topology, machine, shown, ours=ours))
+
+
+def list_ports_to_try(topology: Topology, machines: Collection[str], bare: Collection[str]) -> dict[str, list[Port]]:
+    """Return machine → the ports to test, with their callers; a running Corosync answers no test. Pure."""
+    return {
+        machine: [
+            replace(port, callers=tuple(name for name in port.callers if name != machine and name in machines))
+            for port in needs_of(topology, machine).ports
+            if port.protocol == "tcp" or machine in bare
+        ]
+        for machine in machines
+    }
+
+
+async def try_ports(deployment: Deployment, machines: Collection[str], bare: Collection[str]) -> None:
+    """Listen on every port that these machines need of each other, and connect to it.
+
+    Raises:
+        DeploymentError: a firewall is in between.
+    """
+    ports = list_ports_to_try(deployment.topology, machines, bare)
+    address = {name: str(deployment.topology.machine(name).address) for name in machines}
+    ways = {f"{port.protocol}:{address[to]}:{port.number}": (to, port) for to in ports for port in ports[to]}
+
+    async def listen(name: str) -> None:
+        wanted = dict.fromkeys(f"{port.protocol}:{port.number}" for port in ports[name])
+        await deployment.machine(name).run(["perl", "-e", LISTEN, address[name], *wanted], timeout=LOOK_S + KNOCK_S)
+
+    async def knock(name: str) -> list[str]:
+        own = [
+            f"{port.protocol}:{address[to]}:{port.number}"
+            for to in ports
+            for port in ports[to]
+            if name in port.callers
+        ]
+        done = await deployment.machine(name).run(
+            ["perl", "-e", KNOCK, f"{paced(KNOCK_S):.0f}", *own], timeout=LOOK_S
+        )
+        return sorted(done.stdout.split())
+
+    listeners = [asyncio.create_task(listen(name)) for name in machines]
+    try:
+        closed = await together(*map(knock, machines))
+    finally:
+        for listener in listeners:
+            listener.cancel()
+        await asyncio.gather(*listeners, return_exceptions=True)
+    for name, own in zip(machines, closed, strict=True):
+        if own:
+            what = ", ".join(
+                f"{port.protocol.upper()} port {port.number} of {to}" for to, port in map(ways.__getitem__, own)
+            )
+            raise DeploymentError(
+                f"can't reach {what}", where=name, hint="open the firewall; docs/how-to/deploy.md lists the ports"
+            )

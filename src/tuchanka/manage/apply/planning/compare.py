@@ -1,0 +1,258 @@
+"""Compares the wanted, the last applied and the observed state, and finds the origin of each difference. Pure."""
+
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from difflib import unified_diff
+
+from tuchanka.base.files import File, printable
+from tuchanka.cluster.contract.configuration import ChangeImpact
+from tuchanka.cluster.deployment.record import digest
+from tuchanka.cluster.deployment.revision import REVISION
+from tuchanka.machines.logbook import without_secrets
+from tuchanka.manage.apply.planning.model import Difference, Origin, find_gravest_consequence
+from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
+from tuchanka.manage.apply.planning.server import SYSTEM, Server, Setting
+from tuchanka.manage.apply.planning.wanted import PROGRAMS, Wanted
+from tuchanka.postgres.known import Parameter, in_unit
+
+SECRET = re.compile(
+    r"""((?:passw(?:or)?d|passphrase\w*|token(?!: \d{1,7}$)|_key|secrets?|_pass|bindpw)["']?\s*(?:[=:]| value=)\s*|://[^/:@\s]*:(?=\S*@)).+""",
+    re.IGNORECASE,
+)
+"""What people write into files that have no secret of ours: ``ldapbindpasswd=…``, ``password: …``, a URI.
+
+Each file has its own way of quoting, so the rest of the line goes with it. Corosync's token is a timeout.
+"""
+
+
+UNWANTED = "is no longer wanted"
+
+
+def mask_secrets(line: str) -> str:
+    """Return a line from a machine with its secrets masked."""
+    return printable(without_secrets(SECRET.sub(r"\1*", line)).expandtabs())
+
+
+# --- Files
+
+
+def compare_files(wanted: Wanted, observed: Observed) -> Iterator[Difference]:
+    """Yield what differs in a machine's files; tuchanka's own programs together, unless one was changed by hand."""
+    programs: list[Difference] = []
+    for path in wanted.usages:
+        difference = _compare_file(wanted, observed, path) or _find_unloaded_file(wanted, observed, path)
+        if difference and path.startswith(PROGRAMS) and difference.origin != "hand":
+            programs.append(difference)
+        elif difference:
+            yield difference
+    for path in observed.leftovers:
+        leftover = Difference(wanted.machine, "file", path, "version", "nothing", (UNWANTED,), outdated=True)
+        if path.startswith(PROGRAMS):
+            programs.append(leftover)
+        else:
+            yield leftover
+    if programs:
+        count = f"{len(programs)} {'files' if programs[1:] else 'file'}"
+        yield replace(
+            max(programs, key=lambda program: (program.asked, program.outdated)),
+            kind="programs",
+            subject=f"tuchanka's own programs ({count})",
+            consequence=find_gravest_consequence(program.consequence for program in programs),
+            lines=(),
+            outdated=any(program.outdated for program in programs),
+            paths=tuple(program.subject for program in programs),
+        )
+
+
+def _compare_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
+    file, found = wanted.secrets.get(path) or wanted.files.get(path), observed.files.get(path)
+    if _agree(file, found):
+        return None
+    usage, secret, origin = wanted.usages[path], path in wanted.secrets, _origin(wanted, observed, path)
+    return Difference(
+        wanted.machine,
+        "secret" if secret else "file",
+        path,
+        origin,
+        usage.consequence,
+        tuple(map(mask_secrets, _lines(file, found))),
+        usage.instance,
+        asked=wanted.is_asked(path),
+        dormant=path.endswith("/postgresql.conf") or _find_unloaded_file(wanted, observed, path) is not None,
+        outdated=origin == "version"
+        or (not secret and origin != "topology" and _is_outdated(wanted, observed, path)),
+    )
+
+
+def _is_outdated(wanted: Wanted, observed: Observed, path: str) -> bool:
+    """Say whether the record has another content for the file than this version renders for any earlier topology."""
+    return all(
+        observed.record.get(path) != (digest(files[path].content) if path in files else None)
+        for files in (*wanted.earlier, wanted.files)
+    )
+
+
+def _find_unloaded_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
+    """Report a file that is newer than the server's last reload; no view shows the rules that are in force."""
+    usage, found = wanted.usages[path], observed.files.get(path)
+    server = observed.servers.get(usage.instance)
+    if usage.consequence != "reload" or not found or not server or found.changed <= server.loaded:
+        return None
+    lines = ("was modified after the server last read it",)
+    return Difference(wanted.machine, "file", path, "pending", "reload", lines, usage.instance)
+
+
+def _rights(file: File) -> str:
+    return f"{file.mode:o} {file.owner}:{file.group}"
+
+
+def _agree(file: File | None, found: ObservedFile | None) -> bool:
+    if file is None or found is None:
+        return file is None and found is None
+    return (found.digest, found.rights) == (digest(file.content), _rights(file))
+
+
+def _origin_of_secret(wanted: Wanted, observed: Observed, path: str) -> Origin:
+    if path not in observed.files and observed.stamp.revision < REVISION:
+        return "version"
+    return "given" if path in wanted.given else "hand" if observed.record else "unknown"
+
+
+def _origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
+    if path in wanted.secrets:
+        return _origin_of_secret(wanted, observed, path)
+    file, found = wanted.files.get(path), observed.files.get(path)
+    if any(_agree(files.get(path), found) for files in wanted.earlier):
+        return "topology"
+    is_first = any(path not in files for files in wanted.earlier) and not wanted.usages[path].instance
+    if file and is_first and observed.record and path not in observed.record:
+        return "topology"  # what a package has brought
+    if not observed.record or (found and path not in observed.record):
+        return "unknown"
+    if file and found and found.rights != _rights(file):
+        return "hand"
+    return "version" if observed.record.get(path) == (found.digest if found else None) else "hand"
+
+
+def _lines(file: File | None, found: ObservedFile | None) -> Iterator[str]:
+    if file is None or found is None:
+        yield "is missing" if file else UNWANTED
+        return
+    if found.rights != _rights(file):
+        yield f"has the permissions {found.rights}, wanted {_rights(file)}"
+    if found.digest != digest(file.content):
+        if found.text is None or found.text.splitlines() == file.content.splitlines():
+            yield "differs" if found.text is None else "differs only in line endings"
+        else:
+            there, rendered = found.text.splitlines(), file.content.splitlines()
+            yield from unified_diff(there, rendered, found.path, "wanted", n=1, lineterm="")
+
+
+# --- What a server runs with
+
+
+@dataclass(frozen=True, slots=True)
+class WantedSettings:
+    """Parameter → value of one server, now and by each earlier topology.
+
+    ``file`` is where ours are, and ``origin`` why something else would be there. ``of_stack``: the stack gives them
+    to the server; ``ignored``: it does so at will.
+    """
+
+    node: str
+    instance: str
+    values: Mapping[str, str]
+    earlier: tuple[Mapping[str, str], ...]
+    file: str
+    origin: Origin = "hand"
+    of_stack: Collection[str] = ()
+    ignored: Collection[str] = ()
+
+
+def compare_settings(wanted: WantedSettings, server: Server) -> Iterator[Difference]:
+    """Yield each parameter that a server runs with another value, or that another file overrides."""
+    for name in sorted({*wanted.values, *server.settings, *(line.name for line in server.lines)}):
+        setting, value = server.setting(name), wanted.values.get(name)
+        by_stack = name in wanted.of_stack or name in wanted.ignored
+        beside = {line.file: line.value for line in server.lines if line.name == name and line.file != wanted.file}
+        overrides = {
+            file: text
+            for file, text in beside.items()
+            if not setting.means_the_same(text, value) and (file.endswith(SYSTEM) or not by_stack)
+        }
+        runs = name not in server.settings or name in wanted.ignored or setting.runs_with(value)
+        if runs and not overrides:
+            continue
+        asked = any(not setting.means_the_same(values.get(name), value) for values in wanted.earlier)
+        origin: Origin = "topology" if asked else wanted.origin
+        if overrides:
+            origin = "first aid" if name in server.raised and len(overrides) == 1 else "hand"
+        elif setting.means_the_same(server.in_files(name), value):
+            origin = "pending"
+        lines = [describe_override(file, name, text) for file, text in overrides.items()]
+        yield Difference(
+            wanted.node,
+            "setting",
+            name,
+            origin,
+            "restart" if not runs and setting.context == "postmaster" else "reload",
+            tuple(map(mask_secrets, lines if runs else [*lines, describe_running_value(setting, value)])),
+            wanted.instance,
+            asked=asked,
+            dormant=name in server.settings and not all(map(setting.runs_with, overrides.values())),
+            overrides=tuple(overrides),
+            direction=setting.direction(value),
+        )
+
+
+def describe_override(file: str, name: str, value: str) -> str:
+    """Describe in which file a parameter is overridden, and with which value."""
+    return f"{'ALTER SYSTEM' if file.endswith(SYSTEM) else file}: {name} = '{value}'"
+
+
+def describe_running_value(setting: Setting, wanted: str | None) -> str:
+    """Describe the value that a server runs with, and the wanted value."""
+    value = repr(setting.value) if setting.kind == "string" else setting.value
+    if setting.unit and setting.kind == "integer":
+        value = in_unit(Parameter(setting.name, setting.kind, setting.unit), int(setting.value))
+    goal = "the default" if wanted is None else repr(wanted) if setting.kind == "string" else wanted
+    return f"runs with {value}, wanted {goal}"
+
+
+# --- What the nodes of a cluster share
+
+
+def compare_shared_keys(
+    cluster: str,
+    wanted: Mapping[str, str],
+    earlier: Sequence[Mapping[str, str]],
+    live: Mapping[str, str],
+    usage_of: Callable[[str], ChangeImpact],
+    otherwise: Origin,
+    record: Mapping[str, str] | None = None,
+) -> Iterator[Difference]:
+    """Yield each shared key that differs; ``otherwise`` is the origin of an unexplained difference."""
+    for key in {**live, **wanted}:
+        if live.get(key) != wanted.get(key):
+            origin = otherwise
+            if any(values.get(key) == live.get(key) for values in earlier):
+                origin = "topology"
+            elif record is not None and record.get(key) == live.get(key):
+                origin = "version"
+            sides = (("-", live.get(key)), ("+", wanted.get(key)))
+            usage = usage_of(key)
+            yield Difference(
+                cluster,
+                "shared",
+                key,
+                origin,
+                usage.consequence,
+                tuple(
+                    mask_secrets(f"{sign}{key}{text and f' = {text}'}") for sign, text in sides if text is not None
+                ),
+                usage.instance,
+                asked=any(values.get(key) != wanted.get(key) for values in earlier),
+                dormant=True,
+                outdated=origin in {"version", "unknown"},
+            )

@@ -1,0 +1,120 @@
+"""Looks at a machine with one script: its files by their hashes, and its servers. Only what differs is fetched."""
+
+import shlex
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from tuchanka.base.errors import MachineError
+from tuchanka.base.files import LARGEST_BYTES, File
+from tuchanka.base.sections import limited, read_sections, side_by_side
+from tuchanka.cluster.deployment.asking import ask
+from tuchanka.cluster.deployment.record import RECORD, STAMP, digest, read_digests
+from tuchanka.cluster.deployment.revision import Stamp, parse_stamp
+from tuchanka.machines.base import Node
+from tuchanka.manage.apply.planning.server import QUERY, SYSTEM, Server, read_server
+from tuchanka.manage.apply.planning.wanted import PROGRAMS, Wanted
+from tuchanka.node.postgres.psql import as_owner, command
+from tuchanka.topology.types import Instance
+
+LOOK_S, SQL_S = 20, 6
+REMOVABLE = "|".join((*PROGRAMS, "/etc/systemd/system/"))
+"""Where a file goes when this version renders it no more."""
+
+
+@dataclass(frozen=True, slots=True)
+class ObservedFile:
+    """A file on a machine. ``rights`` read ``644 root:root``; ``text`` is there where it was fetched.
+
+    The ``digest`` of a secret is the wanted one, or empty.
+    """
+
+    path: str
+    rights: str
+    digest: str
+    changed: float = 0
+    size: int = 0
+    text: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Observed:
+    """A machine's ``files`` by their rendered paths, its ``record``, and instance → the server that answered.
+
+    ``leftovers`` are programs and units that are as tuchanka has written them, and that no topology renders.
+    """
+
+    files: Mapping[str, ObservedFile]
+    record: Mapping[str, str] = field(default_factory=dict)
+    servers: Mapping[str, Server] = field(default_factory=dict)
+    leftovers: tuple[str, ...] = ()
+
+    @property
+    def stamp(self) -> Stamp:
+        """The version that has last written files on the machine."""
+        return parse_stamp(self.record.get(STAMP, ""))
+
+
+async def observe_machine(machine: Node, wanted: Wanted, instances: Sequence[Instance]) -> Observed:
+    """Read the files and the servers' settings of a machine; nothing is changed.
+
+    Raises:
+        MachineError, DeadlineExceeded: the machine doesn't answer.
+    """
+    sections = _file_sections(wanted) | _server_sections(instances, wanted.hidden)
+    done = await ask(machine, side_by_side(sections), timeout=LOOK_S, check=True)
+    shown = read_sections(done.stdout)
+    if shown.keys() != sections.keys():
+        raise MachineError("can't be inspected", where=machine.name, hint="check the free disk space in its /tmp")
+    files = _read_files(wanted, shown)
+    going = {path: File("") for path, usage in wanted.usages.items() if usage.own_lines}
+    for path, file in {**going, **wanted.files}.items():
+        found = files.get(path)
+        is_shown = not path.startswith(PROGRAMS) and path not in wanted.secrets
+        if found and is_shown and found.digest not in {"", digest(file.content)} and found.size <= LARGEST_BYTES:
+            lines = (await machine.get(found.path)).decode(errors="replace").splitlines(keepends=True)
+            text = "".join(line for line in lines if not line.startswith(wanted.usages[path].own_lines))
+            files[path] = replace(found, text=text, digest=digest(text))
+    names = [instance.name for instance in instances]
+    servers = {name: read_server(shown[f"server {name}"], shown[f"raised {name}"]) for name in names}
+    record, present = read_digests(shown["record"]), read_digests(shown["recorded programs"])
+    leftovers = (path for path in present if path not in wanted.usages and present[path] == record.get(path))
+    # A machine without instances may be the witness of other deployments, too.
+    own_leftovers = tuple(leftovers) if instances else ()
+    return Observed(files, record, {name: told for name, told in servers.items() if told}, own_leftovers)
+
+
+def _file_sections(wanted: Wanted) -> dict[str, str]:
+    paths = [*wanted.usages, *(usage.new_path for usage in wanted.usages.values() if usage.new_path)]
+    public = [path for path in paths if path not in wanted.secrets]
+    # The machine compares the secrets: what it answers is logged, and the hash of a password helps to guess it.
+    secrets = "".join(f"{digest(file.content)}  {path}\n" for path, file in wanted.secrets.items())
+    return {
+        "rights": f"stat --dereference --format='%a %U:%G|%.6Y|%s|%n' -- {shlex.join(paths)}",
+        "digests": f"sha256sum -- /dev/null {shlex.join(public)}",
+        "secrets": f"sha256sum --check <<'END'\n{secrets}END",
+        "record": f"cat {RECORD}",
+        "recorded programs": f"grep -oE ' ({REMOVABLE}).*' {RECORD} | sort -u | xargs -r sha256sum",
+    }
+
+
+def _server_sections(instances: Iterable[Instance], hidden: str) -> dict[str, str]:
+    sections, query = {}, QUERY.format(hidden=hidden)
+    for instance in instances:
+        psql = shlex.join(command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets))
+        sections[f"server {instance.name}"] = limited(SQL_S, f"{as_owner(instance.paths)} {psql} <<'END'{query}END")
+        # ALTER SYSTEM puts every value in quotes, first aid none.
+        system = shlex.quote(f"{instance.paths.data}/{SYSTEM}")
+        sections[f"raised {instance.name}"] = limited(SQL_S, rf"sed -n 's/^\(max_[a-z_]*\) = [0-9]*$/\1/p' {system}")
+    return sections
+
+
+def _read_files(wanted: Wanted, shown: Mapping[str, str]) -> dict[str, ObservedFile]:
+    verdicts = shown["secrets"].splitlines()
+    digests = read_digests(shown["digests"])
+    digests |= {path: digest(file.content) for path, file in wanted.secrets.items() if f"{path}: OK" in verdicts}
+    there = {
+        path: ObservedFile(path, rights, digests.get(path, ""), float(changed), int(size))
+        for rights, changed, size, path in (line.split("|", 3) for line in shown["rights"].splitlines())
+    }
+    files = {path: there.get(usage.new_path) or there.get(path) for path, usage in wanted.usages.items()}
+    return {path: found for path, found in files.items() if found}

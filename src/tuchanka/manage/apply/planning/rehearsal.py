@@ -1,0 +1,168 @@
+"""Checks a change as far as that is possible before anything is changed."""
+
+from collections.abc import Collection
+
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.waiting import apart, together
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.deployment.model import Deployment, needed_by
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.machines.systems import SYSTEM
+from tuchanka.manage.apply.acting import copies
+from tuchanka.manage.apply.changes import is_set_up
+from tuchanka.manage.apply.planning import bare
+from tuchanka.manage.apply.planning.archive_place import refuse_other_versions
+from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.planning.steps import Step, Work
+from tuchanka.manage.apply.planning.trial import try_configuration
+from tuchanka.manage.apply.planning.wanted import render_wanted
+from tuchanka.manage.apply.single_server.access import list_standbys
+from tuchanka.manage.apply.single_server.standbys import refuse_other_data
+from tuchanka.manage.apply.transition import Transition
+from tuchanka.manage.install.machines import archive_secrets
+from tuchanka.manage.install.needs import instances_on, needs_of
+from tuchanka.manage.install.own_files import must_have_own_files
+from tuchanka.node.archive.paths import SECRETS
+from tuchanka.services.archive.service import PASSPHRASE_IS
+
+
+async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress: Progress) -> None:
+    """Refuse work that is already known to fail or to do harm.
+
+    Raises:
+        DeploymentError: a cluster isn't healthy, would do more than the plan says, or a server is unfit.
+        InputError: PostgreSQL wouldn't start with the new files.
+    """
+    if plan.bare or any(step.action in {"equip", "renew"} for step in work.steps):
+        must_have_own_files(transition.deployment.topology)
+    for name in work.serving:
+        if wrong := await transition.find_problems(name):
+            hint = f"apply changes only a healthy cluster; see 'tuchanka status {name}'"
+            raise DeploymentError(wrong[0], where=name, hint=hint)
+    for step in work.steps:
+        await _refuse_data(transition, plan, step)
+        await _refuse_unusable_files(transition, step)
+    await _refuse_other_passphrase(transition, plan, work)
+    if transition.deployment.topology.on_servers:
+        await _try_servers(transition, plan, work, progress)
+
+    async def try_early(step: Step) -> None:
+        if step.action == "configure":
+            with progress.step("try", step.where):
+                await try_step(transition, step)
+        else:
+            await try_step(transition, step)
+
+    # None is cancelled by another's failure: each has a server to stop.
+    _, refusals = await apart(*map(try_early, () if is_tried_late(work) else work.steps))
+    if refusals:
+        raise refusals[0]
+
+
+def is_tried_late(work: Work) -> bool:
+    """Say whether steps depend on earlier steps, as on a certificate, so that each is tried only in its turn."""
+    return any(step.action in {"equip", "regroup", "hand over", "give secrets"} for step in work.steps)
+
+
+async def try_step(transition: Transition, step: Step) -> None:
+    """Have PostgreSQL or the stack try the configuration of a step; nothing is changed."""
+    deployment = transition.deployment
+    if step.action == "configure":
+        instance = deployment.topology.cluster_of(step.where).instance(step.instance)
+        await try_configuration(
+            deployment.machine(step.where), instance, render_wanted(step.where, deployment.topology, (), {}).files
+        )
+    elif step.action == "share":
+        cluster = deployment.topology.cluster(step.where)
+        await configuration_of(cluster).try_shared(deployment, cluster, step.subjects)
+    elif step.action == "restart stack":
+        lasting = transition.lasting
+        cluster = lasting.topology.cluster(step.where)
+        for node in cluster.nodes:
+            await stack_of(cluster).plan_absence(lasting, cluster, node.name)
+
+
+async def _refuse_unusable_files(transition: Transition, step: Step) -> None:
+    """Refuse a step that would give a machine a file which it cannot use. A lab's bare machines don't exist yet."""
+    deployment = transition.deployment
+    if step.action == "update":
+        await check_preconditions(transition.find_last_with(step.where)[1], step.where, step.subjects)
+    elif step.action in {"write", "equip"}:
+        await check_preconditions(deployment, step.where, step.subjects)
+    elif step.action == "make" and deployment.topology.on_servers:
+        await together(*(check_preconditions(deployment, name) for name in step.subjects))
+
+
+async def check_preconditions(deployment: Deployment, name: str, paths: Collection[str] | None = None) -> None:
+    """Run the preconditions of these files of a machine, or of all its files. A file that is removed has none.
+
+    Raises:
+        DeploymentError: a precondition has failed.
+    """
+    for path, impact in render_wanted(name, deployment.topology, (), {}).usages.items():
+        if impact.precondition and (paths is None or path in paths):
+            done = await deployment.machine(name).run(["sh"], stdin=impact.precondition.encode(), check=False)
+            if done.status:
+                what, _, hint = done.stderr.strip().rpartition(": ")
+                raise DeploymentError(what or f"cannot use {path}", where=name, hint=hint)
+
+
+async def _refuse_data(transition: Transition, plan: Plan, step: Step) -> None:
+    """Refuse a step that would fill a directory which has other data."""
+    deployment, topology = transition.deployment, transition.deployment.topology
+
+    def is_there(name: str) -> bool:
+        return topology.on_servers or name not in plan.bare
+
+    if step.action == "create" or (
+        step.action == "found" and not is_set_up(deployment, topology.cluster(step.where))
+    ):
+        for instance in topology.cluster(step.where).instances:
+            if instance.data_from and step.action == "found":
+                await together(*(refuse_other_data(deployment, instance, node) for node in list_standbys(instance)))
+            elif step.instance in {"", instance.name}:
+                await copies.refuse_occupied_directories(deployment, instance, filter(is_there, instance.nodes))
+    elif step.action in {"copy", "replace"} and is_there(step.where):
+        for instance in instances_on(topology, step.where):
+            others = tuple(node for node in instance.nodes if node != step.where and node not in plan.bare)
+            if step.instance in {"", instance.name}:
+                await copies.refuse_foreign_data(deployment, instance, step.where, others)
+
+
+async def _refuse_other_passphrase(transition: Transition, plan: Plan, work: Work) -> None:
+    """Refuse a passphrase other than the one that the archive was begun with."""
+    deployment = transition.deployment
+    now, was = deployment.topology.archive, transition.topologies[0].archive
+    if not (now and was and (now.endpoint, now.bucket, now.path) == (was.endpoint, was.bucket, was.path)):
+        return
+    if not any(step.action in {"equip", "make"} or SECRETS in step.subjects for step in work.steps):
+        return
+    wanted = archive_secrets(deployment, now)[SECRETS].content.encode()
+    nodes = [deployment.machine(name) for name in plan.asked if name not in {*plan.silent, *plan.bare}]
+    answers = await together(*(node.run(["sh", "-c", PASSPHRASE_IS], stdin=wanted) for node in nodes))
+    if {word for done in answers for word in done.stdout.split()} == {"other"}:
+        hint = "put the old passphrase back; it can't be changed"
+        what = "isn't the passphrase that the archive is encrypted with"
+        raise DeploymentError(what, where=now.passphrase_file or str(deployment.folder.secrets), hint=hint)
+
+
+async def _try_servers(transition: Transition, plan: Plan, work: Work, progress: Progress) -> None:
+    """Check that the servers reach each other's new ports, and that all packages are available."""
+    deployment, topology = transition.deployment, transition.deployment.topology
+    growing = {step.where for step in work.steps if step.action in {"create", "copy", "regroup", "equip"}}
+    growing.update(plan.bare)
+    for cluster in topology.clusters:
+        machines = [name for name in needed_by(topology, [cluster]) if name not in plan.silent]
+        if growing & {cluster.name, *machines}:
+            with progress.step("ports", cluster.name):
+                await bare.try_ports(deployment, machines, plan.bare)
+
+    async def ask_for_packages(name: str) -> None:
+        with progress.step(SYSTEM.installer.name, name):
+            await SYSTEM.installer.find_missing(deployment.machine(name), needs_of(topology, name).packages)
+
+    equipped = {*plan.bare, *(step.where for step in work.steps if step.action == "equip")}
+    await together(*map(ask_for_packages, equipped))
+    if not plan.silent:
+        await refuse_other_versions(deployment, equipped)

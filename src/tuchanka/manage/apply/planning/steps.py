@@ -1,0 +1,532 @@
+"""Turns a plan into the steps of ``apply``, in an order in which every step is safe, or refuses it. Pure.
+
+A standby can't replay the WAL of a primary that has a higher value of a parameter in ``AT_LEAST``. These are raised
+on the standbys first, and lowered on the primary first. Lowering restarts the primary in place, since a promoted
+standby would still have the old value. A node gets its files only in its turn, so no crash starts it with a new value
+too early.
+
+Source: PostgreSQL, "Hot Standby", Administrator's Overview.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Literal
+
+from tuchanka.base.errors import DeploymentError
+from tuchanka.cluster.contract.configuration import PARTS, ChangeImpact, Part, configuration_of
+from tuchanka.cluster.deployment.model import needed_by
+from tuchanka.cluster.deployment.revision import refuse_newer
+from tuchanka.manage.apply.planning import update_order
+from tuchanka.manage.apply.planning.membership import (
+    Reshape,
+    find_member_changes,
+    list_cluster_versions,
+    narrow_to_lasting,
+    refuse_unsafe_members,
+)
+from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.scope import ANEW, collect_standby_vips, find_refused_keys
+from tuchanka.manage.apply.planning.wanted import HOSTS, find_impact
+from tuchanka.manage.install.needs import instances_on
+from tuchanka.manage.install.renewal import Renewable
+from tuchanka.services import registry
+from tuchanka.services.base import Sql
+from tuchanka.topology.differ import find_key_changes
+from tuchanka.topology.types import Cluster, Instance, Topology
+
+AT_LEAST = frozenset(
+    {
+        *("max_connections", "max_locks_per_transaction", "max_prepared_transactions"),
+        *("max_wal_senders", "max_worker_processes"),
+    }
+)
+UPDATE_FIRST = "run 'tuchanka apply --take-over' with the unchanged topology first"
+TAKE_OVER = "review the plan, add the changes that you want to keep to the topology, and pass --take-over"
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One action of ``apply``, on a machine or for a cluster.
+
+    ``subjects`` are the paths to write, or the keys to share. ``configure`` writes an instance's files,
+    takes ``resets`` (file, parameter) out of others, and reloads; a ``switchover`` leads away from the machine.
+    For a cluster are ``share``; ``reload stack``, which all nodes do together; and ``restart stack``, for which one
+    node after the other leaves it. ``make`` has bare machines as its subjects, ``migrate`` a title. Where ``nodes``
+    are named, only these leave for ``restart stack``, or take part in the ``reload stack`` of a pair that is running
+    alone.
+    """
+
+    action: Literal[
+        "write",
+        "configure",
+        "restart standby",
+        "restart primary",
+        "switchover",
+        "share",
+        "reload stack",
+        "restart stack",
+        "make",
+        "found",
+        "replace",
+        "equip",
+        "run sql",
+        "create",
+        "copy",
+        "regroup",
+        "leave",
+        "hand over",
+        "set aside",
+        "retire",
+        "renew",
+        "give secrets",
+        "migrate",
+        "update",
+    ]
+    where: str
+    instance: str = ""
+    subjects: tuple[str, ...] = ()
+    resets: tuple[tuple[str, str], ...] = ()
+    nodes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Work:
+    """The steps of a change, the differences that they end, the differences that are left, and the clusters affected.
+
+    Those that are ``serving`` have to be healthy first, and are measured.
+    """
+
+    steps: tuple[Step, ...]
+    taken: tuple[Difference, ...]
+    left: tuple[Difference, ...]
+    clusters: tuple[str, ...]
+    serving: tuple[str, ...] = ()
+
+
+def decide_steps(
+    plan: Plan,
+    was: Topology,
+    now: Topology,
+    begun: Sequence[Topology] = (),
+    *,
+    take_over: bool = False,
+    prune: bool = False,
+    renew: Sequence[Renewable] = (),
+) -> Work:
+    """Return the steps that ``apply`` takes for a plan; ``begun`` are the topologies of unfinished changes.
+
+    Raises:
+        DeploymentError: it does nothing; the message says what to do instead.
+    """
+    for machine, stamp in plan.stamps.items():
+        refuse_newer(stamp, machine)
+    earlier = (was, *begun)
+    running = [cluster for cluster in now.clusters if cluster.name not in {*plan.new, *plan.idle}]
+    _refuse_keys(plan, was, now, prune=prune)
+    for cluster in running:
+        refuse_unsafe_members(now, cluster, earlier, prune=prune)
+    for obstacle in plan.obstacles:
+        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+    if renew:
+        return _plan_renewal(plan, now, [cluster.name for cluster in running], renew)
+    made = [Step("make", now.name, subjects=plan.bare)] if plan.bare else []
+    if replaced := [*_plan_replacements(plan, now, running, earlier)]:
+        touched = {step.subjects[0] for step in replaced}
+        return Work((*made, *replaced), (), plan.differences, tuple(sorted(touched)))
+    taken = [difference for difference in plan.differences if is_taken(difference, take_over=take_over)]
+    left = [difference for difference in plan.differences if difference not in taken]
+    _refuse_conflicts(taken, left)
+    update_order.refuse_mixed_programs(taken, left)
+    lasting = narrow_to_lasting(now, earlier)
+    keys = [change for other in earlier for change in find_key_changes(other, now)]
+    equips = any(change.kind in {"members", "services"} for change in keys)
+    regroups = any(find_member_changes(cluster, earlier).regroups for cluster in running)
+    files = _select_asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
+    alone, joint = update_order.split_paths(now, update_order.find_outdated_paths(plan, taken))
+    if plan.alone and not (keys or plan.bare):
+        return _plan_lone_update(plan, now, taken, alone, joint)
+    files = {name: {**joint.get(name, {}), **files.get(name, {})} for name in {**files, **joint}}
+    steps = [
+        *_plan_updates(plan, now, taken, left, alone),
+        *made,
+        *(step for machine in files if not now.is_node(machine) for step in _plan_write(machine, files[machine])),
+    ]
+    for cluster in (cluster for cluster in now.clusters if cluster.name not in plan.new):
+        if keys or not _gets_slower_watchdogs(cluster, earlier):  # a longer wait alone is safe beside any timeouts
+            _refuse_unknown_timeouts(plan, now, cluster)
+        reshape = find_member_changes(cluster, earlier) if cluster in running else Reshape()
+        parts = _plan_parts(plan, cluster, lasting.cluster(cluster.name), files, taken)
+        if cluster in running:
+            parts["nodes"] += _plan_sql(now, lasting.cluster(cluster.name), was)
+        if cluster.traits.sets_watchdog and _gets_slower_watchdogs(cluster, earlier):
+            # Updates and migrations write its nodes' files, whose watchdog margin needs the longer lease.
+            steps[:0], parts["shared"] = parts["shared"], []
+        if reshape:
+            steps += _plan_member_changes(cluster, reshape, parts)
+        else:
+            order = _order_parts(cluster, earlier, now, is_running=cluster in running)
+            steps += (step for part in order for step in parts[part])
+    steps += (Step("found", name) for name in plan.new)
+    witnesses = {other.witness.name for other in earlier if other.witness and not now.witness}
+    steps += (Step("retire", name) for name in sorted(witnesses))
+    return _assemble_work(plan, now, steps, taken, left)
+
+
+def _order_parts(cluster: Cluster, earlier: Sequence[Topology], now: Topology, *, is_running: bool) -> Sequence[Part]:
+    was, *begun = earlier
+    order = configuration_of(cluster).order_parts(cluster.name, was, begun, now) if is_running else PARTS
+    if moved := _list_vip_changes(cluster, earlier):  # the standbys follow a VIP only while it exists
+        return ("shared", "nodes", "quorum") if moved[0].has_vip else PARTS
+    return order
+
+
+def _list_vip_changes(cluster: Cluster, earlier: Sequence[Topology]) -> list[Instance]:
+    """Return the instances whose primary gains or loses its VIP."""
+    before = {
+        (one.name, one.has_vip) for was in list_cluster_versions(cluster.name, earlier) for one in was.instances
+    }
+    return [instance for instance in cluster.instances if (instance.name, not instance.has_vip) in before]
+
+
+def _gets_slower_watchdogs(cluster: Cluster, earlier: Sequence[Topology]) -> bool:
+    return any(before.reset_factor < cluster.reset_factor for before in list_cluster_versions(cluster.name, earlier))
+
+
+def _plan_updates(
+    plan: Plan,
+    now: Topology,
+    taken: Sequence[Difference],
+    left: Sequence[Difference],
+    files: Mapping[str, tuple[str, ...]],
+) -> Iterator[Step]:
+    """Yield the steps that bring the machines up to this version; no migration begins beside programs that stay."""
+    machines = update_order.order_standbys_first(plan, now)
+    for machine in machines:
+        if secrets := update_order.find_new_secrets(taken, machine):
+            yield Step("give secrets", machine, subjects=secrets)
+    staying = {difference.where for difference in left if difference.origin == "unknown"}
+    for cluster, migration in plan.migrations:
+        if not staying & {node.name for node in now.cluster(cluster).nodes}:
+            yield Step("migrate", cluster, subjects=(migration.title,))
+    yield from (Step("update", machine, subjects=files[machine]) for machine in machines if files.get(machine))
+
+
+def _plan_lone_update(
+    plan: Plan,
+    now: Topology,
+    taken: Sequence[Difference],
+    files: Mapping[str, tuple[str, ...]],
+    joint: Mapping[str, Mapping[str, ChangeImpact]],
+) -> Work:
+    """Return the work while a pair is running alone: what the machines can get while they serve."""
+    steps = [step for step in _plan_updates(plan, now, taken, (), files) if step.action != "migrate"]
+    steps += (step for name in plan.alone for step in _plan_lone_timeouts(plan, now.cluster(name), taken, joint))
+    written = {(place, path) for step in steps for place in step.nodes or [step.where] for path in step.subjects}
+    ended = [
+        difference
+        for difference in taken
+        if all((difference.where, path) in written for path in difference.paths or [difference.subject])
+    ]
+    left = [difference for difference in plan.differences if difference not in ended]
+    work = _assemble_work(replace(plan, unseen=()), now, steps, ended, left)
+    return replace(work, serving=tuple(name for name in work.serving if name not in plan.alone))
+
+
+def _plan_lone_timeouts(
+    plan: Plan, cluster: Cluster, taken: Sequence[Difference], joint: Mapping[str, Mapping[str, ChangeImpact]]
+) -> Iterator[Step]:
+    """Yield this version's shared keys, and then the reload that relies on them; neither if a key has to wait."""
+    shared = [difference for difference in taken if (difference.kind, difference.where) == ("shared", cluster.name)]
+    if any(name == cluster.name and configuration_of(cluster).shared_name in what for name, what in plan.unseen):
+        return
+    if any(difference.consequence != "nothing" or difference.instance for difference in shared):
+        return
+    yield from _plan_share(cluster, shared)
+    nodes = tuple(node.name for node in cluster.nodes if node.name not in plan.silent)
+    if paths := {path for node in nodes for path, usage in joint.get(node, {}).items() if usage.together}:
+        yield Step("reload stack", cluster.name, subjects=tuple(sorted(paths)), nodes=nodes)
+
+
+def _plan_renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequence[Renewable]) -> Work:
+    """Return the work for new passwords or certificates: it is done by itself, and on all machines."""
+    if plan.keys or plan.bare or plan.migrations or not clusters:
+        raise DeploymentError(
+            "--renew can't be combined with other changes", where=now.source, hint="run apply without --renew first"
+        )
+    for machine, why in plan.silent.items():
+        raise DeploymentError(
+            f"is unavailable, so its credentials can't be rotated: {why}",
+            where=machine,
+            hint="run 'tuchanka up' to start it",
+        )
+    steps = tuple(Step("renew", now.name, subjects=(str(one),)) for one in dict.fromkeys(what))
+    return Work(steps, (), plan.differences, tuple(clusters), tuple(clusters))
+
+
+def _assemble_work(
+    plan: Plan, now: Topology, steps: Sequence[Step], taken: Sequence[Difference], left: Sequence[Difference]
+) -> Work:
+    secrets = {difference.subject for difference in taken if difference.kind == "secret"}
+
+    def clusters(chosen: Iterable[Step]) -> tuple[str, ...]:
+        places = {step.where for step in chosen if step.action != "make" and step.subjects != (HOSTS,)}
+        return tuple(one.name for one in now.clusters if places & {one.name, *(node.name for node in one.nodes)})
+
+    # A password that is wrong keeps a cluster from being healthy.
+    disturbing = (
+        step for step in steps if step.action != "found" and not (step.subjects and secrets >= {*step.subjects})
+    )
+    serving = tuple(name for name in clusters(disturbing) if name not in plan.idle)
+    for name, what in plan.unseen:
+        if name in serving:
+            raise DeploymentError(
+                f"apply can't determine {what}", where=name, hint="run 'tuchanka status' for details"
+            )
+    return Work(tuple(steps), tuple(taken), tuple(left), clusters(steps), serving)
+
+
+def _plan_replacements(
+    plan: Plan, now: Topology, running: Sequence[Cluster], earlier: Sequence[Topology]
+) -> Iterator[Step]:
+    """Yield a step for each machine of a running cluster that was reinstalled."""
+    for cluster in running:
+        had = (needed_by(other, list_cluster_versions(cluster.name, [other])) for other in (*earlier, now))
+        for name in sorted({*plan.bare}.intersection(*had)):
+            if any(find_key_changes(other, now) for other in earlier):
+                hint = "first run 'tuchanka apply' with the last applied topology to rebuild the machine"
+                raise DeploymentError("has lost its installation", where=name, hint=hint)
+            yield Step("replace", name, subjects=(cluster.name,))
+
+
+def _plan_member_changes(cluster: Cluster, reshape: Reshape, parts: Mapping[Part, list[Step]]) -> Iterator[Step]:
+    """Yield the steps for a cluster whose members change."""
+    if any(step.action.startswith(("restart", "switchover")) for step in parts["nodes"]):
+        what = "a setting requires a restart, and the cluster's members change too"
+        raise DeploymentError(what, where=cluster.name, hint="change the setting with a separate apply")
+    staying = [(instance, node) for instance, node in reshape.old_copies if node not in reshape.going]
+    yield from (Step("leave", node) for node in reshape.going)
+    yield from (Step("hand over", node, one.name) for one, node in staying if one not in reshape.old_instances)
+    for part in reshape.order:
+        if part == "nodes":
+            yield from (Step("set aside", node, instance.name) for instance, node in staying)
+        if part == "quorum" and reshape.regroups:
+            yield Step(
+                "regroup", cluster.name, subjects=tuple(path for step in parts[part] for path in step.subjects)
+            )
+        else:
+            yield from parts[part]
+        if part == "nodes":
+            yield from (Step("create", cluster.name, instance.name) for instance in reshape.new_instances)
+            yield from (Step("copy", node, instance.name) for instance, node in reshape.new_copies)
+    yield from (Step("retire", node) for node in reshape.going)
+
+
+def _plan_sql(now: Topology, cluster: Cluster, was: Topology) -> Iterator[Step]:
+    for instance in cluster.instances:
+        if find_new_sql(now, was, instance.name, defaultdict(str)):
+            yield Step("run sql", cluster.name, instance.name)
+
+
+def find_new_sql(now: Topology, was: Topology, instance: str, passwords: Mapping[str, str]) -> list[Sql]:
+    """Return the SQL that the services need in an instance, and did not need before the change."""
+    wanted, done = (
+        registry.sql(one, one.cluster_with_instance(instance).instance(instance), passwords) for one in (now, was)
+    )
+    return [sql for sql in wanted if sql not in done]
+
+
+def is_below_primary(plan: Plan, instance: str) -> bool:
+    """Say whether a standby has less of an ``AT_LEAST`` parameter than its primary, which stops its replay."""
+    primary = plan.primaries.get(instance)
+    low = {
+        (difference.where, difference.subject)
+        for difference in plan.differences
+        if difference.instance == instance and difference.subject in AT_LEAST and difference.direction > 0
+    }
+    return any((primary, name) not in low for _, name in low)
+
+
+def is_taken(difference: Difference, *, take_over: bool) -> bool:
+    """Say whether ``apply`` ends a difference: in PostgreSQL's settings, in a changed key, or in an outdated file."""
+    is_ours = difference.instance or difference.asked or difference.outdated or difference.origin == "given"
+    return bool(is_ours) and (take_over or not difference.by_hand)
+
+
+def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> None:
+    if found := find_refused_keys(was, now, plan.new):
+        (key, instead), more = found[0], f" (nor {len(found) - 1} more)" if found[1:] else ""
+        raise DeploymentError(f"apply can't change this key{more}", where=f"{now.source}: {key}", hint=instead)
+    inheriting = {
+        one.name for cluster in was.clusters for one in cluster.instances if one.data_from and one.inherited
+    }
+    for instance in (one for cluster in now.clusters for one in cluster.instances if one.name in inheriting):
+        if not (instance.data_from or prune):
+            what = f"without data_from, {instance.name} loses the settings and rules of its single server"
+            raise DeploymentError(what, where=now.source, hint="review the plan, and pass --prune to confirm that")
+    gone = sorted(vip.name for _, vip in collect_standby_vips(was) - collect_standby_vips(now))
+    kept = {one.name: one for cluster in now.clusters if cluster.name not in plan.new for one in cluster.instances}
+    for old in (one for cluster in was.clusters for one in cluster.instances if one.name in kept):
+        gone += [old.primary_vip.name] if old.has_vip and not kept[old.name].has_vip else []
+        gone += [f"the proxies of {old.name}"] if old.proxy and not kept[old.name].proxy else []
+    if gone and not prune:
+        hint = "pass --prune to confirm the removal"
+        raise DeploymentError(f"clients may still use {' and '.join(gone)}", where=now.source, hint=hint)
+
+
+def _refuse_conflicts(taken: Sequence[Difference], left: Sequence[Difference]) -> None:
+    for difference in left:
+        beside = {other.subject for other in taken if other.instance and other.instance == difference.instance}
+        conflicts = (
+            (difference.asked, "the topology also changes it"),
+            (difference.dormant and bool(beside), "a reload or restart would activate the change"),
+            (difference.subject in AT_LEAST & beside, "a standby's value must not be lower than the primary's"),
+        )
+        if why := next((text for holds, text in conflicts if holds), ""):
+            who = "by hand" if difference.origin == "hand" else "by hand or by an earlier version"
+            what = f"{difference.subject} was changed {who}, and {why}"
+            raise DeploymentError(what, where=difference.where, hint=TAKE_OVER)
+
+
+def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -> None:
+    """Refuse to change fencing timeouts that match no topology, since no order is known to be safe then."""
+    nodes, find_key_impact = {node.name for node in cluster.nodes}, configuration_of(cluster).find_key_impact
+    fencing = [
+        difference
+        for difference in plan.differences
+        if (difference.where in nodes and find_impact(topology, difference.where, difference.subject).fences)
+        or (difference.where == cluster.name and find_key_impact(cluster, difference.subject).fences)
+    ]
+    if not any(difference.asked for difference in fencing):
+        return
+    for difference in fencing:
+        if difference.origin not in {"topology", "version"}:
+            what = (
+                f"{difference.subject} matches no applied topology, so the timeouts can't be changed in a safe order"
+            )
+            hint = (
+                "review the plan, and undo the manual change first" if difference.origin == "hand" else UPDATE_FIRST
+            )
+            raise DeploymentError(what, where=difference.where, hint=hint)
+
+
+def _select_asked_files(
+    plan: Plan, topology: Topology, lasting: Topology, taken: Sequence[Difference], *, equips: bool, regroups: bool
+) -> dict[str, dict[str, ChangeImpact]]:
+    """Return machine → the changed files that no running server reads, whether or not they are written already.
+
+    Where the change ``equips`` machines, services may get files that nothing else puts in force.
+    """
+    found = {}
+    for machine, paths in plan.asked.items():
+        if paths and machine in plan.silent:
+            what = "is unreachable, so its files can't be changed"
+            raise DeploymentError(what, where=machine, hint="run 'tuchanka up' to start it")
+        serves = {instance.name for instance in instances_on(lasting, machine)}
+        usages = {path: find_impact(topology, machine, path) for path in paths}
+        found[machine] = {
+            path: ChangeImpact("service") if usage.instance else usage
+            for path, usage in usages.items()
+            if usage.instance not in serves
+        }
+        for path, usage in found[machine].items():
+            comes_along = regroups if usage.of_voters else equips and usage.consequence == "service"
+            if usage.activation is None and not comes_along:
+                raise DeploymentError(f"apply can't change {path}", where=machine, hint=ANEW)
+        found[machine] |= {
+            one.subject: ChangeImpact("service")
+            for one in taken
+            if (one.kind, one.where) == ("secret", machine) and not one.outdated
+        }
+    return {machine: usages for machine, usages in found.items() if machine not in plan.bare}
+
+
+def _plan_parts(
+    plan: Plan,
+    cluster: Cluster,
+    lasting: Cluster,
+    files: Mapping[str, Mapping[str, ChangeImpact]],
+    taken: Sequence[Difference],
+) -> dict[Part, list[Step]]:
+    """Return the steps of each part. A restart of the stack comes last in its part, since it moves primaries."""
+    own = {node.name: files.get(node.name, {}) for node in cluster.nodes}
+
+    def paths(wanted: Callable[[ChangeImpact], object]) -> tuple[str, ...]:
+        return tuple({path: None for usages in own.values() for path, usage in usages.items() if wanted(usage)})
+
+    on_nodes = [step for node, usages in own.items() for step in _plan_write(node, usages)]
+    for instance in lasting.instances:
+        of_instance = [difference for difference in taken if difference.instance == instance.name]
+        restarts = any(difference.consequence == "restart" for difference in of_instance)
+        # For a reload it needn't be known: it may be on a node that goes.
+        primary = plan.primaries.get(instance.name, None if restarts else instance.nodes[0])
+        on_nodes += _plan_instance(cluster, instance, of_instance, primary)
+    if away := paths(lambda usage: usage.while_away):
+        leaving = tuple(node for node, usages in own.items() if usages.keys() & {*away})
+        on_nodes.append(Step("restart stack", cluster.name, subjects=away, nodes=leaving))
+    together = paths(lambda usage: usage.together)
+    return {
+        "nodes": on_nodes,
+        "quorum": [Step("reload stack", cluster.name, subjects=together)] if together else [],
+        "shared": [*_plan_share(cluster, [difference for difference in taken if not difference.instance])],
+    }
+
+
+def _plan_write(machine: str, files: Mapping[str, ChangeImpact]) -> Iterator[Step]:
+    alone = {path: usage for path, usage in files.items() if update_order.is_written_alone(usage)}
+    if alone:
+        equips = any(usage.activation is None for usage in alone.values())
+        yield Step("equip" if equips else "write", machine, subjects=tuple(alone))
+
+
+def _plan_share(cluster: Cluster, differences: Sequence[Difference]) -> Iterator[Step]:
+    own = [
+        difference for difference in differences if (difference.kind, difference.where) == ("shared", cluster.name)
+    ]
+    if own:
+        yield Step("share", cluster.name, own[0].instance, tuple(difference.subject for difference in own))
+
+
+def _plan_instance(
+    cluster: Cluster, instance: Instance, differences: Sequence[Difference], primary: str | None
+) -> Iterator[Step]:
+    if not differences:
+        return
+    if primary is None:
+        hint = f"run 'tuchanka up {cluster.name}' to start it, then run apply again"
+        raise DeploymentError("has no primary", where=instance.name, hint=hint)
+    standbys = [node for node in instance.nodes if node != primary]
+    lowers = _must_primary_go_first(instance, differences, primary)
+    yield from _plan_share(cluster, differences)
+    for node in [primary, *standbys] if lowers else [*standbys, primary]:
+        own = [difference for difference in differences if difference.where == node and difference.kind != "shared"]
+        if own:
+            paths = tuple(difference.subject for difference in own if difference.kind == "file")
+            resets = tuple((file, difference.subject) for difference in own for file in difference.overrides)
+            yield Step("configure", node, instance.name, paths, resets)
+        if any(difference.consequence == "restart" for difference in own):
+            if node != primary:
+                yield Step("restart standby", node, instance.name)
+            elif lowers or not standbys or instance.failback == "automatic":
+                yield Step("restart primary", node, instance.name)
+            else:
+                yield Step("switchover", node, instance.name)
+
+
+def _must_primary_go_first(instance: Instance, differences: Sequence[Difference], primary: str) -> bool:
+    """Say whether the primary must be changed before the standbys.
+
+    Raises:
+        DeploymentError: the standbys have to, too.
+    """
+    bound = [difference for difference in differences if difference.subject in AT_LEAST]
+    down = [difference.subject for difference in bound if difference.where == primary and difference.direction < 0]
+    up = [difference.subject for difference in bound if difference.where != primary and difference.direction > 0]
+    if down and up:
+        what = f"{up[0]} must be raised on the standbys first, but {down[0]} must be lowered on the primary first"
+        raise DeploymentError(
+            what,
+            where=instance.name,
+            hint="raise the first setting with one apply, then lower the other setting with a second apply",
+        )
+    return bool(down)

@@ -1,0 +1,42 @@
+"""Starts a short-lived PostgreSQL server with new configuration files, to find out whether they work."""
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from tuchanka.base.errors import InputError
+from tuchanka.base.files import File
+from tuchanka.machines.base import Node
+from tuchanka.machines.providers.machine import as_tar
+from tuchanka.manage.apply.planning.wanted import SERVER_FILES
+from tuchanka.node.postgres.complaints import last_complaint
+from tuchanka.node.postgres.trial_start import TRIAL_DIRECTORY, read_glance
+from tuchanka.topology.types import Instance
+
+TRIAL_S = 120.0
+TRIAL = TRIAL_DIRECTORY + Path(__file__).with_name("trial.sh").read_text(encoding="utf-8")
+
+
+async def try_configuration(machine: Node, instance: Instance, files: Mapping[str, File]) -> None:
+    """Start a short-lived server with the instance's new files; nothing of the instance is touched.
+
+    Raises:
+        InputError: it doesn't start, in its own words.
+    """
+    paths = instance.paths
+    trial = f"apply-{instance.name}"
+    done = await machine.run(
+        ["sh", "-ec", TRIAL, "trial", paths.programs, paths.data, trial],
+        stdin=as_tar({name: files[f"{paths.config}/{name}"] for name in SERVER_FILES}),
+        user="postgres",
+        timeout=TRIAL_S,
+        check=False,
+    )
+    log = re.sub(rf"[\w/]*/{trial}\.\w{{6}}/", "", done.stderr)
+    if why := _cause(log) if done.status else read_glance(done.stdout):
+        what = f"{instance.name} would not start with the new configuration: {why}"
+        raise InputError(what, where=machine.name, hint="correct the topology; nothing was changed")
+
+
+def _cause(log: str) -> str:
+    return last_complaint(log) or log.strip() or "the server exited without a message"

@@ -1,0 +1,97 @@
+"""The files that a topology wants on a machine, and what it takes to change each of them. Pure."""
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+
+from tuchanka.base.files import File
+from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_of
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.system import CHRONY
+from tuchanka.manage.install.needs import instances_on
+from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
+from tuchanka.services.proxy import service as proxy
+from tuchanka.services.zabbix.monitored import MONITORED
+from tuchanka.stacks.common import slot_guard
+from tuchanka.stacks.common.storage import is_storage_file
+from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.values import SECRET_NAME
+
+SERVER_FILES = ("postgresql.conf", "pg_hba.conf", "pg_ident.conf")
+HOSTS = "/etc/hosts"
+PROGRAMS = ("/usr/lib/", "/usr/local/", "/usr/sbin/")
+NODE_COMMANDS = ("/usr/lib/tuchanka/restore/", "/usr/local/bin/")
+# systemd makes it a link to /etc/locale.conf at each boot (Debian's tmpfiles.d/debian.conf).
+NOT_KEPT = "/etc/default/locale"
+SETTING = re.compile(r"^([\w.]+) = (?:'(.*)'|(\S+))$", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """Path → file of one machine: the wanted files, its secrets, and the files of each earlier topology.
+
+    Servers aren't asked for the parameters that match ``hidden``: what they answer is logged. The secrets that are
+    ``given`` may come from the user's files.
+    """
+
+    machine: str
+    files: Mapping[str, File]
+    secrets: Mapping[str, File]
+    earlier: tuple[Mapping[str, File], ...]
+    usages: Mapping[str, ChangeImpact]
+    hidden: str = f"passphrase_command$|[.].*({SECRET_NAME})"
+    given: Collection[str] = ()
+
+    def is_asked(self, path: str) -> bool:
+        """Say whether the topology changes the file."""
+        return any(files.get(path) != self.files.get(path) for files in self.earlier)
+
+
+def render_wanted(
+    machine: str, topology: Topology, earlier: Sequence[Topology], secrets: Mapping[str, File]
+) -> Wanted:
+    """Render a machine's files for the wanted topology and for each earlier topology."""
+    files = _files(topology, machine)
+    having = [other for other in earlier if other.has_machine(machine)]
+    before = tuple(files if other == topology else _files(other, machine) for other in having or [topology])
+    paths = sorted({*files, *secrets}.union(*before))
+    return Wanted(machine, files, secrets, before, {path: find_impact(topology, machine, path) for path in paths})
+
+
+def _files(topology: Topology, machine: str) -> dict[str, File]:
+    return {path: file for path, file in machine_files(topology, machine).items() if path != NOT_KEPT}
+
+
+def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
+    """Return what it takes to change a file on a machine."""
+    if is_storage_file(path) or slot_guard.is_guard_file(path):
+        activation = "systemctl daemon-reload" if is_storage_file(path) else slot_guard.ACTIVATION
+        return ChangeImpact("nothing", activation=activation)
+    for cluster in [topology.cluster_of(machine)] if topology.is_node(machine) else topology.clusters:
+        if usage := configuration_of(cluster).find_file_impact(cluster, path):
+            return usage
+    folder, _, name = path.rpartition("/")
+    for instance in instances_on(topology, machine):
+        if folder == instance.paths.config:
+            return ChangeImpact("reload" if name in SERVER_FILES else "nothing", instance.name)
+    if path == CHRONY or path.startswith(proxy.PROXY_PATHS):
+        return ChangeImpact("service", activation="systemctl try-restart chrony" if path == CHRONY else proxy.RELOAD)
+    if path == MONITORED:  # it has whole instances, and the collector reads none of the keys that apply changes
+        return ChangeImpact("service", activation="")
+    is_read_by_each_run = path.startswith(NODE_COMMANDS) or path in {HOSTS, ARCHIVE_SETTINGS}
+    return ChangeImpact("nothing", activation="") if is_read_by_each_run else ChangeImpact("service")
+
+
+def settings_file(instance: Instance) -> str:
+    """Return the path that the instance's settings are rendered for."""
+    return f"{instance.paths.config}/postgresql.conf"
+
+
+def parse_settings(files: Mapping[str, File], instance: Instance) -> dict[str, str]:
+    """Return parameter → value in the instance's postgresql.conf as it is rendered; the last line wins."""
+    text = files.get(settings_file(instance), File("")).content
+    return {name.lower(): bare or _unquote(quoted) for name, quoted, bare in SETTING.findall(text)}
+
+
+def _unquote(text: str) -> str:
+    return re.sub(r"''|\\[\\n]", lambda escape: {"\\n": "\n"}.get(escape[0], escape[0][0]), text)

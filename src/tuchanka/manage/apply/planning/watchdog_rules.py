@@ -1,0 +1,207 @@
+"""From the watchdogs of servers to the reset factor of each cluster, and what the plan says about them. Pure."""
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from tuchanka.base.errors import DeploymentError
+from tuchanka.cluster.contract.blueprint import blueprint_of, watchdog_s
+from tuchanka.cluster.deployment.watchdogs import (
+    PROBE_S,
+    Basis,
+    Device,
+    Measurement,
+    factors_of,
+    rate_device,
+    with_factors,
+)
+from tuchanka.manage.apply.planning.membership import find_member_changes
+from tuchanka.manage.apply.planning.model import Obstacle, Plan
+from tuchanka.manage.apply.planning.steps import decide_steps
+from tuchanka.topology.differ import differences
+from tuchanka.topology.machines import UNMEASURED_FACTOR
+from tuchanka.topology.traits import NAMES
+from tuchanka.topology.types import Cluster, Topology
+
+OWN_HOLDERS = frozenset({"sbd", *NAMES})
+"""The processes of the stacks that open a watchdog: sbd, or a daemon with its stack's name."""
+MEASURE = "run 'tuchanka watchdog --measure NODE', which resets a standby's node; then run apply again"
+MEASURE_BARE = "run 'tuchanka apply --measure-watchdogs', which resets each new server once"
+
+
+@dataclass(frozen=True, slots=True)
+class NodeWatchdog:
+    """A node's watchdog, and the factor that it counts with. Without a ``device``, ``basis`` is ``None``."""
+
+    node: str
+    cluster: str
+    device: Device | None
+    measurement: Measurement | None
+    factor: float
+    basis: Basis | None
+
+    @property
+    def needs_measuring(self) -> bool:
+        """Whether a measurement would replace an assumption."""
+        return self.basis in {"unmeasured", "outdated", "failed"}
+
+
+def uses_watchdogs(cluster: Cluster) -> bool:
+    """Say whether the cluster's stack opens the watchdog of a node that has one."""
+    return cluster.patroni.watchdog != "off" if cluster.traits.sets_watchdog else cluster.fencing.watchdog
+
+
+def requires_watchdogs(cluster: Cluster) -> bool:
+    """Say whether the cluster can't work without a watchdog on each node."""
+    return cluster.patroni.watchdog == "required" if cluster.traits.sets_watchdog else cluster.fencing.watchdog
+
+
+def choose_probe_timeout_s(topology: Topology, cluster: Cluster) -> int:
+    """Return the timeout with which the cluster's watchdogs are measured."""
+    return PROBE_S if cluster.traits.sets_watchdog else min(PROBE_S, watchdog_s(topology))
+
+
+def rate_nodes(
+    topology: Topology, devices: Mapping[str, Device | None], measurements: Mapping[str, Measurement]
+) -> tuple[NodeWatchdog, ...]:
+    """Rate the watchdog of each node that has answered."""
+    rated = []
+    for node, device in devices.items():
+        cluster, measurement = topology.cluster_of(node), measurements.get(node)
+        if device is None:
+            factor = UNMEASURED_FACTOR if requires_watchdogs(cluster) else 1.0
+            rated.append(NodeWatchdog(node, cluster.name, None, measurement, factor, None))
+        else:
+            rating = rate_device(device, measurement, choose_probe_timeout_s(topology, cluster))
+            rated.append(NodeWatchdog(node, cluster.name, device, measurement, *rating))
+    return tuple(rated)
+
+
+def find_needed_factors(
+    topology: Topology, watchdogs: Sequence[NodeWatchdog], applied: Mapping[str, float]
+) -> dict[str, float]:
+    """Return cluster → the factor of its slowest watchdog; a node that has not answered counts as it did before."""
+    known = {watchdog.node: watchdog.factor for watchdog in watchdogs}
+    return {
+        cluster.name: max(
+            known.get(node.name, applied.get(cluster.name, UNMEASURED_FACTOR)) for node in cluster.nodes
+        )
+        if uses_watchdogs(cluster)
+        else 1.0
+        for cluster in topology.clusters
+    }
+
+
+def choose_next_factors(
+    topology: Topology,
+    needed: Mapping[str, float],
+    earlier: Sequence[Topology],
+    running: Collection[str],
+    *,
+    postpone: bool = False,
+) -> dict[str, float]:
+    """Return the factors for this ``apply``: the ``needed`` factors, where a ``running`` cluster can take them now.
+
+    ``earlier`` are the applied topology, and those of unfinished changes, the latest first. An unfinished change is
+    ended, or taken back, with its own factors. Timeouts don't shrink while members come or go.
+    """
+    was, *begun = earlier
+    same = (other for other in (*begun, was) if not differences(other, topology))
+    held = factors_of(was) | factors_of(next(same, begun[0] if begun else was))
+    factors = dict(needed)
+    for cluster in (cluster for cluster in topology.clusters if cluster.name in running):
+        before = held.get(cluster.name, needed[cluster.name])
+        if begun or postpone:
+            factors[cluster.name] = before
+        elif find_member_changes(cluster, earlier):
+            factors[cluster.name] = max(before, needed[cluster.name])
+    return factors
+
+
+def find_refusal(plan: Plan, earlier: Sequence[Topology], now: Topology, *, take_over: bool) -> Obstacle | None:
+    """Return why ``apply`` would refuse a plan, if something that was changed by hand may be the cause."""
+    if not any(difference.by_hand for difference in plan.differences):
+        return None
+    try:
+        decide_steps(plan, earlier[0], now, earlier[1:], take_over=take_over, prune=True)
+    except DeploymentError as error:
+        return Obstacle(error.where, error.what, error.hint)
+    return None
+
+
+def predict_failover_s(topology: Topology, cluster: str, factor: float) -> float:
+    """Return the predicted time of a failover that no fencing device shortens, with timeouts for this factor."""
+    adapted = with_factors(topology, {cluster: factor})
+    own = adapted.cluster(cluster)
+    (sheet,) = blueprint_of(own.stack).make_timing_sheets(adapted, [own], {"unlink": "failover without device"})
+    return sheet.predicted["unlink"].seconds
+
+
+def is_too_short(topology: Topology, cluster: str, applied: float, needed: float) -> bool:
+    """Say whether the needed factor takes longer timeouts; a value in the topology may be long enough for both."""
+    return applied < needed and predict_failover_s(topology, cluster, applied) < predict_failover_s(
+        topology, cluster, needed
+    )
+
+
+def find_holders(node: str, device: Device) -> Iterator[Obstacle]:
+    """Yield the program beside the stack that has the watchdog, or takes it at the next boot."""
+    others = [name for name in device.holders if name not in OWN_HOLDERS]
+    if device.runtime_setting or "systemd" in others:
+        what = f"systemd takes /dev/watchdog (RuntimeWatchdogSec={device.runtime_setting or 'on'})"
+        hint = (
+            "set RuntimeWatchdogSec=off in /etc/systemd/system.conf and its drop-ins; run 'systemctl daemon-reexec'"
+        )
+        yield Obstacle(node, f"{what}, so the cluster can't use it", hint)
+    elif others:
+        yield Obstacle(node, f"{others[0]} holds /dev/watchdog, so the cluster can't use it", "stop and disable it")
+
+
+def find_conflicts(topology: Topology, watchdog: NodeWatchdog, *, is_bare: bool) -> Iterator[Obstacle]:
+    """Yield what keeps a node's watchdog from protecting its cluster."""
+    device, node = watchdog.device, watchdog.node
+    if device is None:
+        if not is_bare and requires_watchdogs(topology.cluster(watchdog.cluster)):
+            yield Obstacle(node, "has no /dev/watchdog", "load the watchdog driver, and configure it to load at boot")
+        return
+    yield from find_holders(node, device)
+    if watchdog.basis == "failed":
+        again = "apply --measure-watchdogs" if is_bare else f"watchdog --measure {node}"
+        hint = f"enable it in the firmware, or load another driver; then run 'tuchanka {again}'"
+        yield Obstacle(node, f"its watchdog ({device.identity}) did not reset the node during the measurement", hint)
+
+
+def explain_factors(
+    topology: Topology,
+    watchdogs: Sequence[NodeWatchdog],
+    applied: Mapping[str, float],
+    needed: Mapping[str, float],
+    *,
+    bare: Collection[str] = (),
+    postponed: bool = False,
+) -> Iterator[Obstacle]:
+    """Yield the consequences of the watchdogs for each cluster; ``applied`` has the running clusters only."""
+    for name in (cluster.name for cluster in topology.clusters if uses_watchdogs(cluster)):
+        factor = needed[name]
+        was = applied.get(name, factor)
+        exact_s, was_s, needed_s = (predict_failover_s(topology, name, value) for value in (1.0, was, factor))
+        if was_s != needed_s:
+            what = f"its timeouts allow for a reset after {was:g} x the watchdog's timeout, not {factor:g} x"
+            risk, verb = (", so two primaries are possible", "lengthens") if factor > was else ("", "shortens")
+            when = " after its other changes" if postponed else ""
+            cost = f"a failover then takes {needed_s:.0f} s instead of {was_s:.0f} s"
+            yield Obstacle(name, what + risk, f"apply {verb} them{when}; {cost}")
+        assumed = [
+            watchdog
+            for watchdog in watchdogs
+            if watchdog.cluster == name and watchdog.basis in {"unmeasured", "outdated"}
+        ]
+        if assumed and exact_s < needed_s:
+            which = ", ".join(
+                f"{watchdog.node} ({watchdog.device.identity})" for watchdog in assumed if watchdog.device
+            )
+            what = (
+                f"the watchdog is not measured on {which}, which adds up to {needed_s - exact_s:.0f} s to a failover"
+            )
+            yield Obstacle(
+                name, what, MEASURE_BARE if all(watchdog.node in bare for watchdog in assumed) else MEASURE
+            )

@@ -1,0 +1,1 @@
+"""What runs on the nodes. It imports only the standard library and ``base``."""

@@ -1,0 +1,1 @@
+"""Archives and fetches WAL, and takes the scheduled backups."""

@@ -1,0 +1,450 @@
+"""What an archive has, what a primary has written, and so what the archive lacks."""
+
+import json
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.runner import Runner
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.lineage import Lineage, read_lineage, since_set_back, way_at
+from tuchanka.node.archive.paths import PROBE
+from tuchanka.node.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
+from tuchanka.node.postgres.controldata import lsn, parse_history
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.wal import Segment, parse_segment, segment_name, segments
+
+NOWHERE = Segment(0, 0)
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveSeen:
+    """Files of the log, and the newest backup: its label (empty: there is none), and the first file that it needs.
+
+    ``problem``: why the archive could not be asked.
+    """
+
+    segments: frozenset[Segment] = frozenset()
+    backup: str = ""
+    begins: Segment = NOWHERE
+    problem: str = ""
+
+
+# --- Asks an archive what it has, from a node that may use it; a store that hangs costs a few seconds and no more
+
+ASK_S = 15.0
+MOST_FOLDERS = 64
+"""Of 256 files each, so 256 GiB of log: more isn't looked for."""
+
+
+async def info(machine: Runner, instance: str) -> Info:
+    """Return what the archive has of the instance.
+
+    Raises:
+        Unavailable: it can't be asked, or its file system is not mounted; why.
+    """
+    answer = await ask(machine, pgbackrest.info_command(instance))
+    try:
+        found = pgbackrest.parse_info(answer)
+    except (ValueError, KeyError, TypeError) as error:
+        raise Unavailable(f"the output of 'pgbackrest info' can't be parsed ({error!r})") from error
+    if not found.exists:  # pgBackRest says the same of an empty mount point
+        await ask(machine, probe_command(instance))
+    return found
+
+
+def probe_command(instance: str) -> list[str]:
+    """Return the command that fails, with a reason, if a node can't use its archive directory or repository host."""
+    return ["sh", "-c", '[ ! -x "$0" ] || exec "$0" "$1"', PROBE, instance]
+
+
+async def must_answer(machine: Runner, node: str, instance: str) -> Info:
+    """Return what the archive has, as a node is told.
+
+    Raises:
+        DeploymentError: the store doesn't answer, or refuses to.
+    """
+    try:
+        return await info(machine, instance)
+    except Unavailable as error:
+        raise cannot_ask(node, instance, error) from error
+
+
+def cannot_ask(node: str, instance: str, error: Unavailable) -> DeploymentError:
+    """Return the error for an archive that a node can't ask."""
+    return DeploymentError(
+        f"the archive of {instance} can't be read: {error}",
+        where=node,
+        hint="run 'tuchanka status' to check the archive's storage",
+    )
+
+
+async def log_files(
+    machine: Runner, instance: str, archive_id: str, folders: Iterable[str], size: int
+) -> frozenset[Segment]:
+    """Return the files of the log that the archive has in these folders; ``size``: of a file, in bytes.
+
+    Raises:
+        Unavailable: it can't be asked; why.
+    """
+    found: frozenset[Segment] = frozenset()
+    for folder in folders:
+        answer = await ask(machine, pgbackrest.list_command(instance, archive_id, folder))
+        found |= pgbackrest.parse_list(answer, size)
+    return found
+
+
+async def way_to(machine: Runner, instance: str, found: Info, *, at: float | None, timeline: int | None) -> Lineage:
+    """Return the way to a timeline; without one, to what the instance had at a time, or else to the newest.
+
+    Raises:
+        Unavailable: the archive can't be asked; why.
+    """
+    if not found.archive_id:
+        return Lineage(timeline or 1)
+    listed = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
+    begun = {int(name[:8], 16) for name in listed}
+
+    async def way(one: int) -> Lineage:
+        if one not in begun:
+            return Lineage(one)
+        return read_lineage(one, await ask(machine, pgbackrest.history_command(instance, found.archive_id, one)))
+
+    written = parse_segment(found.newest)
+    newest = await way(timeline or max([*begun, written.timeline if written else 1]))
+    if timeline or at is None or all(at <= since for since in newest.set_back.values()):
+        return newest
+    earlier = sorted({1, *begun} - {newest.timeline})
+    ways = {one: await way(one) for one in earlier} | {newest.timeline: newest}
+    ends = {one: (await last_file(machine, instance, found.archive_id, one))[1] for one in earlier}
+    return way_at(ways, ends, at)
+
+
+HISTORIES = 'ls "$1/pg_wal" | grep -xE "[0-9A-F]{8}[.]history"'
+
+
+async def push_histories(machine: Runner, instance: str, data: str) -> None:
+    """Give the archive the histories of timelines that it lacks, from a data directory.
+
+    With a hole among them the next restore would end on an old timeline, or give a new one a number that is taken.
+
+    Raises:
+        DeploymentError: the store doesn't answer, or refuses one.
+    """
+    found = await must_answer(machine, machine.name, instance)
+    if not found.archive_id:
+        return
+    try:
+        there = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
+    except Unavailable as error:
+        raise cannot_ask(machine.name, instance, error) from error
+    here = await machine.run(["sh", "-c", HISTORIES, "histories", data], user="postgres", check=False)
+    for name in here.stdout.split():
+        if name not in there:
+            command = pgbackrest.push_command(instance, f"{data}/pg_wal/{name}")
+            try:
+                await machine.run(command, user="postgres", timeout=ASK_S)
+            except CommandFailed as error:
+                raise cannot_ask(machine.name, instance, Unavailable(pgbackrest.reason(error.output))) from error
+
+
+async def last_file(machine: Runner, instance: str, archive_id: str, timeline: int) -> tuple[Segment | None, float]:
+    """Return the last file of the log that the archive has of a timeline, and when it came, in seconds since 1970.
+
+    Raises:
+        Unavailable: the archive can't be asked; why.
+    """
+    folders = await list_folder(machine, pgbackrest.folders_command(instance, archive_id, timeline))
+    for folder in sorted(folders, reverse=True):  # in a file system, the last folder may have no complete file
+        listed = await list_folder(machine, pgbackrest.list_command(instance, archive_id, folder))
+        if files := pgbackrest.complete_files(listed):
+            last = max(files, key=lambda file: file.number)
+            return last, float(files[last].get("time", 0))
+    return None, 0.0
+
+
+async def list_folder(machine: Runner, command: Sequence[str]) -> dict[str, Any]:
+    """Return name → what is known of it, of a folder in the archive.
+
+    Raises:
+        Unavailable: it can't be asked; why.
+    """
+    answer = await ask(machine, command)
+    try:
+        return dict(json.loads(answer))
+    except (ValueError, TypeError) as error:
+        raise Unavailable(f"the output of 'pgbackrest repo-ls' can't be parsed ({error!r})") from error
+
+
+async def ask(machine: Runner, command: Sequence[str]) -> str:
+    """Return what pgBackRest answers.
+
+    Raises:
+        Unavailable: it doesn't; why.
+    """
+    try:
+        return (await machine.run(command, user="postgres", timeout=ASK_S)).stdout
+    except DeadlineExceeded as error:
+        raise Unavailable(f"the archive's storage did not answer within {ASK_S:g} s") from error
+    except CommandFailed as error:
+        raise Unavailable(pgbackrest.reason(error.output)) from error
+    except MachineError as error:
+        raise Unavailable(error.what) from error
+
+
+async def look_at_archive(
+    machine: Runner, instance: str, way: Lineage, reached: int | None, last: int, *, size: int
+) -> ArchiveSeen:
+    """Return what the archive has for a copy of which the log is there up to the file number ``reached``.
+
+    ``way``: to the primary's timeline; ``last``: the number of the file that the primary writes to; ``size``: of a
+    file, in bytes.
+    """
+    try:
+        found = await info(machine, instance)
+        backup = way.last(found)
+        begins = parse_segment(backup.first, size) if backup else None
+        numbers = [number for number in (reached, begins.number if begins else None) if number is not None]
+        if not found.archive_id or not numbers:
+            return ArchiveSeen()
+        files = [
+            Segment(timeline, at) for timeline in (*way.left, way.timeline) for at in range(min(numbers), last + 1)
+        ]
+        folders = pgbackrest.folders(segment_name(one, size) for one in files)[:MOST_FOLDERS]
+        there = await log_files(machine, instance, found.archive_id, folders, size)
+    except Unavailable as error:
+        return ArchiveSeen(problem=str(error))
+    if backup is None or begins is None:
+        return ArchiveSeen(there)
+    return ArchiveSeen(there, backup.label, begins)
+
+
+# --- Which files of the log an archive lacks. Pure
+
+
+def expected_files(
+    begin: Segment, current: Segment, history: Mapping[int, str], segment_bytes: int
+) -> tuple[Segment, ...]:
+    """Return every file of the log from ``begin`` up to the one that is written now, which isn't among them.
+
+    ``history`` maps each earlier timeline of the primary to the position where it was left. The file in which a
+    timeline was left belongs to the next one: of the old one the archive has it as ``.partial``.
+    """
+    left = sorted((timeline, lsn(position) // segment_bytes) for timeline, position in history.items())
+    return tuple(
+        Segment(next((timeline for timeline, number in left if at < number), current.timeline), at)
+        for at in range(begin.number, current.number)
+    )
+
+
+def missing_files(
+    wanted: Collection[Segment], archived: Collection[Segment], waiting: Collection[Segment]
+) -> tuple[Segment, ...]:
+    """Return what the archive lacks, in order; what waits to be archived isn't missing."""
+    there = {*archived, *waiting}
+    return tuple(one for one in wanted if one not in there)
+
+
+def whole_until(wanted: Collection[Segment], archived: Collection[Segment]) -> Segment | None:
+    """Return the last file up to which nothing is missing."""
+    last = None
+    for one in wanted:
+        if one not in archived:
+            break
+        last = one
+    return last
+
+
+# --- What a primary has written and not yet archived, and what of it the archive lacks
+
+# What waits is looked at after the position: a file that was ended meanwhile isn't looked for.
+WRITTEN = """
+select json_build_object(
+ 'current', file,
+ 'segment', (select setting::bigint from pg_settings where name = 'wal_segment_size'),
+ 'history', coalesce(pg_read_file('pg_wal/' || left(file, 8) || '.history', 0, 1 << 20, true), ''),
+ 'archived', coalesce(last_archived_wal, ''),
+ 'age', extract(epoch from clock_timestamp() - last_archived_time),
+ 'failing', coalesce(last_failed_time > coalesce(last_archived_time, '-infinity'), false),
+ 'waiting', (select coalesce(json_agg(left(name, 24)), '[]') from pg_ls_archive_statusdir()
+             where name ~ '^[0-9A-F]{24}\\.ready$'))
+from pg_stat_archiver, pg_walfile_name(pg_current_wal_insert_lsn()) as file
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class WrittenLog:
+    """The log of a primary: the file that it writes now, and the bytes of one.
+
+    ``history`` maps each earlier timeline to the position where it was left. ``waiting`` are the files that are still
+    to be archived; ``archived`` was the last one that was, ``age_s`` ago. ``failing``: the last push has failed.
+    """
+
+    current: Segment
+    segment_bytes: int
+    history: Mapping[int, str]
+    waiting: tuple[Segment, ...]
+    archived: str
+    age_s: float | None
+    failing: bool
+
+
+async def written_log(machine: Runner, port: int) -> WrittenLog:
+    """Ask the primary that runs on the machine.
+
+    Raises:
+        CommandFailed, DeadlineExceeded: it doesn't answer.
+        DeploymentError: it lacks the history of its timeline.
+    """
+    found = json.loads((await psql(machine, port, WRITTEN)).stdout)
+    size = int(found["segment"])
+    current = parse_segment(found["current"], size)
+    if current is None or (current.timeline > 1 and not found["history"]):
+        raise DeploymentError(
+            f"the timeline history file for {found['current']} is not in pg_wal", where=machine.name
+        )
+    return WrittenLog(
+        current=current,
+        segment_bytes=size,
+        history=parse_history(found["history"]),
+        waiting=segments(found["waiting"], size),
+        archived=found["archived"],
+        age_s=None if found["age"] is None else round(float(found["age"]), 1),
+        failing=bool(found["failing"]),
+    )
+
+
+async def lacking(
+    machine: Runner, instance: str, archive_id: str, log: WrittenLog, begin: Segment
+) -> tuple[tuple[Segment, ...], Segment | None]:
+    """Return the files since ``begin`` that the archive lacks, and the last one up to which it is whole.
+
+    Raises:
+        Unavailable: the archive can't be asked; why.
+    """
+    wanted = expected_files(begin, log.current, log.history, log.segment_bytes)
+    folders = pgbackrest.folders(segment_name(one, log.segment_bytes) for one in wanted)
+    archived = await log_files(machine, instance, archive_id, folders, log.segment_bytes)
+    return missing_files(wanted, archived, log.waiting), whole_until(wanted, archived)
+
+
+# --- What an archive has of an instance, and whether it is whole: asked of the node where the primary is
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """Files of the log that the archive lacks, from first to last; ``known``: a later backup makes up for it."""
+
+    first: str
+    last: str
+    files: int
+    known: bool
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveStatus:
+    """The archive of one instance.
+
+    ``archived``: the last file of the log that it got, ``age_s`` ago. ``waiting``: how many wait, of
+    ``waiting_bytes`` together. ``failing``: the last push has failed. ``problem``: why the store could not be asked.
+    ``timeline`` is the primary's, and ``given_up`` are the labels of backups with which no restore comes to it.
+    ``window`` says what can be restored where the newest is one of them.
+    """
+
+    instance: str
+    node: str
+    archived: str
+    age_s: float | None
+    waiting: int
+    waiting_bytes: int
+    failing: bool
+    backups: tuple[Backup, ...]
+    gaps: tuple[Gap, ...]
+    problem: str = ""
+    timeline: int = 1
+    given_up: tuple[str, ...] = ()
+    window: str = ""
+
+    @property
+    def serving(self) -> tuple[Backup, ...]:
+        """The backups with which a restore can come to the primary's timeline."""
+        return tuple(one for one in self.backups if one.label not in self.given_up)
+
+    @property
+    def findings(self) -> tuple[str, ...]:
+        """What keeps the archive from giving everything back, a line each; empty if nothing does."""
+        open_gaps = [gap for gap in self.gaps if not gap.known]
+        return (
+            *([f"the archive's storage can't be read: {self.problem}"] if self.problem else ()),
+            *(["there is no backup yet"] if not self.backups and not self.problem else ()),
+            *([self.window] if self.window else ()),
+            *(f"the WAL from {gap.first} on is missing, and no backup has been made since" for gap in open_gaps),
+            *(["the last attempt to archive a WAL segment has failed"] if self.failing else ()),
+            *(f"the backup {one.label} has pages with wrong checksums" for one in self.backups if one.failed),
+        )
+
+
+async def archive_status(
+    machine: Runner, node: str, instance: str, port: int, *, whole: bool = False
+) -> ArchiveStatus:
+    """Ask the primary and the store. ``whole``: look for gaps since the first backup, not only since the last one.
+
+    Raises:
+        CommandFailed, DeadlineExceeded: the primary doesn't answer.
+    """
+    log = await written_log(machine, port)
+    found, problem = NOTHING, ""
+    missing: tuple[Gap, ...] = ()
+    way = Lineage(log.current.timeline, log.history)
+    try:
+        found = await info(machine, instance)
+        served = replace(found, backups=tuple(filter(way.has, found.backups)))
+        missing = await _gaps(machine, instance, served, log, whole=whole)
+    except Unavailable as error:
+        problem = str(error)
+    return ArchiveStatus(
+        instance=instance,
+        node=node,
+        archived=log.archived,
+        age_s=log.age_s,
+        waiting=len(log.waiting),
+        waiting_bytes=len(log.waiting) * log.segment_bytes,
+        failing=log.failing,
+        backups=found.backups,
+        gaps=missing,
+        problem=problem,
+        timeline=way.timeline,
+        given_up=tuple(one.label for one in found.backups if not way.has(one)),
+        window=since_set_back(found, way),
+    )
+
+
+async def _gaps(machine: Runner, instance: str, found: Info, log: WrittenLog, *, whole: bool) -> tuple[Gap, ...]:
+    size = log.segment_bytes
+    if not found.backups:
+        return ()
+    begin = parse_segment((found.backups[0] if whole else found.backups[-1]).first, size)
+    if begin is None:
+        return ()
+    missing, _ = await lacking(machine, instance, found.archive_id, log, begin)
+    return as_gaps(missing, parse_segment(found.backups[-1].first, size), size)
+
+
+def as_gaps(missing: tuple[Segment, ...], last_backup: Segment | None, size: int) -> tuple[Gap, ...]:
+    """Return what is missing as ranges; one before the first file that the last backup needs is known."""
+    found: list[list[Segment]] = []
+    for one in missing:
+        if found and one.number == found[-1][-1].number + 1:
+            found[-1].append(one)
+        else:
+            found.append([one])
+    return tuple(
+        Gap(
+            segment_name(part[0], size),
+            segment_name(part[-1], size),
+            len(part),
+            known=last_backup is not None and part[-1].number < last_backup.number,
+        )
+        for part in found
+    )

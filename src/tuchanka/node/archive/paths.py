@@ -1,0 +1,78 @@
+"""Where the files of the archive are on a node, and what its keeper is told there. Pure."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+
+from tuchanka.base.instance_paths import InstancePaths
+
+CONF = "/etc/pgbackrest/pgbackrest.conf"
+# pgBackRest reads every .conf there besides (--config-include-path).
+SECRETS = "/etc/pgbackrest/conf.d/secrets.conf"
+PROGRAMS = "/usr/lib/tuchanka"
+# pgBackRest demands its name in archive_command.
+PUSH = f"{PROGRAMS}/pgbackrest-push"
+FETCH = f"{PROGRAMS}/pgbackrest-fetch"
+BOUNDED = f"{PROGRAMS}/pgbackrest-bounded.pl"
+"""What both share; they look for it beside themselves."""
+SPOOL = f"{PROGRAMS}/pgbackrest-spool.pl"
+PROBE = f"{PROGRAMS}/pgbackrest-probe"
+"""Only the nodes of an archive in a directory, or on a repository host, have this program."""
+MARKER = "tuchanka-archive"
+"""The file that distinguishes such an archive from an empty mount point."""
+REPOSITORY_CONF = "/etc/tuchanka/archive-repository.conf"
+KEEPER = f"{PROGRAMS}/archive-keeper"
+SETTINGS = "/etc/tuchanka/archive.conf"
+KEPT = "/etc/tuchanka/archive-keeper.json"
+REFUSED = "/etc/tuchanka/archive.refused"
+"""While it is there nothing is fetched from the archive; its text says why."""
+STORE_CA = "/etc/tuchanka/archive-ca.pem"
+"""The user's own certificates for the S3 service."""
+
+
+def pusher_conf(node: str) -> str:
+    """Return the path of the repository host's configuration for the ``archive_command`` of a node."""
+    return f"/etc/tuchanka/archive-from-{node}.conf"
+
+
+def keeper_unit(instance: str) -> str:
+    """Return the name of the unit of an instance's keeper, without its ending."""
+    return f"archive-keeper-{instance}"
+
+
+# --- What the keeper of an archive is told of an instance, in a file of the node. Pure
+
+
+@dataclass(frozen=True, slots=True)
+class KeptInstance:
+    """What the keeper of an instance has to know of it; times are in seconds."""
+
+    instance: str
+    postgresql: int
+    port: int
+    full_s: int
+    differential_s: int
+    data_directory: str = ""
+
+    @property
+    def paths(self) -> InstancePaths:
+        """Its folders."""
+        return InstancePaths(
+            self.postgresql, self.instance, found={"data": self.data_directory} if self.data_directory else {}
+        )
+
+
+def keeper_json(kept: Sequence[KeptInstance]) -> str:
+    """Return what the keeper reads: instance → what it has to know."""
+    # The keeper of an earlier version takes no key that it doesn't know.
+    told = {one.instance: {key: value for key, value in asdict(one).items() if value != ""} for one in kept}
+    return json.dumps(told, indent=2) + "\n"
+
+
+def read_kept(text: str, instance: str) -> KeptInstance:
+    """Read what ``keeper_json`` wrote of one instance.
+
+    Raises:
+        KeyError: there is no such instance.
+    """
+    return KeptInstance(**json.loads(text)[instance])

@@ -1,0 +1,232 @@
+"""The seam to pgBackRest: its command lines, and what it says of an archive. Pure.
+
+Another tool would have to offer the same: push, fetch, backup, restore, info. Source: pgBackRest 2.55, "Command
+Reference"; the fields of ``info --output=json`` are those of its ``src/command/info/info.c``.
+"""
+
+import json
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Literal, TypeAlias
+
+from tuchanka.node.archive.paths import REPOSITORY_CONF
+from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment, parse_segment
+
+Kind: TypeAlias = Literal["full", "diff", "incr"]
+KINDS: dict[str, Kind] = {"full": "full", "diff": "diff", "incr": "incr"}
+NO_STANZA = (1, 3)
+"""Codes of info: the stanza's path is missing, or its data."""
+TEMPORARY = ".pgbackrest.tmp"
+OTHER = 99
+"""Code of info: the store didn't answer, or not with what is expected."""
+
+
+@dataclass(frozen=True, slots=True)
+class Backup:
+    """One backup; ``begun`` and ``ended`` are seconds since 1970, positions are those of the log.
+
+    ``first`` and ``last`` are the names of the first and last file of the log that it needs. ``failed``: pages with
+    wrong checksums were found. Sizes are in bytes: of the database, and of what the backup added to the store.
+    """
+
+    label: str
+    kind: Kind
+    begun: int
+    ended: int
+    first: str
+    last: str
+    start: str
+    stop: str
+    size: int
+    stored: int
+    failed: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Info:
+    """What the archive has of an instance; ``archive_id`` is the folder of its log, like ``17-1``.
+
+    ``exists``: there is a stanza. ``version`` is the major version of PostgreSQL that it is for. What was archived of
+    an older version is left out: it can't be restored to the instance any more.
+    """
+
+    exists: bool
+    archive_id: str
+    newest: str
+    backups: tuple[Backup, ...]
+    version: str = ""
+
+    @property
+    def last(self) -> Backup | None:
+        """The newest backup."""
+        return self.backups[-1] if self.backups else None
+
+    @property
+    def last_full(self) -> Backup | None:
+        """The newest full backup."""
+        return next((one for one in reversed(self.backups) if one.kind == "full"), None)
+
+
+NOTHING = Info(exists=False, archive_id="", newest="", backups=())
+
+
+def histories_command(stanza: str, archive_id: str) -> list[str]:
+    """Return the command that lists the histories of timelines that the archive has."""
+    only = "--filter=^[0-9A-F]{8}\\.history$"
+    return command(stanza, "--output=json", "repo-ls", only, f"archive/{stanza}/{archive_id}")
+
+
+def folders_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
+    """Return the command that lists the folders with a timeline's files of the log."""
+    only = f"--filter=^{timeline:08X}[0-9A-F]{{8}}$"
+    return command(stanza, "--output=json", "repo-ls", only, f"archive/{stanza}/{archive_id}")
+
+
+def history_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
+    """Return the command that shows the history of a timeline."""
+    return command(stanza, "repo-get", f"archive/{stanza}/{archive_id}/{timeline:08X}.history")
+
+
+ANSWERS = {
+    "NoSuchBucket": "the S3 bucket does not exist",
+    "SignatureDoesNotMatch": "the S3 service rejects the access key",
+    "InvalidAccessKeyId": "the S3 service rejects the access key",
+    "AccessDenied": "the S3 service rejects the access key",
+    "RequestTimeTooSkewed": "the clocks of the S3 service and the node differ too much",
+}
+"""What an S3 service answers, in words."""
+
+
+class Unavailable(Exception):
+    """The store can't be asked; the text says why, in one line."""
+
+
+def command(stanza: str, *words: str) -> list[str]:
+    """Return a command line of pgBackRest; a repository host refuses a command that names no stanza."""
+    return ["pgbackrest", f"--stanza={stanza}", *words]
+
+
+def info_command(stanza: str) -> list[str]:
+    """Return the command that says what the archive has."""
+    return command(stanza, "--output=json", "info")
+
+
+def backup_command(stanza: str, kind: Kind) -> list[str]:
+    """Return the command that makes a backup; old ones expire with it."""
+    return command(stanza, f"--type={kind}", "backup")
+
+
+BEFORE = "checkpoint;\n"
+"""What the primary is told before a backup: until then its control file may say the timeline before a promotion."""
+
+
+def create_command(stanza: str) -> list[str]:
+    """Return the command that begins an archive; where there is one already, it changes nothing."""
+    return command(stanza, "stanza-create")
+
+
+def upgrade_command(stanza: str) -> list[str]:
+    """Return the command that makes the archive take the log of a newer major version."""
+    return command(stanza, "stanza-upgrade")
+
+
+def push_command(stanza: str, path: str) -> list[str]:
+    """Return the command that pushes a WAL file beside ``archive_command``; a file that is there is compared.
+
+    On a repository host it takes another lock than ``archive_command``. Other archives ignore the variable.
+    """
+    return ["env", f"PGBACKREST_REPO1_HOST_CONFIG={REPOSITORY_CONF}", *command(stanza, "archive-push", path)]
+
+
+def list_command(stanza: str, archive_id: str, folder: str) -> list[str]:
+    """Return the command that lists the files of the log whose names begin with the 16 digits ``folder``."""
+    return command(stanza, "--output=json", "repo-ls", f"archive/{stanza}/{archive_id}/{folder}")
+
+
+def parse_info(text: str) -> Info:
+    """Read the answer of ``info_command``.
+
+    Raises:
+        Unavailable: the store can't be asked.
+        ValueError, KeyError, TypeError: it isn't what pgBackRest writes.
+    """
+    # With a wrong passphrase its message quotes random bytes as they are.
+    found = json.loads(text, strict=False)
+    if not found:
+        return NOTHING
+    one = found[0]
+    if one["status"]["code"] == OTHER:
+        raise Unavailable(reason(one["repo"][0]["status"]["message"]))
+    if one["status"]["code"] in NO_STANZA:
+        return NOTHING
+    # The newest database comes last: an upgrade begins a new one.
+    database = one["db"][-1] if one["db"] else {}
+    archives = [entry for entry in one["archive"] if entry["database"]["id"] == database.get("id")]
+    return Info(
+        exists=bool(database),
+        archive_id=archives[-1]["id"] if archives else "",
+        newest=(archives[-1]["max"] or "") if archives else "",
+        backups=tuple(_backup(entry) for entry in one["backup"] if entry["database"]["id"] == database.get("id")),
+        version=str(database.get("version", "")),
+    )
+
+
+def _backup(entry: dict[str, Any]) -> Backup:
+    return Backup(
+        label=entry["label"],
+        kind=KINDS[entry["type"]],
+        begun=int(entry["timestamp"]["start"]),
+        ended=int(entry["timestamp"]["stop"]),
+        first=entry["archive"]["start"],
+        last=entry["archive"]["stop"],
+        start=entry.get("lsn", {}).get("start") or "",
+        stop=entry.get("lsn", {}).get("stop") or "",
+        size=int(entry["info"]["size"]),
+        stored=int(entry["info"]["repository"]["delta"]),
+        failed=bool(entry.get("error")),
+    )
+
+
+def reason(text: str) -> str:
+    """Return in one line what went wrong: what the store answered, or the line of an error, without its number."""
+    if code := re.search(r"<Code>(\w+)</Code>", text):
+        message = re.search(r"<Message>([^<]*)</Message>", text)
+        return f"{ANSWERS.get(code[1]) or (message and message[1]) or 'the store refuses it'} ({code[1]})"
+    if versions := re.search(r"expected value '(.*?)' for greeting key 'version' but got '(.*?)'", text):
+        return (
+            f"pgBackRest is {versions[1]} here and {versions[2]} on the other machine; "
+            "install the same version on both, and restart its server"
+        )
+    lines = [line.strip() for line in text.splitlines() if line.strip()]
+    first = next((at for at, line in enumerate(lines) if "ERROR:" in line), 0)
+    # What ends with a colon says why in the next line.
+    words = " ".join(lines[first : first + 2] if lines and lines[first].endswith(":") else lines[first : first + 1])
+    told = re.sub(r"^(.*?ERROR: *)?(\[\d+\]: *)?(\[\w+\] *)?", "", words) or "it says nothing"
+    if garbled := re.match(r"unable to load info file .*FormatError: .*?at line \d+", told):
+        return f"{garbled[0]}: is the passphrase right?"
+    return f"{told}: check the node's clock" if re.search(r"not yet valid|has expired", told) else told
+
+
+def parse_list(text: str, segment_bytes: int = SEGMENT_BYTES) -> frozenset[Segment]:
+    """Read the answer of ``list_command``."""
+    return frozenset(complete_files(json.loads(text), segment_bytes))
+
+
+def complete_files(listed: Mapping[str, Any], segment_bytes: int = SEGMENT_BYTES) -> dict[Segment, Any]:
+    """Return the WAL files of a listing, which are named ``SEGMENT-HASH.COMPRESSION``, with their entries.
+
+    In a file system, a push that is under way or was killed has a temporary file, whose name begins alike.
+    """
+    named = ((name.partition("-")[0], entry) for name, entry in listed.items() if not name.endswith(TEMPORARY))
+    return {segment: entry for name, entry in named if (segment := parse_segment(name, segment_bytes))}
+
+
+def parse_names(text: str) -> frozenset[str]:
+    """Read the names in the answer of a command that lists."""
+    return frozenset(json.loads(text))
+
+
+def folders(segments: Iterable[str]) -> tuple[str, ...]:
+    """Return the folders of an archive in which files of these names lie, in order."""
+    return tuple(sorted({name[:16] for name in segments}))

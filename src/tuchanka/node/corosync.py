@@ -1,0 +1,144 @@
+"""What the keeper uses of Corosync's libraries: membership events, the witness's vote, and messages to the peer.
+
+A call blocks while Corosync hangs; the watchdog of the keeper's unit ends that wait.
+Sources: quorum_overview(3), votequorum_getinfo(3), cpg_overview(3), cmap_keys(7).
+"""
+
+import ctypes
+import sys
+from dataclasses import dataclass
+
+from tuchanka.node.pair.host import Host
+
+U32, U64, POINTER = ctypes.c_uint32, ctypes.c_uint64, ctypes.c_void_p
+OK, DISPATCH_ALL, AGREED, CURRENT_AND_CHANGES, STATISTICS = 1, 2, 2, 3, 1
+FLAGS, VOTE_IS_CAST = 7, 128 | 256
+QNETD_PORT = 5403
+
+
+class CorosyncUnavailable(Exception):
+    """Corosync does not run, or does not accept the keeper yet."""
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """What a ticket is bound to: the socket to corosync-qnetd, and the counts of quorum losses and of memberships."""
+
+    session: str
+    losses: int
+    rings: int
+
+
+class RingId(ctypes.Structure):
+    """Identifies a membership: votequorum_ring_id_t."""
+
+    _fields_ = (("node", U32), ("sequence", U64))
+
+
+class Corosync:
+    """A connection to the local Corosync, as a member of one process group."""
+
+    def __init__(self, group: str) -> None:
+        """Connect.
+
+        Raises:
+            CorosyncUnavailable: that failed.
+        """
+        self.members, self.quorate, self.losses = 0, False, 0
+        self.coming_members = 0
+        """Known sooner than ``members``: while Corosync waits for the quorum device's vote in the new membership."""
+        self._ring = RingId()
+        self._mail: list[str] = []
+        self._host, self._session = Host(), ""
+        self._quorum, self._votes, self._cpg, self._cmap = (
+            ctypes.CDLL(f"lib{name}") for name in ("quorum.so.5", "votequorum.so.8", "cpg.so.4", "cmap.so.4")
+        )
+        self._of_quorum, self._of_votes, self._of_cpg, self._of_cmap, self._node = U64(), U64(), U64(), U64(), U32()
+        self._callbacks = (
+            ctypes.CFUNCTYPE(None, U64, U32, U64, U32, POINTER)(self._note_quorum),
+            ctypes.CFUNCTYPE(None, U64, POINTER, U32, U32, POINTER, ctypes.c_size_t)(self._note_message),
+            ctypes.CFUNCTYPE(None, U64, U64, RingId, U32, POINTER)(self._note_ring),
+        )
+        on_quorum, on_message, on_ring = (ctypes.cast(callback, POINTER) for callback in self._callbacks)
+        of_quorum, of_cpg, of_votes = (
+            (POINTER * 3)(on_quorum),
+            (POINTER * 3)(on_message),
+            (POINTER * 3)(0, 0, on_ring),
+        )
+        name = ctypes.create_string_buffer(len(group).to_bytes(4, sys.byteorder) + group.encode(), 132)
+        descriptors = ctypes.c_int(), ctypes.c_int(), ctypes.c_int()
+        _require(self._quorum.quorum_initialize(ctypes.byref(self._of_quorum), of_quorum, ctypes.byref(U32())))
+        _require(self._quorum.quorum_trackstart(self._of_quorum, CURRENT_AND_CHANGES))
+        _require(self._quorum.quorum_fd_get(self._of_quorum, ctypes.byref(descriptors[0])))
+        _require(self._votes.votequorum_initialize(ctypes.byref(self._of_votes), of_votes))
+        _require(self._votes.votequorum_trackstart(self._of_votes, U64(), CURRENT_AND_CHANGES))
+        _require(self._votes.votequorum_fd_get(self._of_votes, ctypes.byref(descriptors[2])))
+        _require(self._cmap.cmap_initialize_map(ctypes.byref(self._of_cmap), STATISTICS))
+        _require(self._cpg.cpg_initialize(ctypes.byref(self._of_cpg), of_cpg))
+        _require(self._cpg.cpg_local_get(self._of_cpg, ctypes.byref(self._node)))
+        _require(self._cpg.cpg_join(self._of_cpg, name))
+        _require(self._cpg.cpg_fd_get(self._of_cpg, ctypes.byref(descriptors[1])))
+        self.descriptors = [descriptor.value for descriptor in descriptors]
+
+    def follow_quorum(self) -> None:
+        """Take in every event of the quorum, since a loss may last only a few milliseconds.
+
+        Raises:
+            CorosyncUnavailable: Corosync has ended.
+        """
+        _require(self._quorum.quorum_dispatch(self._of_quorum, DISPATCH_ALL))
+        _require(self._votes.votequorum_dispatch(self._of_votes, DISPATCH_ALL))
+
+    def receive(self) -> list[str]:
+        """Follow the quorum, and return the peer's new messages."""
+        self.follow_quorum()
+        _require(self._cpg.cpg_dispatch(self._of_cpg, DISPATCH_ALL))
+        mail, self._mail = self._mail, []
+        return mail
+
+    def send(self, text: str) -> None:
+        """Send a message to the peer. The message may be lost, which the protocol allows for."""
+        data = ctypes.create_string_buffer(text.encode())
+        vector = (ctypes.c_size_t * 2)(ctypes.addressof(data), len(data) - 1)
+        self._cpg.cpg_mcast_joined(self._of_cpg, AGREED, vector, 1)
+
+    def has_vote(self) -> bool:
+        """Say whether the quorum device's vote is cast in the present membership."""
+        info = (U32 * 80)()
+        status: int = self._votes.votequorum_getinfo(self._of_votes, self._node, info)
+        return status == OK and info[FLAGS] & VOTE_IS_CAST == VOTE_IS_CAST
+
+    def cast_vote(self, *, vote: bool) -> None:
+        """Vote in place of corosync-qdevice. The vote expires unless it is repeated, and so may a refused call be."""
+        self._votes.votequorum_qdevice_poll(self._of_votes, b"Qdevice", int(vote), self._ring)
+
+    def read_standing(self) -> Standing | None:
+        """Return what a ticket is bound to now; ``None`` without a connection to the witness."""
+        rings, session = U64(), self.find_session()
+        key = b"stats.srp.operational_entered"
+        if not session or self._cmap.cmap_get_uint64(self._of_cmap, key, ctypes.byref(rings)) != OK:
+            return None
+        self.follow_quorum()
+        return Standing(session, self.losses, rings.value)
+
+    def find_session(self) -> str:
+        """Return corosync-qdevice's socket to the witness. The long list of all sockets is read rarely."""
+        held = self._host.list_sockets(self._host.find_qdevice())
+        if held and self._session not in held:
+            self._session = min(held.intersection(self._host.list_connections(QNETD_PORT)), default="")
+        return self._session if self._session in held else ""
+
+    def _note_quorum(self, _handle: int, quorate: int, _ring: int, members: int, _list: int) -> None:
+        self.members, self.quorate, self.losses = members, bool(quorate), self.losses + (not quorate)
+
+    def _note_ring(self, _handle: int, _context: int, ring: RingId, members: int, _list: int) -> None:
+        self._ring, self.coming_members = RingId(ring.node, ring.sequence), members
+
+    def _note_message(self, _handle: int, _group: int, node: int, _pid: int, text: int, length: int) -> None:
+        if node != self._node.value:
+            self._mail.append(ctypes.string_at(text, length).decode(errors="replace"))
+
+
+def _require(status: int) -> None:
+    if status != OK:
+        raise CorosyncUnavailable(f"Corosync is not available (error {status})")

@@ -1,0 +1,136 @@
+"""The loop of patroni-guard. Its argument is the file with its settings.
+
+The guard never promotes a server, and never changes Patroni's keys. It stops the primary and its Patroni, which gives
+up the leader key once the server is down. Patroni stays stopped: on a full disk pg_rewind would fail, and Patroni
+would then delete the data directory.
+"""
+
+import json
+import os
+import signal
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import NoReturn
+
+from tuchanka.node.guard import node
+from tuchanka.node.guard.peers import Etcd, EtcdUnreachable, ask_patroni
+from tuchanka.node.guard.settings import GuardSettings
+from tuchanka.node.guard.successors import Standby, find_objection
+from tuchanka.node.guard.values import is_on
+from tuchanka.node.session import Session
+
+EVERY_S, HANDOVER_EVERY_S = 1.0, 0.1
+ANSWER_S = 60.0
+"""The session is kept for so long without an answer: the server may be unable to accept another."""
+ROLE = "select pg_is_in_recovery(), pg_backend_pid()"
+LAGS = """\
+select coalesce(json_object_agg(application_name, pg_current_wal_flush_lsn() - flush_lsn), '{}')
+  from pg_stat_get_wal_senders() as sender join pg_stat_get_activity(null) using (pid)
+ where sender.state = 'streaming' and flush_lsn is not null"""
+"""On a read-only disk the server can open no file, so this reads no table; pg_stat_replication reads pg_authid."""
+UNKNOWN = "the server does not report its standbys"
+
+
+class Guard:
+    """Watches one instance on one node."""
+
+    def __init__(self, settings: GuardSettings) -> None:
+        self._settings, self._etcd = settings, Etcd(settings)
+        self._session = Session(settings.sockets, settings.port, "patroni-guard")
+        self._well_at = time.monotonic()
+        self._has_stopped_patroni = False
+        self._said = ""
+
+    def watch(self) -> NoReturn:
+        """Look at the node until the unit is stopped."""
+        while True:
+            try:
+                is_handing_over = self._look()
+            except EtcdUnreachable as error:
+                is_handing_over = False
+                self._say(f"etcd does not answer, so the primary is not guarded: {error}")
+            time.sleep(HANDOVER_EVERY_S if is_handing_over else EVERY_S)
+
+    def _look(self) -> bool:
+        """Do what the node's state requires, and say whether a handover is under way."""
+        data, row = self._settings.data, self._ask(ROLE)
+        postmaster = node.find_postmaster(int(row[1]), data) if row else None
+        if row is None or postmaster is None:
+            self._well_at = time.monotonic()
+            self._etcd.announce(is_fit=False)
+            return self._release_vip()
+        self._has_stopped_patroni, is_standby, trouble = False, row[0] == "t", node.find_trouble(data)
+        if is_standby or not trouble:
+            self._well_at = time.monotonic()
+        self._etcd.announce(is_fit=is_standby and not trouble and node.has_room(data))
+        if trouble and not is_standby:
+            return self._hand_over(trouble, postmaster)
+        if not is_standby:
+            self._ask(LAGS)  # the session caches the catalogue entries while the server can still open their files
+        self._said = ""
+        return False
+
+    def _hand_over(self, trouble: str, postmaster: int) -> bool:
+        """Stop the primary if the trouble has lasted ``retry_timeout`` and a standby would take over."""
+        settings, keys = self._settings, self._etcd.read_keys(self._settings.keys)
+        config, sync = (json.loads(keys.get(name) or "{}") for name in ("config", "sync"))
+        is_lasting = time.monotonic() - self._well_at >= float(config.get("retry_timeout", 10))
+        if keys.get("leader") != settings.node or not is_lasting:
+            return False
+        standbys = self._find_standbys(keys)
+        if objection := UNKNOWN if standbys is None else find_objection(config, sync, standbys):
+            self._say(f"the primary {trouble}, but stays: {objection}")
+            return False
+        if not node.signal_program(settings.patroni_unit, "patroni", signal.SIGTERM):
+            return False
+        with suppress(ProcessLookupError):
+            os.kill(postmaster, signal.SIGINT)  # a fast shutdown, even if Patroni fails before it asks for one
+        self._session.close()
+        self._has_stopped_patroni = True
+        todo = f"remove the cause, then run 'tuchanka restore {settings.node}'"
+        self._say(f"the primary {trouble}: stopping PostgreSQL and Patroni, so that a standby takes over; {todo}")
+        return True
+
+    def _find_standbys(self, keys: dict[str, str]) -> list[Standby] | None:
+        members = (key.removeprefix("members/") for key in keys if key.startswith("members/"))
+        others = [name for name in members if name != self._settings.node]
+        urls = {name: json.loads(keys[f"members/{name}"]).get("api_url", "") for name in others}
+        statuses = {name: ask_patroni(self._settings, url) for name, url in urls.items()}
+        fit = self._etcd.read_keys(self._settings.fit_keys)
+        if not (row := self._ask(LAGS)):
+            return None
+        lags = json.loads(row[0])
+        return [Standby(name, int(lags[name]), statuses[name], name in fit) for name in others if name in lags]
+
+    def _release_vip(self) -> bool:
+        """Remove the VIP once a stopped Patroni has lost the leader key, and say whether that is still to come.
+
+        vip-manager cannot do that without a new process, and does not if it asks a Patroni that no longer answers.
+        """
+        settings = self._settings
+        if not settings.vip or not node.has_address(settings.vip):
+            return False
+        if not self._has_stopped_patroni and node.signal_program(settings.patroni_unit, "patroni", 0):
+            return False
+        keys = self._etcd.read_keys(settings.keys)
+        if is_on(json.loads(keys.get("config") or "{}").get("pause")):
+            return False
+        if keys.get("leader") != settings.node:
+            node.release_address(settings.vip, settings.vip_unit)
+            self._say(f"removed {settings.vip}: Patroni is stopped, and this node does not have the leader key")
+        return True
+
+    def _ask(self, query: str) -> list[str] | None:
+        return self._session.receive(ANSWER_S, abandon=True) if self._session.send(query) else None
+
+    def _say(self, text: str) -> None:
+        if text != self._said:
+            sys.stderr.write(f"{text}\n")
+        self._said = text
+
+
+def main() -> NoReturn:
+    """Run the program."""
+    Guard(GuardSettings(**json.loads(Path(sys.argv[1]).read_text(encoding="utf-8")))).watch()

@@ -1,0 +1,245 @@
+"""Decides on a pair's primary whether commits wait for the standby."""
+
+import math
+
+from tuchanka.node.pair.election import Election
+from tuchanka.node.pair.fallback import Fallback
+from tuchanka.node.pair.local_server import LocalServer, Look, Replica
+from tuchanka.node.pair.settings import Settings
+
+NO_STANDBY = '"no such standby"'
+FIRST_SAFE_RELEASE = {13: 21, 14: 18, 15: 13, 16: 9, 17: 5}
+"""In earlier releases, commits don't wait for a moment after each start (SYNC_STANDBY_INIT in syncrep.c)."""
+DISCONNECTED_S = 0.5
+NEAR_S = 0.5
+"""Commits wait again only for a standby that confirms WAL within this time."""
+PROBE_S = 2.0
+RETRY_S, LONGEST_RETRY_S = 0.25, 16.0
+FIRST_HOLD_S, LONGEST_HOLD_S = 30.0, 240.0
+STABLE_S = 60.0
+"""A standby flaps if it blocks commits again within this time after its last stall and hold."""
+
+
+def is_too_old(version: int) -> bool:
+    """Say whether a release can acknowledge a commit without the standby after a restart."""
+    major, minor = divmod(version, 10000)
+    return major < min(FIRST_SAFE_RELEASE) or minor < FIRST_SAFE_RELEASE.get(major, 0)
+
+
+class Damping:
+    """Keeps the primary alone for a growing time after each stall of a standby that flaps."""
+
+    def __init__(self) -> None:
+        self.hold_s, self.until = 0.0, -math.inf
+
+    def note_stall(self, now: float) -> None:
+        """Count a stall that has blocked commits."""
+        is_flapping = now < self.until + STABLE_S
+        self.hold_s = min(max(2 * self.hold_s, FIRST_HOLD_S), LONGEST_HOLD_S) if is_flapping else 0.0
+        self.until = now + self.hold_s
+
+
+class Commits:
+    """One term of a copy as the primary. ``why`` says why commits don't wait, or why they should not."""
+
+    def __init__(self, settings: Settings, election: Election, server: LocalServer) -> None:
+        self.settings, self.election, self.server = settings, election, server
+        self.copy, self.host = election.copy, election.copy.host
+        self.fallback, self.damping = Fallback(self.copy, server), Damping()
+        self.why = ""
+        self._unconfirmed: tuple[float, int] | None = None
+        self._pair_at, self._retry_s = 0.0, RETRY_S
+        self._needs_replay = False
+        """Whether commits were blocked although the standby had flushed them, as with ``remote_apply``."""
+        self._watched_run: tuple[int | None, int] | None = None
+
+    @property
+    def blocked(self) -> str:
+        """Why commits wait for longer than a fallback takes; empty if they don't."""
+        if self.fallback.longest_wait_s > 2 * self.settings.patience_s and not self.copy.is_sole():
+            return f"neither the witness nor pair-keeper on {self.settings.peer} lets the primary go on alone"
+        return self.fallback.failure
+
+    def keep_primary(self) -> None:
+        """Go on alone if the standby is lost, and pair again when the standby has caught up."""
+        self.election.reserved = False
+        has_left = f"{self.settings.peer} has left the cluster"
+        # The claim comes before the look, which takes seconds if the server does not answer.
+        if self.copy.is_sole() or self.election.claim(has_left):
+            self.commit_alone()
+        look = self.server.look()
+        self.fallback.note_waiters(look)
+        # A server that was promoted by hand may lack commits, and a copy without a record may have been sole.
+        if self.copy.is_sole() or (self.copy.is_known() and self._find_standby(look)):
+            self.copy.record_complete()
+        self._record_run(look)
+        if not self.copy.is_sole():
+            self._watch_standby(look)
+            return
+        self.fallback.enforce(look)
+        if self.election.corosync.members != 2:
+            self.why, self.damping = has_left, Damping()
+        elif self.host.read_clock() >= self._pair_at:
+            self.why = self._find_obstacle(look) or self.pair_again()
+            self._pair_at = self.host.read_clock() + self._retry_s
+
+    def commit_alone(self) -> None:
+        """Let commits return without the standby. Only the sole copy may."""
+        self._unconfirmed = None
+        self.copy.name_standbys("" if self.copy.is_sole() else None)
+
+    def pair_again(self) -> str:
+        """Make commits wait, and give up the mark when the standby has every commit; return why not, if not."""
+        why = self._make_commits_wait() or self._confirm_standby()
+        self.server.close_probe()
+        if why:
+            self.commit_alone()
+            return why
+        self.election.give_up_sole(f"{self.settings.peer} has every commit")
+        self._retry_s, self._needs_replay = RETRY_S, False
+        return ""
+
+    def see_probe_wait(self, pid: int) -> bool:
+        """Name a standby that does not exist, and say whether a commit then waits."""
+        self.fallback.expect_waits()
+        self.copy.name_standbys(NO_STANDBY)
+
+        def is_waiting() -> bool:
+            if self.server.has_probe_returned():
+                self.server.start_probe()
+            look = self.server.look()
+            return look is not None and pid in dict(look.waiters)
+
+        return self.server.start_probe() and self.election.wait_for(is_waiting, PROBE_S)
+
+    def wait_for_standby(self, seconds: float) -> int | None:
+        """Note the primary's LSN, and return it once the standby has that much; ``None`` after the deadline."""
+        mark, corosync = self.server.look(), self.election.corosync
+        if mark is None:
+            return None
+
+        def has_arrived() -> bool:
+            standby = self._find_standby(self.server.look())
+            if standby is None:
+                return False
+            return (standby.replayed if self._needs_replay else standby.flushed or 0) >= mark.flushed
+
+        has_ended = self.election.wait_for(lambda: corosync.members != 2 or has_arrived(), seconds, every_s=0.02)
+        return mark.flushed if has_ended and corosync.members == 2 else None
+
+    def _make_commits_wait(self) -> str:
+        """Return why commits do not wait for the standby yet; empty if they do.
+
+        Commits wait when the checkpointer has read the setting, whatever pg_stat_replication shows. So a probe commit
+        has to return first, and then has to be seen waiting. Source: PostgreSQL, SyncRepUpdateSyncStandbysDefined.
+        """
+        pid = self.server.commit_probe()
+        if pid and self.wait_for_standby(NEAR_S) is None:
+            return f"{self.settings.peer} is catching up"
+        self._retry_s = min(2 * self._retry_s, LONGEST_RETRY_S)
+        if not pid:
+            return "a test commit does not return"
+        if not self.see_probe_wait(pid):
+            return self.server.find_file_error() or "the checkpointer does not reload settings"
+        self.copy.name_standbys(None)
+        return ""
+
+    def _confirm_standby(self) -> str:
+        """Return why the peer may lack a commit; empty if its keeper has confirmed the primary's LSN."""
+        peer = self.settings.peer
+        role = self.election.peer  # before the LSN: data that is replaced later has not caught up
+        if role is None:
+            return f"pair-keeper does not answer on {peer}"
+        position = self.wait_for_standby(self.settings.patience_s)
+        if position is None:
+            self.damping.note_stall(self.host.read_clock())
+            return f"{peer} has not confirmed its WAL"
+        self.election.begin_epoch()
+        if not self.election.ask_peer("confirmed", self.copy.find_newest_timeline(), position, role.data):
+            return f"pair-keeper on {peer} has not confirmed the standby's WAL"
+        return ""
+
+    def _find_obstacle(self, look: Look | None) -> str:
+        peer = self.settings.peer
+        if look is None:
+            return "pair-keeper cannot query the primary"
+        if is_too_old(look.version):
+            return "PostgreSQL needs a minor release from May 2025 or later"
+        if self._find_standby(look) is None:
+            return self._find_namesake(look) or f"{peer} is not streaming"
+        if self.host.read_clock() < self.damping.until:
+            return f"{peer} has blocked commits repeatedly, and is left out for {self.damping.hold_s:g} s"
+        if self.election.peer is None:
+            return f"pair-keeper does not answer on {peer}"
+        is_overridden = self.server.find_names_source() != self.copy.files.names
+        return self.fallback.failure or ("synchronous_standby_names is overridden" if is_overridden else "")
+
+    def _watch_standby(self, look: Look | None) -> None:
+        """Become sole if the standby must not be promoted any more. Until then, no other replica may confirm."""
+        self.fallback.expect_waits()
+        namesake = self._find_namesake(look) if look else ""
+        self.copy.name_standbys(NO_STANDBY if namesake else None)
+        unflushed_s = self._measure_unflushed(look)
+        waited_s = max(unflushed_s, self.fallback.longest_wait_s)
+        self.why = namesake or self._find_reason_to_go_alone(look, waited_s)
+        if not self.why or not self.election.become_sole(self.why):
+            return
+        self.commit_alone()
+        if waited_s > self.settings.patience_s:
+            self.damping.note_stall(self.host.read_clock())
+            self._needs_replay = unflushed_s < waited_s / 2
+
+    def _find_reason_to_go_alone(self, look: Look | None, waited_s: float) -> str:
+        peer, role = self.settings.peer, self.election.peer
+        if self.election.corosync.members == 1:
+            return f"{peer} has left the cluster"
+        if not self.copy.is_known():
+            return "this node has no record of the pair"
+        if role and not role.complete:
+            return f"the data on {peer} is new, and has not caught up"
+        if look and look.standby_names not in {self.settings.standby_names, NO_STANDBY}:
+            return "synchronous_standby_names is overridden"
+        if look and waited_s > DISCONNECTED_S and self._find_standby(look) is None:
+            return f"{peer} is not streaming"
+        return f"{peer} has not confirmed commits for {waited_s:.1f} s" if waited_s > self.settings.patience_s else ""
+
+    def _measure_unflushed(self, look: Look | None) -> float:
+        """Return for how long the standby has lacked some WAL; 0 if the server does not answer."""
+        standby, now = self._find_standby(look), self.host.read_clock()
+        confirmed = (standby and standby.flushed) or 0
+        if look is None or confirmed >= look.flushed:
+            self._unconfirmed = None
+            return 0.0
+        if self._unconfirmed is None or confirmed >= self._unconfirmed[1]:
+            self._unconfirmed = (now, look.flushed)
+        return now - self._unconfirmed[0]
+
+    def _find_standby(self, look: Look | None) -> Replica | None:
+        """Return the peer's own copy, if that copy is streaming and no other replica has its name."""
+        if look is None or self._find_namesake(look):
+            return None
+        return next((replica for replica in look.replicas if replica.flushed is not None), None)
+
+    def _find_namesake(self, look: Look) -> str:
+        """Describe a replica that PostgreSQL would take for the peer's copy; empty if there is none.
+
+        The peer's keeper announces the port of its own WAL receiver. Without that, only a second replica is noticed.
+        """
+        role = self.election.last_peer
+        if role is None or role.receiver_port is None:
+            strangers = list(look.replicas[1:])
+        else:
+            strangers = [replica for replica in look.replicas if replica.port != role.receiver_port]
+        for stranger in strangers:
+            return f"an unknown replica at {stranger.address}:{stranger.port} uses the name {self.settings.peer}"
+        return ""
+
+    def _record_run(self, look: Look | None) -> None:
+        """Record that this primary runs under the pair's rules, unless it was promoted by hand."""
+        recorded = self.copy.read_watched_run()
+        if recorded == self._watched_run and recorded[1] == self.copy.read_start_time():
+            return
+        timeline = self.copy.find_newest_timeline()
+        if self.copy.is_sole() or recorded[0] in {None, timeline} or self._find_standby(look):
+            self.copy.record_watched_run(timeline)
+            self._watched_run = self.copy.read_watched_run()

@@ -1,0 +1,279 @@
+"""Decides which copy of a pair is the sole copy. At most one copy is, whatever fails, and no clock is involved.
+
+A copy becomes sole in one of two ways:
+
+- by the peer's *consent*, for which the peer gives up its ticket;
+- by a *claim*, alone and with the witness's vote, for which it needs a valid ticket.
+
+A *ticket* is the peer's word that it was not sole, given in a membership of both nodes and the witness. The ticket is
+kept in memory, and is void after any event that could have let the peer claim: a new connection to the witness, a
+loss of quorum, or any membership except the next one. corosync-qnetd's algorithm ffsplit gives its vote to a lone
+node only after such an event on the other node.
+
+A snapshot can bring back the mark of a copy that is no longer sole. The *epoch* exposes such a mark; see ``Marks``.
+"""
+
+import logging
+import secrets
+import zlib
+from collections.abc import Callable
+from dataclasses import dataclass, fields, replace
+
+from tuchanka.node.corosync import Corosync, Standing
+from tuchanka.node.pair.local_copy import LocalCopy
+from tuchanka.node.pair.marks import Marks
+
+LOG = logging.getLogger(__name__)
+ANSWER_S = 1.5
+ANNOUNCE_S, FORGET_S = 1.0, 3.5
+RETRY_S = (0.05, 0.3)
+"""Random, so that two nodes whose questions have crossed do not cross again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Role:
+    """What a keeper announces of its copy; see ``LocalCopy``. ``data`` identifies the data directory.
+
+    A keeper of an earlier release announces neither ``epoch`` nor ``receiver_port``, and ignores both.
+    """
+
+    sole: bool
+    primary: bool
+    timeline: int
+    complete: bool
+    known: bool
+    data: int
+    epoch: int | None = None
+    receiver_port: int | None = None
+
+    def __str__(self) -> str:
+        values = (getattr(self, field.name) for field in fields(self))
+        return " ".join(str(int(value)) for value in values if value is not None)
+
+    @classmethod
+    def parse(cls, words: list[str]) -> "Role":
+        """Read what ``str`` wrote."""
+        sole, primary, timeline, complete, known, data, *later = map(int, words[:8])
+        return cls(bool(sole), bool(primary), timeline, bool(complete), bool(known), data, *later)
+
+
+class Election:
+    """One node's side of the protocol. While it asks, it gives no consent, and while it asks for consent, no ticket.
+
+    ``has_received`` says whether the local standby has the WAL of a timeline up to a position.
+    """
+
+    def __init__(self, corosync: Corosync, copy: LocalCopy, has_received: Callable[[int, int], bool]) -> None:
+        self.corosync, self.copy, self._has_received = corosync, copy, has_received
+        self.host, self.receiver_port = copy.host, 0
+        self.ticket: Standing | None = None
+        self.reserved = False
+        """Whether the copy has claimed in advance, and neither a promotion nor a fencing has relied on that yet."""
+        self._asked_for = self._question = self._answer = ""
+        self.last_peer: Role | None = None
+        """The peer's last announcement, however old."""
+        self._announced: Role | None = None
+        self._heard_at = self._announced_at = self._renew_at = 0.0
+
+    @property
+    def peer(self) -> Role | None:
+        """The peer's last announcement, if that is recent."""
+        return (
+            self.last_peer
+            if self.corosync.members == 2 and self.host.read_clock() < self._heard_at + FORGET_S
+            else None
+        )
+
+    def is_outdated(self) -> bool:
+        """Say whether the peer has shown that this copy's mark is of an earlier epoch; it may have left since."""
+        peer = self.last_peer
+        if peer is None or not self.copy.is_sole():
+            return False
+        return Marks(epoch=self.copy.read_epoch()).is_outdated_by(Marks(complete=peer.complete, epoch=peer.epoch))
+
+    def begin_epoch(self) -> None:
+        """Outdate every snapshot of this copy's mark. The count begins when both keepers record epochs."""
+        peer, epoch = self.peer, self.copy.read_epoch()
+        if peer and peer.epoch is not None:
+            self.copy.begin_epoch(max(epoch, peer.epoch) + 1)
+            self._send_role(self._read_role())
+
+    def listen(self) -> None:
+        """Take in Corosync's events, and answer the peer's questions."""
+        for message in self.corosync.receive():
+            kind, name, *words = message.split()
+            if kind == "role":
+                self.last_peer, self._heard_at = Role.parse([name, *words]), self.host.read_clock()
+                self._adopt_epoch(self.last_peer.epoch or 0)
+            elif kind in {"yes", "no"}:
+                self._adopt_epoch(int(words[0]) if words else 0)
+                self._answer = kind if name == self._question else self._answer
+            else:
+                crosses = bool(self._asked_for) and "consent" in {kind, self._asked_for}
+                agrees = not crosses and self.answer_question(kind, words)
+                self.corosync.send(f"{'yes' if agrees else 'no'} {name} {self.copy.read_epoch()}")
+
+    def wait_for(self, holds: Callable[[], object], seconds: float, *, every_s: float = 0.01) -> bool:
+        """Listen until a condition holds, and say whether it did before the deadline."""
+        end = self.host.read_clock() + seconds
+        while not holds():
+            if self.host.read_clock() >= end:
+                return False
+            self.mark_preference()
+            self.host.wait_for_input(self.corosync.descriptors, every_s)
+            self.listen()
+        return True
+
+    def mark_preference(self) -> None:
+        """Keep the mark by which the witness prefers this node in a tie. No guarantee depends on it.
+
+        A primary that has lost its connection to the witness, as in a pause, may have been replaced. With the mark it
+        would take the vote from the new primary, and both nodes would be reset.
+        """
+        is_outdated = self.ticket is not None and self.ticket.session != self.corosync.find_session()
+        mark = "" if self.copy.is_sole() or (self.copy.is_primary() and not is_outdated) else None
+        if self.host.read_file(self.copy.files.preferred) != mark:
+            self.host.replace_file(self.copy.files.preferred, mark)
+
+    def ask_peer(self, kind: str, *words: object) -> bool:
+        """Ask a question, and say whether the peer has agreed in time."""
+        self._asked_for, self._question, self._answer = kind, secrets.token_hex(8), ""
+        self.corosync.send(" ".join(map(str, (kind, self._question, *words))))
+        self.wait_for(lambda: self._answer or self.corosync.members != 2, ANSWER_S)
+        self._asked_for = self._question = ""
+        return self._answer == "yes"
+
+    def answer_question(self, kind: str, words: list[str]) -> bool:
+        """Decide on a question of the peer; the question of a later version is refused."""
+        match kind, words:
+            case "ticket", _:
+                return self.copy.is_known() and not self.copy.is_sole()
+            case "consent", [asker]:
+                return self.give_consent(to_primary=asker == "primary")
+            case "confirmed", [_, _, data] if int(data) != self._identify_data() or self.copy.is_primary():
+                return False
+            case (("confirmed" | "received"), [timeline, position, *_]):
+                return self._has_received(int(timeline), int(position)) and self.copy.record_complete()
+        return False
+
+    def give_consent(self, *, to_primary: bool) -> bool:
+        """Let the peer become sole, and give up the ticket.
+
+        A running primary does not consent, so that a standby that is promoted by hand cannot take its place. A node
+        without a record may have been sole before it was reinstalled, which only a running primary disproves.
+        """
+        if self.reserved and not to_primary:
+            self.give_up_sole("the other copy is being promoted")
+        if self.copy.is_sole() or self.copy.is_primary() or not (to_primary or self.copy.is_known()):
+            return False
+        self.ticket, self._renew_at = None, self.host.read_clock() + 2 * RETRY_S[1]
+        return True
+
+    def renew_ticket(self) -> None:
+        """Ask for a ticket, unless the ticket is still valid."""
+        if self.corosync.members != 2 or self.host.read_clock() < self._renew_at:
+            return
+        if self.copy.is_sole() or not self.copy.is_complete():
+            self.ticket = None
+            return
+        if (peer := self.peer) and peer.sole:
+            return
+        before = self._read_voted_standing()
+        if before is not None and before != self.ticket:
+            self._renew_at = self.host.read_clock() + self.host.draw_delay(*RETRY_S)
+            if self.ask_peer("ticket") and self._read_voted_standing() == before:
+                self.ticket = before
+
+    def has_ticket(self) -> bool:
+        """Say whether a claim would succeed if the peer were lost now."""
+        return self.ticket is not None and self.ticket == self._read_voted_standing()
+
+    def claim(self, why: str) -> bool:
+        """Become sole without the peer, if that is allowed; say whether this node is alone, quorate and sole."""
+        self.listen()
+        if self.corosync.members != 1 or not self.corosync.quorate or not self.copy.is_complete():
+            return False
+        if self.ticket and (now := self._read_voted_standing()):
+            ticket, self.ticket = self.ticket, None
+            if now == replace(ticket, rings=ticket.rings + 1):
+                self._take_sole(why)
+            else:
+                LOG.warning("this copy cannot take over: the other node may have gone on alone (%s, %s)", ticket, now)
+        return self.copy.is_sole()
+
+    def ask_consent(self, why: str) -> bool:
+        """Become sole with the peer's consent, and say whether that was given."""
+        asker = "primary" if self.copy.is_primary() else "standby"
+        is_new_primary = asker == "primary" and not self.copy.is_known()
+        may_ask = self.corosync.members == 2 and (is_new_primary or self.copy.is_complete())
+        if may_ask and self.ask_peer("consent", asker):
+            self._take_sole(why)
+            if is_new_primary:
+                self.copy.record_complete()
+        return self.copy.is_sole()
+
+    def become_sole(self, why: str) -> bool:
+        """Become sole in whichever way is open, and say whether the copy is sole and complete."""
+        return (self.copy.is_sole() or self.claim(why) or self.ask_consent(why)) and self.copy.is_complete()
+
+    def reserve(self, why: str) -> None:
+        """Claim before the promotion, since a ticket may become void while Pacemaker fences the peer."""
+        if self.corosync.members == 1 and not self.copy.is_sole():
+            self.reserved = self.claim(why)
+
+    def give_up_sole(self, why: str) -> None:
+        """Remove the mark. The caller knows that the other copy has every acknowledged commit."""
+        self.begin_epoch()
+        self.copy.set_sole(sole=False)
+        self.reserved, self._renew_at = False, 0.0
+        LOG.info("synchronous: %s", why)
+
+    def announce_role(self) -> Role:
+        """Tell the peer this copy's role, and return that role.
+
+        Two copies are sole only after an administrator has accepted the loss of one; that copy gives way here.
+        """
+        role, peer = self._read_role(), self.peer
+        is_outranked = peer and peer.sole and (peer.primary or peer.timeline > role.timeline)
+        if role.sole and not role.primary and is_outranked:
+            self.copy.record_watched_run(0)  # its commits did not wait, so only --force discards them
+            self.copy.set_sole(sole=False)
+            self.reserved, role = False, replace(role, sole=False)
+            LOG.warning("this copy gives way, because the other copy has been promoted without it")
+        if role != self._announced or self.host.read_clock() > self._announced_at + ANNOUNCE_S:
+            self._send_role(role)
+        return role
+
+    def _read_role(self) -> Role:
+        copy = self.copy
+        return Role(
+            sole=copy.is_sole(),
+            primary=copy.is_primary(),
+            timeline=copy.read_checkpoint_timeline(),
+            complete=copy.is_complete(),
+            known=copy.is_known(),
+            data=self._identify_data(),
+            epoch=copy.read_epoch(),
+            receiver_port=self.receiver_port,
+        )
+
+    def _send_role(self, role: Role) -> None:
+        self.corosync.send(f"role {role}")
+        self._announced, self._announced_at = role, self.host.read_clock()
+
+    def _adopt_epoch(self, epoch: int) -> None:
+        """Record the peer's epoch. A sole copy keeps the epoch of its mark."""
+        if not self.copy.is_sole():
+            self.copy.record_epoch(epoch)
+
+    def _identify_data(self) -> int:
+        return zlib.crc32(" ".join(self.copy.identify_data()).encode())
+
+    def _take_sole(self, why: str) -> None:
+        self.ticket = None
+        self.copy.set_sole(sole=True)
+        LOG.warning("running alone: %s", why)
+
+    def _read_voted_standing(self) -> Standing | None:
+        """Return the standing if the witness's vote is cast. No question is answered meanwhile."""
+        return self.corosync.read_standing() if self.corosync.has_vote() else None

@@ -1,0 +1,154 @@
+"""What the keeper uses of the operating system: the clock, files, processes and commands. Nothing here decides."""
+
+import os
+import random
+import select
+import subprocess
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from tuchanka.node.session import as_postgres
+
+ESTABLISHED = "01"
+QDEVICE_PID = "/run/corosync-qdevice/corosync-qdevice.pid"
+GONE = (FileNotFoundError, ProcessLookupError)
+
+
+class Host:
+    """The node on which the keeper runs. The files of a data directory are read as the user postgres."""
+
+    def read_clock(self) -> float:
+        """Return the monotonic time in seconds."""
+        return time.monotonic()
+
+    def wait_for_input(self, descriptors: Sequence[int], seconds: float) -> list[int]:
+        """Return the descriptors that can be read, or none after so many seconds."""
+        return select.select(descriptors, [], [], seconds)[0]
+
+    def draw_delay(self, shortest_s: float, longest_s: float) -> float:
+        """Return a random number of seconds."""
+        return random.uniform(shortest_s, longest_s)  # noqa: S311 - no secret
+
+    def exists(self, path: str) -> bool:
+        """Say whether a file exists."""
+        return Path(path).exists()
+
+    def read_file(self, path: str) -> str | None:
+        """Return the text of one of the keeper's own files, or ``None`` if the file does not exist."""
+        try:
+            return Path(path).read_text(encoding="utf-8")
+        except FileNotFoundError:
+            return None
+
+    def replace_file(self, path: str, text: str | None, *, durable: bool = False) -> None:
+        """Replace a file atomically; ``None`` removes the file."""
+        target = Path(path)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        if text is None:
+            target.unlink(missing_ok=True)
+        else:
+            new = Path(f"{path}.new")
+            new.write_text(text, encoding="utf-8")
+            if durable:
+                _flush(new)
+            new.replace(target)
+        if durable:
+            self.flush_directory(str(target.parent))
+
+    def flush_directory(self, path: str) -> None:
+        """Create a directory if it is missing, and make the directory and its entries durable."""
+        Path(path).mkdir(parents=True, exist_ok=True)
+        _flush(Path(path))
+        _flush(Path(path).parent)
+
+    def read_data_file(self, path: str, size: int) -> bytes:
+        """Return the first bytes of a file in a data directory; none if the file cannot be read."""
+        with suppress(FileNotFoundError, PermissionError), as_postgres(), Path(path).open("rb") as file:
+            return file.read(size)
+        return b""
+
+    def list_data_files(self, path: str) -> list[str]:
+        """Return the names in a subdirectory of a data directory."""
+        with suppress(FileNotFoundError), as_postgres():
+            return [file.name for file in Path(path).iterdir()]
+        return []
+
+    def read_modification_time(self, path: str) -> int:
+        """Return when a file in a data directory was last written, in seconds since 1970, or 0."""
+        with suppress(FileNotFoundError, PermissionError), as_postgres():
+            return int(Path(path).stat().st_mtime)
+        return 0
+
+    def is_working_in(self, pid: int, directory: str) -> bool:
+        """Say whether a process of the user postgres has this working directory."""
+        with suppress(*GONE, PermissionError), as_postgres():
+            return Path(directory).samefile(f"/proc/{pid}/cwd")
+        return False
+
+    def list_children(self, pid: int) -> dict[int, str]:
+        """Return process ID → title for the children of a process."""
+        titles = {}
+        for child in _find_children(pid):
+            with suppress(*GONE):
+                titles[child] = Path(f"/proc/{child}/cmdline").read_bytes().decode(errors="replace").rstrip("\0 ")
+        return titles
+
+    def list_sockets(self, pid: int) -> set[str]:
+        """Return the sockets of a process, each as ``socket:[INODE]``."""
+        held = set[str]()
+        with suppress(*GONE, PermissionError):
+            for link in Path(f"/proc/{pid}/fd").iterdir():
+                with suppress(FileNotFoundError):
+                    held.add(str(link.readlink()))
+        return {name for name in held if name.startswith("socket:")}
+
+    def list_connections(self, remote_port: int) -> dict[str, int]:
+        """Return socket → local port for the TCP connections to a port. This is slow on a busy server."""
+        rows = map(str.split, Path("/proc/net/tcp").read_text(encoding="ascii").splitlines())
+        return {
+            f"socket:[{row[9]}]": int(row[1].partition(":")[2], 16)
+            for row in rows
+            if row[2].endswith(f":{remote_port:04X}") and row[3] == ESTABLISHED
+        }
+
+    def find_qdevice(self) -> int:
+        """Return the process ID of corosync-qdevice, or 0."""
+        with suppress(*GONE, ValueError):
+            pid = int(Path(QDEVICE_PID).read_text(encoding="ascii"))
+            if Path(f"/proc/{pid}/comm").read_bytes().startswith(b"corosync-qdev"):
+                return pid
+        return 0
+
+    def send_signal(self, pid: int, number: int) -> None:
+        """Signal a process, unless the process has ended."""
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+    def run_command(self, argv: Sequence[str], seconds: float, stdin: str = "") -> str:
+        """Run a command, and return why it failed; empty if it succeeded."""
+        try:
+            subprocess.run(argv, input=stdin.encode(), check=True, timeout=seconds)
+        except (OSError, subprocess.SubprocessError) as error:
+            return str(error)
+        return ""
+
+
+def _find_children(pid: int) -> list[int]:
+    with suppress(*GONE):
+        return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_bytes().split()]
+    children = []  # a kernel without CONFIG_PROC_CHILDREN
+    for process in (entry for entry in Path("/proc").iterdir() if entry.name.isdecimal()):
+        with suppress(*GONE):
+            if int((process / "stat").read_bytes().rpartition(b")")[2].split()[1]) == pid:
+                children.append(int(process.name))
+    return children
+
+
+def _flush(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

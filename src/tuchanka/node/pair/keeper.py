@@ -1,0 +1,284 @@
+"""The program pair-keeper: ``INSTANCE`` runs the keeper; ``INSTANCE VERB`` restarts it, or handles the marks.
+
+This module and all that it imports are installed on the nodes, and run there with the standard library alone.
+If the keeper hangs or ends, its node neither becomes sole nor stops being sole: commits wait, and none is lost.
+"""
+
+import argparse
+import json
+import logging
+import os
+import select
+import socket
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import asdict
+from pathlib import Path
+
+from tuchanka.node.corosync import Corosync, CorosyncUnavailable
+from tuchanka.node.pair.commits import Commits
+from tuchanka.node.pair.election import Election, Role
+from tuchanka.node.pair.local_copy import LocalCopy
+from tuchanka.node.pair.local_server import LocalServer
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.pair.own_vote import OwnVote
+from tuchanka.node.pair.settings import PairFiles, Settings, find_settings_file, read_settings
+from tuchanka.node.systemd import notify_systemd
+
+LOG = logging.getLogger(__name__)
+TICK_S = 0.2
+CANCEL_TICK_S = 0.02
+"""The tick while every commit waits until the keeper cancels its wait."""
+REQUEST_S = 1.0
+PROMOTE_S = 4.0
+NFT_S = 2.0
+RESTART_S = 30.0
+FOLLOWS_S = 30.0
+"""A primary that was to be fenced has been reset by then, and a promotion that was allowed has begun."""
+SHUT_OUT = """\
+table inet tuchanka-pair {{
+    set fenced {{ type ipv4_addr; flags timeout; }}
+    chain in {{ type filter hook input priority 0; }}
+    chain out {{ type filter hook output priority 0; }}
+}}
+flush table inet tuchanka-pair
+flush set inet tuchanka-pair fenced
+add rule inet tuchanka-pair in ip saddr @fenced udp dport 5405 drop
+add rule inet tuchanka-pair out ip daddr @fenced udp dport 5405 drop
+add element inet tuchanka-pair fenced {{ {address} timeout {seconds}s }}
+"""
+
+
+class Keeper:
+    """Runs the election and the primary's commits, and answers the resource agent and the fence agent."""
+
+    def __init__(self, settings: Settings, copy: LocalCopy, corosync: Corosync, server: LocalServer) -> None:
+        self.settings, self.copy, self.corosync = settings, copy, corosync
+        self.server, self.host = server, copy.host
+        self.election = Election(corosync, copy, self.has_received)
+        self.commits = Commits(settings, self.election, server)
+        self.own_vote = OwnVote(settings, corosync, copy.files, copy.host)
+        self._unused_timeline = 0
+        """The timeline of a standby that became sole for its promotion, until that promotion."""
+        self._follows_since = self.host.read_clock()
+
+    @property
+    def tick_s(self) -> float:
+        """The longest time between two turns."""
+        return CANCEL_TICK_S if self.commits.fallback.failure else TICK_S
+
+    def run(self, requests: socket.socket) -> None:
+        """Work until Corosync ends, which raises ``CorosyncUnavailable``."""
+        self.copy.flush_marks()
+        descriptors = [requests.fileno(), *self.corosync.descriptors]
+        while True:
+            self.election.listen()
+            members = self.corosync.members
+            self.take_turn()
+            notify_systemd(b"WATCHDOG=1")
+            # A membership that the turn has taken in no longer wakes the keeper.
+            wait_s = self.tick_s if members == self.corosync.members else 0.0
+            if requests.fileno() in self.host.wait_for_input(descriptors, wait_s):
+                self._serve(requests)
+
+    def take_turn(self) -> None:
+        """Do what the present state asks for."""
+        self.copy.repair_marks()
+        if self.copy.is_primary():
+            self._unused_timeline = 0
+            self._follows_since = self.host.read_clock()
+            self.commits.keep_primary()
+        else:
+            self.keep_standby()
+        role = self.election.announce_role()
+        self.own_vote.keep_quorum()
+        self.election.renew_ticket()
+        self.election.mark_preference()
+        self._publish(role)
+
+    def keep_standby(self) -> None:
+        """Take the turn of a copy that is a standby, or is stopped."""
+        self.commits = Commits(self.settings, self.election, self.server)
+        if not self.copy.is_sole():
+            self.copy.name_standbys(None)
+        self.follow_primary()
+        self.server.close()
+        peer = self.election.peer
+        if peer and peer.primary and not peer.sole:
+            self.copy.record_watched_run(0)
+        if self.corosync.members == 2:
+            self.election.receiver_port = self.copy.find_receiver_port(self.settings.port)
+        elif self.copy.find_postmaster():
+            self.election.reserve(f"{self.settings.peer} has left the cluster")
+
+    def follow_primary(self) -> None:
+        """Give up the mark of a standby that keeps streaming: the primary has everything that this copy has."""
+        peer = self.election.peer
+        if not (peer and peer.primary and self.copy.is_sole() and self.server.is_streaming()):
+            self._follows_since = self.host.read_clock()
+        elif self.host.read_clock() > self._follows_since + FOLLOWS_S:
+            self.election.give_up_sole(f"this copy streams from {self.settings.peer}")
+
+    def allow_promotion(self) -> bool:
+        """Become sole, and let commits return from the first moment after the promotion."""
+        election, was_used = self.election, self.copy.is_sole() and not self.election.reserved
+
+        def is_decided() -> bool:
+            is_hopeless = self.corosync.members == 1 and election.ticket is None
+            return election.become_sole("this copy is being promoted") or is_hopeless
+
+        if was_used:  # the peer's announcement may outdate the mark
+            election.wait_for(lambda: election.peer or self.corosync.members != 2, PROMOTE_S)
+        election.wait_for(is_decided, PROMOTE_S, every_s=0.05)
+        if not (self.copy.is_sole() and self.copy.is_complete()) or election.is_outdated():
+            LOG.warning("waiting for %s: this copy may lack acknowledged commits", self.settings.peer)
+            return False
+        election.reserved, self._follows_since = False, self.host.read_clock()
+        self._unused_timeline = self._unused_timeline if was_used else self.copy.find_newest_timeline()
+        self.commits.commit_alone()
+        return True
+
+    def fence_commits(self) -> bool:
+        """Say whether the peer can no longer acknowledge a commit; keep it out of Corosync until its reset then.
+
+        A peer that came back alive after its fencing would be taken for a second primary.
+        """
+        if not self.election.claim(f"{self.settings.peer} has left the cluster"):
+            return False
+        self.election.reserved = False
+        rules = SHUT_OUT.format(address=self.settings.peer_address, seconds=self.settings.reset_s)
+        if error := self.host.run_command(["nft", "-f", "-"], NFT_S, rules):
+            LOG.warning("cannot keep %s out of the cluster until its reset: %s", self.settings.peer, error)
+        return True
+
+    def hand_over(self, timeline: int, checkpoint: int) -> bool:
+        """After a clean shutdown of a sole primary, give up the mark if the standby has the shutdown checkpoint."""
+        may = self.copy.is_sole() and not self.copy.is_primary() and self.corosync.members == 2
+        if may and self.election.ask_peer("received", timeline, checkpoint + 1) and not self.copy.is_primary():
+            self.election.give_up_sole(f"{self.settings.peer} has all WAL of the stopped primary")
+        return not self.copy.is_sole()
+
+    def give_up_unused(self) -> bool:
+        """After a failed promotion and a stop, give up the mark under which nothing was committed."""
+        is_stopped = self._unused_timeline and self.corosync.members == 2 and not self.copy.find_postmaster()
+        if is_stopped and self.copy.is_sole() and self._unused_timeline == self.copy.find_newest_timeline():
+            self.election.give_up_sole("this copy was not promoted")
+        return not self.copy.is_sole()
+
+    def has_received(self, timeline: int, position: int) -> bool:
+        """Say whether the local standby has the WAL of this timeline up to this position."""
+        return self.server.read_received() >= position and self.copy.find_newest_timeline() == timeline
+
+    def find_chance(self) -> str:
+        """Return ``sole`` or ``yes`` if this standby would be allowed a promotion now, and ``no`` otherwise."""
+        peer = self.election.peer
+        if not self.copy.is_complete() or (peer and peer.primary) or self.election.is_outdated():
+            return "no"
+        return "sole" if self.copy.is_sole() else "yes" if peer and peer.known and not peer.sole else "no"
+
+    def answer_request(self, request: str) -> str:
+        """Return the answer to one line of an agent."""
+        match request.split():
+            case ["chance"]:
+                return self.find_chance()
+            case ["promote"]:
+                agrees = self.allow_promotion()
+            case ["fence"]:
+                agrees = self.fence_commits()
+            case ["demoted", timeline, checkpoint] if timeline.isdecimal() and checkpoint.isdecimal():
+                agrees = self.hand_over(int(timeline), int(checkpoint))
+            case ["stopped"]:
+                agrees = self.give_up_unused()
+            case _:
+                agrees = False
+        return "yes" if agrees else "no"
+
+    def _serve(self, requests: socket.socket) -> None:
+        """Answer one request. An agent that has given up has closed its socket, and its request is dropped."""
+        with requests.accept()[0] as agent, suppress(ConnectionError, TimeoutError):
+            agent.settimeout(REQUEST_S)
+            request = agent.recv(200).decode(errors="replace")
+            if not select.select([agent], [], [], 0)[0]:
+                self.election.listen()
+                agent.sendall(f"{self.answer_request(request)}\n".encode())
+
+    def _publish(self, role: Role) -> None:
+        """Write the state for ``tuchanka status``."""
+        report = {
+            "complete": role.complete,
+            "ticket": self.election.has_ticket(),
+            "why": self.commits.why,
+            "blocked": self.commits.blocked,
+            "outdated": self.election.is_outdated(),
+        }
+        if self.host.read_file(self.copy.files.report) != (text := json.dumps(report) + "\n"):
+            self.host.replace_file(self.copy.files.report, text)
+
+
+def run_keeper(settings: Settings, copy: LocalCopy) -> None:
+    """Run the keeper until Corosync ends."""
+    copy.note_unwatched_run()
+    keeper = Keeper(settings, copy, Corosync(f"pair-{settings.instance}"), LocalServer(settings))
+    with socket.socket(socket.AF_UNIX) as requests:
+        Path(copy.files.socket).unlink(missing_ok=True)
+        requests.bind(copy.files.socket)
+        Path(copy.files.socket).chmod(0o600)
+        requests.listen()
+        keeper.run(requests)
+
+
+def restart_keeper(settings: Settings, copy: LocalCopy, corosync: Corosync) -> None:
+    """Restart the keeper's unit, and cast the node's own vote meanwhile: a vote that expires resets the node."""
+    host, unit = copy.host, f"pair-keeper@{settings.instance}.service"
+    end = host.read_clock() + RESTART_S
+    with ThreadPoolExecutor(1) as pool:
+        failure = pool.submit(host.run_command, ["systemctl", "restart", unit], RESTART_S)
+        while not (failure.done() and host.exists(copy.files.report)) and host.read_clock() < end:
+            corosync.receive()
+            if corosync.coming_members == 1 and host.exists(copy.files.own_vote):
+                corosync.cast_vote(vote=True)
+            host.wait_for_input(corosync.descriptors, TICK_S / 4)
+    if failure.result() or not host.exists(copy.files.report):
+        raise OSError(f"{unit} has not restarted; see 'journalctl -t pair-keeper'")
+
+
+def change_marks(copy: LocalCopy, verb: str, epoch: int = 0) -> Marks:
+    """Carry out a verb, and return the marks. Even ``show`` records a run by hand, which a start would hide."""
+    if verb == "show":
+        copy.note_unwatched_run()
+    elif verb == "declare":
+        copy.record_epoch(epoch)
+        if copy.is_known():  # after an interruption, a mark beside an old record would pass for lost data
+            copy.record_complete()
+        copy.set_sole(sole=True)
+        copy.record_complete()
+    elif copy.is_sole():
+        copy.record_watched_run(0)
+        copy.set_sole(sole=False)
+    return copy.read_marks()
+
+
+def main() -> int:
+    """Run the program, and return its exit status."""
+    parser = argparse.ArgumentParser(prog="pair-keeper", description="Keeps one copy of a synchronous pair.")
+    parser.add_argument("instance")
+    parser.add_argument("verb", nargs="?", choices=("show", "declare", "resign", "restart"))
+    parser.add_argument("epoch", nargs="?", type=int, default=0, help="the epoch that declare records")
+    arguments = parser.parse_args()
+    logging.basicConfig(level=logging.INFO, format=f"{arguments.instance}: %(message)s")
+    os.umask(0o022)
+    try:
+        settings = read_settings(Path(find_settings_file(arguments.instance)).read_text(encoding="utf-8"))
+        copy = LocalCopy(settings.data, PairFiles(settings.instance))
+        if arguments.verb == "restart":
+            restart_keeper(settings, copy, Corosync(f"restart-{settings.instance}"))
+        elif arguments.verb:
+            marks = change_marks(copy, arguments.verb, arguments.epoch)
+            sys.stdout.write(json.dumps(asdict(marks)) + "\n")
+        else:
+            run_keeper(settings, copy)
+    except (OSError, CorosyncUnavailable) as error:
+        LOG.error("%s", error)  # noqa: TRY400 - one line, not a traceback
+        return 1
+    return 0

@@ -1,0 +1,214 @@
+"""The copy of a pair on this node, as its files and processes show it, and the keeper's marks for the copy."""
+
+import hashlib
+import logging
+import re
+import signal
+import struct
+
+from tuchanka.node.pair.host import Host
+from tuchanka.node.pair.marks import EPOCH_LEAP, Marks
+from tuchanka.node.pair.settings import PairFiles
+
+LOG = logging.getLogger(__name__)
+CONTROL = struct.Struct("=Q8xi28xI")
+"""The system identifier, the state and the last checkpoint's timeline. Source: PostgreSQL, pg_control.h."""
+SHUT_DOWN = 1
+SEGMENT = re.compile(r"[0-9A-F]{24}")
+WAITING_TITLE = re.compile(r" waiting for [0-9A-F]+/[0-9A-F]+$")
+"""Source: PostgreSQL, SyncRepWaitForLSN."""
+RECEIVER_TITLE = re.compile(r": walreceiver\b")
+LABEL_BYTES = OPTIONS_BYTES = 4096
+FIRST_AID = b"tuchanka.first_aid"
+"""A setting with which first aid starts a server; nothing else in the cluster starts a server as a primary."""
+
+
+class LocalCopy:
+    """A data directory and its server. Nothing here waits for the server."""
+
+    def __init__(self, data: str, files: PairFiles, host: Host | None = None) -> None:
+        self.data, self.files, self.host = data, files, host or Host()
+        self._signalled: tuple[int, str | None] = (0, None)
+        self._was_sole, self._epoch, self._record = False, 0, ""
+        """What this process has seen of the marks, so that deleting their files changes nothing."""
+        self._receiver = (0, "", 0)
+        """The process, the socket and the port of the WAL receiver."""
+        self._write_error = ""
+
+    def read_marks(self) -> Marks:
+        """Return all marks."""
+        timeline = self.read_watched_run()[0]
+        return Marks(self.is_sole(), self.is_complete(), self.is_known(), self.read_epoch(), timeline)
+
+    def is_sole(self) -> bool:
+        """Say whether this copy is the only copy that may be promoted, or commit without its standby."""
+        self._was_sole = self._was_sole or self.host.exists(self.files.sole)
+        return self._was_sole
+
+    def set_sole(self, *, sole: bool) -> None:
+        """Write or remove the mark durably. A copy that gives the mark up waits for its standby again."""
+        if not sole:
+            self.name_standbys(None)
+        self.record_epoch(0)
+        self.host.replace_file(self.files.sole, "" if sole else None, durable=True)
+        self._was_sole = sole
+
+    def repair_marks(self) -> None:
+        """Write the marks again if their files were deleted."""
+        self.record_epoch(0)
+        if self._was_sole and not self.host.exists(self.files.sole):
+            LOG.warning("%s was deleted, and is written again", self.files.sole)
+            self.set_sole(sole=True)
+        self._record = self.host.read_file(self.files.record) or self._record
+        if self._record and not self.is_known():
+            self.host.replace_file(self.files.record, self._record, durable=True)
+
+    def flush_marks(self) -> None:
+        """Make the marks durable that an earlier keeper may have changed just before it was killed."""
+        self.host.flush_directory(self.files.kept)
+
+    def read_epoch(self) -> int:
+        """Return the newest epoch that this node knows; see ``Marks``."""
+        self._epoch = max([self._epoch, *self._read_numbers(self.files.epoch)])
+        return self._epoch
+
+    def record_epoch(self, epoch: int) -> None:
+        """Raise the epoch to at least this number."""
+        self._epoch = max(self.read_epoch(), epoch)
+        if self._epoch:
+            self._write_evidence(self.files.epoch, f"{self._epoch}\n")
+
+    def begin_epoch(self, epoch: int) -> None:
+        """Raise the epoch only if it can be written: a peer that records a lost epoch would outdate this copy."""
+        self._write_evidence(self.files.epoch, f"{epoch}\n")
+
+    def read_watched_run(self) -> tuple[int | None, int]:
+        """Return the timeline and the start time of the last primary that the keeper has watched; see ``Marks``."""
+        numbers = self._read_numbers(self.files.watched)
+        return (numbers[0], numbers[1]) if len(numbers) == 2 else (None, 0)
+
+    def record_watched_run(self, timeline: int) -> None:
+        """Record that the present server writes this timeline under the pair's rules; 0 if it writes none."""
+        self._write_evidence(self.files.watched, f"{timeline} {self.read_start_time()}\n")
+
+    def note_unwatched_run(self) -> None:
+        """Begin a new epoch if the stopped copy was last run as a primary by hand, which outdates the peer's mark."""
+        timeline, started = self.read_watched_run()
+        if timeline is None or self.is_sole() or self.is_standby() or self.find_postmaster():
+            return
+        if FIRST_AID in self._read("postmaster.opts", OPTIONS_BYTES):
+            return
+        if self.is_complete() and self.read_start_time() > started:
+            LOG.warning("this copy has been a primary outside the cluster")
+            self.record_epoch(self.read_epoch() + EPOCH_LEAP)
+            self.record_watched_run(0)
+
+    def is_known(self) -> bool:
+        """Say whether the node has a record of its copy. A reinstalled node has none, and may have been sole."""
+        return self.host.exists(self.files.record)
+
+    def is_complete(self) -> bool:
+        """Say whether the data directory is still the directory that had every acknowledged commit.
+
+        pg_basebackup, pg_rewind and a restore from an archive each leave a new backup label, also when run by hand.
+        """
+        recorded, found = (self.host.read_file(self.files.record) or "").split(), self.identify_data()
+        return bool(found) and found == recorded[: len(found)]
+
+    def record_complete(self) -> bool:
+        """Record that the data directory has every acknowledged commit; false if it has no usable data."""
+        found = self.identify_data()
+        if found and not self.is_complete():
+            self.repair_marks()  # a record without the deleted mark would say that this copy was not sole
+            self.host.replace_file(self.files.record, " ".join(found) + "\n", durable=True)
+        return bool(found)
+
+    def identify_data(self) -> list[str]:
+        """Return the system identifier and the digest of the last backup label, if there is one."""
+        system = self._read_control()[0]
+        if not system or self.host.exists(f"{self.data}.rewinding"):
+            return []
+        label = self._read("backup_label", LABEL_BYTES) or self._read("backup_label.old", LABEL_BYTES)
+        return [str(system), *([hashlib.sha256(label).hexdigest()] if label else [])]
+
+    def find_postmaster(self) -> int:
+        """Return the server's process ID, or 0; after a crash, postmaster.pid may name any process."""
+        pid = self._read("postmaster.pid", 32).partition(b"\n")[0]
+        return int(pid) if pid.isdigit() and self.host.is_working_in(int(pid), self.data) else 0
+
+    def read_start_time(self) -> int:
+        """Return when a server was last started on this data directory, or 0."""
+        return self.host.read_modification_time(f"{self.data}/postmaster.opts")
+
+    def is_standby(self) -> bool:
+        """Say whether the server is in recovery, or would be after a start."""
+        return any(self.host.exists(f"{self.data}/{name}") for name in ("standby.signal", "recovery.signal"))
+
+    def is_primary(self) -> bool:
+        """Say whether the server runs as a primary, and has not written its shutdown checkpoint."""
+        return not self.is_standby() and bool(self.find_postmaster()) and self._read_control()[1] != SHUT_DOWN
+
+    def read_checkpoint_timeline(self) -> int:
+        """Return the timeline of the last checkpoint, or 0 without data."""
+        return self._read_control()[2]
+
+    def find_newest_timeline(self) -> int:
+        """Return the newest timeline of which the copy has WAL, or 0."""
+        names = self.host.list_data_files(f"{self.data}/pg_wal")
+        return max((int(name[:8], 16) for name in names if SEGMENT.fullmatch(name)), default=0)
+
+    def find_receiver_port(self, primary_port: int) -> int:
+        """Return the TCP port from which this copy's WAL receiver is connected, or was last connected, or 0."""
+        if self._receiver[1] not in self.host.list_sockets(self._receiver[0]):
+            for pid in self._find_processes(RECEIVER_TITLE):
+                ports = self.host.list_connections(primary_port)
+                for name in self.host.list_sockets(pid).intersection(ports):
+                    self._receiver = (pid, name, ports[name])
+        return self._receiver[2]
+
+    def find_waiters(self) -> frozenset[tuple[int, str]]:
+        """Return the process ID and the title of each session whose commit waits for the standby."""
+        return frozenset(self._find_processes(WAITING_TITLE).items())
+
+    def name_standbys(self, names: str | None) -> None:
+        """Override ``synchronous_standby_names``, or with ``None`` end the override; the server reloads once."""
+        text = None if names is None else f"synchronous_standby_names = '{names}'\n"
+        changes = text != self.host.read_file(self.files.names)
+        if changes:
+            self.host.replace_file(self.files.names, text)
+        # The first call also signals: an earlier keeper may have been killed between the write and the signal.
+        pid = self.find_postmaster() if changes or text or not self._signalled[0] else 0
+        if pid and (changes or self._signalled != (pid, text)):
+            self.host.send_signal(pid, signal.SIGHUP)
+            self._signalled = (pid, text)
+
+    def reload_server(self) -> None:
+        """Have the server read its configuration again."""
+        if pid := self.find_postmaster():
+            self.host.send_signal(pid, signal.SIGHUP)
+
+    def _find_processes(self, title: re.Pattern[str]) -> dict[int, str]:
+        postmaster = self.find_postmaster()
+        children = self.host.list_children(postmaster) if postmaster else {}
+        return {pid: text for pid, text in children.items() if title.search(text)}
+
+    def _write_evidence(self, path: str, text: str) -> None:
+        """Write a file that the election does not need: a keeper with a full disk must still give its consent."""
+        if self.host.read_file(path) == text:
+            return
+        try:
+            self.host.replace_file(path, text, durable=True)
+        except OSError as error:
+            if self._write_error != str(error.errno):
+                LOG.warning("cannot write %s: %s", path, error)
+            self._write_error = str(error.errno)
+
+    def _read_numbers(self, path: str) -> list[int]:
+        return [int(word) for word in (self.host.read_file(path) or "").split() if word.isdecimal()]
+
+    def _read_control(self) -> tuple[int, int, int]:
+        head = self._read("global/pg_control", CONTROL.size)
+        return CONTROL.unpack(head) if len(head) == CONTROL.size else (0, 0, 0)
+
+    def _read(self, name: str, size: int) -> bytes:
+        return self.host.read_data_file(f"{self.data}/{name}", size)

@@ -1,0 +1,44 @@
+"""Lets data of a crashed primary recover as a standby, outside the cluster.
+
+PAF takes such data for a primary that failed there. Beside a new primary it then can neither demote nor stop it, and
+the node is fenced for that.
+"""
+
+import contextlib
+
+from tuchanka.base.errors import CommandFailed, TuchankaError
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.controldata import least_settings
+
+
+async def recover(machine: Runner, paths: InstancePaths) -> None:
+    """Start the server as a standby, wait until its data is consistent, and stop it; it is never promoted.
+
+    A checkpoint of its own, as after any other recovery, would part it from the primary's timeline.
+
+    Raises:
+        CommandFailed, DeadlineExceeded: it didn't become consistent.
+    """
+    await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")
+    await pg_ctl.stop(machine, paths, check=False)  # one that an interrupted recovery left
+    try:
+        await _start(machine, paths)
+    except TuchankaError:
+        with contextlib.suppress(TuchankaError):
+            await pg_ctl.stop(machine, paths)
+        raise
+    await pg_ctl.stop(machine, paths)
+
+
+async def _start(machine: Runner, paths: InstancePaths) -> None:
+    """Start it; if that fails, with what the WAL was written with: ``max_connections`` may be lower by now."""
+    try:
+        await pg_ctl.start(machine, paths)
+    except CommandFailed:
+        control = await machine.run(["env", "LC_ALL=C", f"{paths.programs}/pg_controldata", paths.data], check=False)
+        settings = " ".join(f"-c {name}={value}" for name, value in least_settings(control.stdout).items())
+        if not settings:
+            raise
+        await pg_ctl.start(machine, paths, settings=settings)

@@ -1,0 +1,91 @@
+"""What was written to a copy after a position of its log, and whether a failover explains it."""
+
+import re
+from dataclasses import dataclass, replace
+from datetime import datetime
+from pathlib import Path
+
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.node.postgres.long_work import run_long
+
+WENT_ON_S = 60.0
+"""A lost primary takes writes until it is fenced. One that does for so long after the failover is a second one."""
+BRIEF_S = 10.0
+# A stop's checkpoint is followed by no commit before the server has been started again. It is so long, at most, with
+# what is written beside it: no commit fits in between.
+STOPPED_BYTES = 200
+COUNT = Path(__file__).with_name("written.awk").read_text(encoding="utf-8")
+
+
+@dataclass(frozen=True, slots=True)
+class Tail:
+    """Committed transactions, and the rows of users' tables that they changed.
+
+    ``again``: how many of them came after a start, the first of them at ``restarted``. ``after``: the time of the
+    first one since the failover, ``last`` of the last one, by the node's own clock; empty where there is none.
+    ``since``: when the failover was, if that is known. ``cut``: the log of what came first is gone.
+    """
+
+    commits: int = 0
+    rows: int = 0
+    again: int = 0
+    restarted: str = ""
+    after: str = ""
+    last: str = ""
+    since: str = ""
+    cut: bool = False
+
+    @property
+    def unexplained(self) -> str:
+        """What the server did that no failover explains, completing "it …"; empty where it did nothing."""
+        if self.again:
+            # PostgreSQL restarts itself after a crash, and may be lost in the next moment.
+            crashed = self.since and not self.after and _seconds(self.restarted, self.last) < BRIEF_S
+            return "" if crashed else "was started again after"
+        if self.cut:
+            return "wrote an unknown amount, whose WAL has been removed, after"
+        if self.after and _seconds(self.after, self.last) > WENT_ON_S:
+            return "went on after"
+        return ""
+
+    @property
+    def words(self) -> str:
+        """How much it is, and until when."""
+        if not self.last:
+            return "an unknown number of transactions"
+        least = "at least " * self.cut
+        transactions = f"{least}{self.commits} transaction{'s' * (self.commits != 1)}"
+        rows = f"{self.rows} row{'s' * (self.rows != 1)}"
+        return f"{transactions} with {rows}, the last at {self.last.partition('.')[0]} UTC"
+
+
+NO_TAIL = Tail()
+
+
+def _seconds(begin: str, end: str) -> float:
+    return (datetime.fromisoformat(end) - datetime.fromisoformat(begin)).total_seconds()
+
+
+def parse_count(text: str) -> Tail:
+    """Read what ``COUNT`` prints."""
+    found = re.search(r"^(\d+)\|(\d+)\|(\d+)\|([^|\n]*)\|([^|\n]*)\|([^|\n]*)$", text, re.MULTILINE)
+    return Tail(int(found[1]), int(found[2]), int(found[3]), found[4], found[5], found[6]) if found else NO_TAIL
+
+
+async def written_after(
+    machine: Runner, paths: InstancePaths, timeline: int, position: str, *, stopped: bool, since: str
+) -> Tail:
+    """Count what was committed on a timeline of the copy after a position.
+
+    ``stopped``: the server had been stopped there. ``since``: when the primary went on without it, in UTC, if that is
+    known.
+    """
+    script = (
+        f"TZ=UTC LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={timeline} "
+        f"--start={position} 2>/dev/null | LC_ALL=C awk -v stopped={int(stopped)} -v since='{since or 9}' '{COUNT}'"
+    )
+    done = await run_long(
+        machine, ["sh", "-c", script, "count"], what="the count of the commits in the WAL", check=False
+    )
+    return replace(parse_count(done.stdout), since=since)

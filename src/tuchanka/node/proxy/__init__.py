@@ -1,0 +1,1 @@
+"""Controls the HAProxy and PgBouncer of a proxy machine."""

@@ -1,0 +1,222 @@
+"""The files that the helpers of a node are made of: the programs of ``node/agent``, and the settings that they read.
+
+The programs are put on a node as they are; what differs between clusters is in ``/etc/tuchanka/helpers.conf``.
+Nothing here knows the stack or its timing: values come as arguments.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from importlib import resources
+
+from tuchanka.base.files import File
+from tuchanka.topology.failover import Helpers
+from tuchanka.topology.types import Instance
+
+OCF_ROOT = "/usr/lib/ocf"
+FOLDER = f"{OCF_ROOT}/resource.d/tuchanka"
+AGENT = f"{FOLDER}/pgsqlms"
+PATCH_PAF = f"{FOLDER}/patch_paf.pl"
+PATCHED_PAF = f"{FOLDER}/paf.pl"
+"""The file that the node generates from the packaged PAF, and that the agent runs."""
+PATCH_UNIT = "patch-paf.service"
+UNKNOWN_PAF = 5
+"""The exit status with which patch_paf.pl refuses the packaged PAF."""
+IDENTITY = f"{FOLDER}/identity.pl"
+OWN_UNIT = f"{FOLDER}/own_unit.pl"
+STORAGE_PROGRESS = f"{FOLDER}/storage_progress.pl"
+SERVER = f"{FOLDER}/server.pl"
+SHORTCUTS = f"{FOLDER}/paf_shortcuts.pl"
+SWITCHOVER = f"{FOLDER}/switchover.pl"
+FIRST_AID = f"{FOLDER}/first_aid.pl"
+LAST_RECORD = f"{FOLDER}/last_record.pl"
+WAL_SLOTS = f"{FOLDER}/wal_slots.pl"
+FOLLOW_PRIMARY = f"{FOLDER}/follow_primary.pl"
+FOLLOWING = "/run/tuchanka-{}.primary.conf"
+"""The file in which follow_primary.pl names an instance's primary."""
+CAUGHT_UP = f"{FOLDER}/caught-up"
+SETTINGS = "/etc/tuchanka/helpers.conf"
+WATCH = "/usr/local/sbin/pacemaker-watch"
+POSTGRES_WATCH = "/usr/local/sbin/postgres-watch"
+RULES = "/etc/tuchanka/vips.nft"
+UNITS = "/etc/systemd/system"
+INSTANCE_UNIT = f"{UNITS}/postgres-instance@.service"
+SBIN = "/usr/sbin"
+"""Where Pacemaker looks for fence agents."""
+SERVICES = ("pacemaker-watch.service", "postgres-watch.service", "vips-elsewhere.service")
+# One whose file has gone is stopped while systemd still knows how; without its settings none runs a command for that.
+IN_FORCE = f"""\
+for unit in {" ".join(SERVICES)}; do
+    test -e {UNITS}/$unit || ! systemctl is-active --quiet $unit || systemctl stop $unit
+    ! systemctl is-failed --quiet $unit || systemctl reset-failed $unit
+done
+test -e {RULES} || nft 'table inet vips-elsewhere; delete table inet vips-elsewhere'
+systemctl daemon-reload
+for unit in {" ".join(SERVICES)}; do
+    test ! -e {UNITS}/$unit || ! systemctl is-active --quiet pacemaker || systemctl reload-or-restart $unit
+done
+if test -e {PATCH_PAF}; then {AGENT} install || test $? = {UNKNOWN_PAF}; else rm -f {PATCHED_PAF}; fi"""
+"""The script that puts changed files of the helpers in force while Pacemaker runs.
+
+An unknown PAF does not keep the settings from changing: the agent goes on with the file that it has.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """What the helpers of one node are told.
+
+    ``hang_s``, ``storage_s``, ``again_s`` and ``silent_s`` are first aid's, ``still_s`` maps actions to how long
+    nothing may move in them, ``stopped_s`` is the patience of the watch over the servers, ``patience_s`` that of the
+    watch over Pacemaker, all in seconds. ``primary_addresses`` maps each instance to the address of its primary,
+    ``copies`` to its nodes by their numbers in corosync; ``floating_addresses`` are all of the cluster's.
+    ``failback`` says whether an instance moves its primary back by itself; ``fence_agents`` are those that have a
+    watchdog behind them. ``slots`` maps each instance to the addresses of its nodes, by their names; ``max_lag`` to
+    the bytes that a standby may lack and still be promoted. No VIP follows the primaries of those ``without_vip``.
+    """
+
+    hang_s: int
+    storage_s: int
+    again_s: int
+    silent_s: int
+    still_s: Mapping[str, int]
+    stopped_s: float
+    patience_s: float
+    primary_addresses: Mapping[str, str]
+    copies: Mapping[str, Mapping[int, str]]
+    floating_addresses: Sequence[str]
+    failback: bool
+    fence_agents: Sequence[str] = ()
+    slots: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    max_lag: Mapping[str, int] = field(default_factory=dict)
+    without_vip: Sequence[str] = ()
+
+
+def agent(helpers: Helpers) -> str:
+    """Return the resource agent of the instances: PAF's own, or the one that wraps it."""
+    return "ocf:tuchanka:pgsqlms" if wrapped(helpers) else "ocf:heartbeat:pgsqlms"
+
+
+def at_once(fence_agent: str) -> str:
+    """Return the fence agent that counts the watchdog's time from when it asks the device."""
+    return f"{fence_agent}_at_once"
+
+
+def slot_name(node: str) -> str:
+    """Return the name that wal_slots.pl gives the replication slot for a node."""
+    return f"copy_on_{node.replace('-', '_')}"[:63]
+
+
+def is_told_primary(instance: Instance) -> bool:
+    """Say whether follow_primary.pl tells the instance's standbys where the primary is."""
+    return not instance.has_vip and len(instance.nodes) > 2
+
+
+def wrapped(helpers: Helpers) -> bool:
+    """Say whether a helper that is on works within PAF's agent."""
+    return helpers.first_aid or helpers.paf_order or helpers.paf_shortcuts or helpers.forget_address
+
+
+def watched(helpers: Helpers) -> bool:
+    """Say whether servers are watched; the watch only calls first aid, so it is nothing without that."""
+    return helpers.first_aid and helpers.postgres_watch
+
+
+def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
+    """Return path → file of the helpers that are on, the same on every node of a cluster; none: nothing."""
+    files: dict[str, File] = {}
+    if wrapped(helpers):
+        files[AGENT] = _program("pgsqlms.pl")
+        files |= _as_they_are(PATCH_PAF, IDENTITY, OWN_UNIT, INSTANCE_UNIT)
+        files |= _unit(PATCH_UNIT, drop_in="patch-paf.conf")
+    if helpers.paf_shortcuts or helpers.first_aid:
+        files[SERVER] = File(text("server.pl"))
+    if helpers.paf_shortcuts:
+        files |= {SHORTCUTS: File(text("paf_shortcuts.pl")), SWITCHOVER: File(text("switchover.pl"))}
+    if helpers.first_aid:
+        files |= _as_they_are(FIRST_AID, STORAGE_PROGRESS, LAST_RECORD, WAL_SLOTS, FOLLOW_PRIMARY)
+    if watched(helpers):
+        files[POSTGRES_WATCH] = _program("postgres_watch.pl")
+        files |= _unit("postgres-watch.service", drop_in="postgres-watch.conf")
+    if helpers.caught_up and settings.failback:
+        files[CAUGHT_UP] = _program("caught_up.sh")
+    if helpers.pacemaker_watch:
+        files[WATCH] = _program("pacemaker_watch.pl")
+        files |= _unit("pacemaker-watch.service", drop_in="tuchanka.conf", service="RestartSec=10ms\n")
+    if helpers.refuse_elsewhere and settings.floating_addresses:
+        files[RULES] = File(text("vips.nft"))
+        files |= _unit("vips-elsewhere.service", drop_in="vips.conf")
+    if helpers.fencing_at_once:
+        files |= {f"{SBIN}/{at_once(agent)}": _program("fence_at_once.pl") for agent in settings.fence_agents}
+    lines = settings_lines(helpers, settings)
+    return files | ({SETTINGS: File("".join(f"{line}\n" for line in lines))} if files and lines else {})
+
+
+def settings_lines(helpers: Helpers, settings: Settings) -> list[str]:
+    """Return the lines of the settings file: only what a helper that is on, or the agent that it shares, reads."""
+    lines = []
+    if wrapped(helpers):
+        parts = ("first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address")
+        lines += [f"{part.upper()}={'yes' if getattr(helpers, part) else 'no'}" for part in parts]
+        lines += [f"MAX_LAG_{name}={most}" for name, most in sorted(settings.max_lag.items())]
+    if helpers.first_aid:
+        lines += [
+            f"FIRST_AID_HANG_S={settings.hang_s}",
+            f"FIRST_AID_STORAGE_S={settings.storage_s}",
+            f"FIRST_AID_SILENT_S={settings.silent_s}",
+            f"FIRST_AID_AGAIN_S={settings.again_s}",
+            *(f"NO_VIP_{name}=yes" for name in sorted(settings.without_vip)),
+            *(f"{action.upper()}_STILL_S={seconds}" for action, seconds in settings.still_s.items()),
+            *(
+                f"COPIES_{name}={','.join(f'{number}:{node}' for number, node in nodes.items())}"
+                for name, nodes in sorted(settings.copies.items())
+            ),
+            *(
+                f"SLOTS_{name}={','.join(f'{node}:{address}' for node, address in nodes.items())}"
+                for name, nodes in sorted(settings.slots.items())
+            ),
+        ]
+    if watched(helpers):
+        lines.append(f"WATCH_STOPPED_S={settings.stopped_s:.2f}")
+    if helpers.forget_address:
+        lines += [f"PRIMARY_ADDRESS_{name}={address}" for name, address in sorted(settings.primary_addresses.items())]
+    if helpers.pacemaker_watch:
+        lines.append(f"WATCH_PATIENCE_S={settings.patience_s:.2f}")
+    if helpers.refuse_elsewhere and settings.floating_addresses:
+        lines.append(f"FLOATING_ADDRESSES={','.join(settings.floating_addresses)}")
+    if not lines:
+        return []
+    return [
+        "# Settings of the helpers on this node, NAME=value: see docs/reference/failover.md of tuchanka.",
+        *lines,
+    ]
+
+
+def render_paf_check(root: str = OCF_ROOT) -> str:
+    """Return the script that fails if a node has a PAF that this version does not know; it needs no helper there."""
+    check = f"perl - check {root} <<'END_OF_PROGRAM'\n{text('patch_paf.pl')}END_OF_PROGRAM\n"
+    return f"test ! -e {root}/resource.d/heartbeat/pgsqlms || {check}"
+
+
+def text(name: str) -> str:
+    """Return a file of ``node/agent``."""
+    return resources.files("tuchanka.node.agent").joinpath(name).read_text(encoding="utf-8")
+
+
+def _as_they_are(*paths: str) -> dict[str, File]:
+    return {path: File(text(path.rpartition("/")[2])) for path in paths}
+
+
+def _program(name: str) -> File:
+    return File(text(name), mode=0o755)
+
+
+def _unit(name: str, *, drop_in: str, service: str = "") -> dict[str, File]:
+    """Return the unit, and what makes Pacemaker bring it along; it stays when Pacemaker is stopped.
+
+    By default systemd waits a second before it starts pacemakerd again, and sbd doesn't wait as long.
+    """
+    pacemaker = f"[Unit]\nWants={name}\n" + (f"\n[Service]\n{service}" if service else "")
+    return {
+        f"{UNITS}/{name}": File(text(name)),
+        f"{UNITS}/pacemaker.service.d/{drop_in}": File(pacemaker),
+    }
