@@ -30,6 +30,7 @@ from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_lab
 from tuchanka.base.errors import DeadlineExceeded, MachineError, TuchankaError
 from tuchanka.base.waiting import together, truth, wait_until
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Cut, make_ready
@@ -313,7 +314,7 @@ async def judge_and_undo(trial: Trial, writers: list[Writer], since: float, fold
 
 
 async def describe_wait(lab: Lab, cluster: Cluster) -> str:
-    state = await lab.stack_of(cluster).observe(lab, cluster)
+    state = await stack_of(cluster).observe(lab, cluster)
     pair = state.instances[0].pair
     return "the cluster runs on no node" if not state.running or pair is None else pair.says
 
@@ -335,7 +336,7 @@ async def run_trial(
             await getattr(trial, fault)()
         await judge_and_undo(trial, writers, since, history.folder)
         await bring_up(lab, cluster, Silent())
-    result.failover = (await lab.stack_of(cluster).read_roles(lab, cluster, instance))[trial.primary] != "primary"
+    result.failover = (await stack_of(cluster).read_roles(lab, cluster, instance))[trial.primary] != "primary"
     result.lost = max(result.lost, await count_lost(writers))
     result.acknowledged = sum(len(writer.acknowledged) for writer in writers) - before
     for event in history.events if with_workload else ():
@@ -354,7 +355,7 @@ async def try_pair(
     lab: Lab, cluster: Cluster, numbers: list[int], wanted: argparse.Namespace, history: History
 ) -> None:
     """Run trials on one pair until none is left, or until a commit is lost or the pair can't be repaired."""
-    instance, stack = cluster.instances[0], lab.stack_of(cluster)
+    instance, stack = cluster.instances[0], stack_of(cluster)
     await bring_up(lab, cluster, Silent())
     targets = {instance.primary_vip.address: VIP_RATE} | {node.address: PINNED_RATE for node in cluster.nodes}
     async with AsyncExitStack() as running:

@@ -8,7 +8,9 @@ machine has other things to do. ``scripts/check`` tries a few examples (``quick`
 import gc
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -66,3 +68,9 @@ def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     run(sys.executable, "-m", "venv", "--without-pip", folder, cwd=folder)
     run(sys.executable, "-m", "pip", "--python", folder, "--quiet", "install", "--no-compile", wheel, cwd=folder)
     return folder
+
+
+@pytest.fixture(autouse=True)
+def _end_patches() -> Iterator[None]:
+    yield
+    mock.patch.stopall()

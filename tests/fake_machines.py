@@ -8,11 +8,14 @@ import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
+from unittest import mock
 from urllib.parse import quote, unquote
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName, in_words
 from tuchanka.base.files import File
 from tuchanka.base.runner import Completed
+from tuchanka.cluster.contract import stack as contract
 from tuchanka.machines.base import BmcBehaviour, Cut, Missing, PowerState, WatchdogState
 from tuchanka.machines.systems.debian_image import Recipe
 
@@ -417,3 +420,14 @@ class FakeMachine:
     async def enable_watchdog(self) -> None:
         """Keep it."""
         self.watchdog_works = True
+
+
+def use_stack(fake: object) -> None:
+    """Have ``stack_of`` return ``fake`` for every cluster until the test ends."""
+    replace_stack(fake).start()
+
+
+def replace_stack(fake: object) -> Any:
+    """Return the patch under which ``stack_of`` returns ``fake``. Files are still rendered by the real stacks."""
+    load = vars(contract)["_stack"]
+    return mock.patch.object(contract, "_stack", lambda name, *variant: fake if variant else load(name))

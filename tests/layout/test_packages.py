@@ -1,6 +1,7 @@
 """A package imports only the packages that ARCHITECTURE.md lists before it."""
 
 import re
+import sys
 from pathlib import Path
 
 from tests.imports import imports
@@ -27,7 +28,6 @@ MAY_KNOW_A_STACK = (
 
 
 def rank(name: str) -> int:
-    """The small modules beside the packages come first."""
     return ORDER.index(name) if name in ORDER else -1
 
 
@@ -64,3 +64,24 @@ def test_only_stacks_import_a_stack_or_name_it():
 def test_no_module_is_longer_than_a_subject_needs():
     lengths = {str(file.relative_to(ROOT)): len(file.read_bytes().splitlines()) for file in [*MODULES, *BESIDE]}
     assert {name: length for name, length in lengths.items() if length > MOST_LINES} == {}
+
+
+def test_a_deployment_does_not_know_the_contract_of_the_stacks():
+    files = (SOURCE / "cluster/deployment").glob("*.py")
+    assert [file.name for file in files if "cluster.contract" in file.read_text(encoding="utf-8")] == []
+
+
+def test_the_nodes_need_only_the_standard_library_and_the_base_package():
+    allowed = (*(f"{name}." for name in sys.stdlib_module_names), "tuchanka.base.", "tuchanka.node.")
+    wrong = [
+        f"{file.relative_to(SOURCE)} imports {module}"
+        for package in ("base", "node")
+        for file in (SOURCE / package).rglob("*.py")
+        for module, name in imports(file.read_text(encoding="utf-8"))
+        if not f"{module}.{name}.".startswith(allowed)
+    ]
+    assert wrong == []
+
+
+def test_every_module_is_in_a_package():
+    assert [file.name for file in SOURCE.glob("*.py")] == ["__init__.py"]

@@ -14,9 +14,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
+from tests.fake_machines import replace_stack
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import ENVIRONMENT
-from tuchanka.cluster.contract.stack import Stack, machine_files
+from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.secrets import authority_files, certificate_files
@@ -160,10 +161,11 @@ def servers(folder: Path, versions: Sequence[int]) -> Iterator[Lab]:
     wanted = topology(versions)
     with container(image(folder, wanted)) as node:
         known: Any = Servers(node)
-        lab = Lab(StateFolder(folder), wanted, cast("Provider", known), lambda _: cast("Stack", known))
+        lab = Lab(StateFolder(folder), wanted, cast("Provider", known))
         for instance in instances(lab):
             asyncio.run(serve(lab, instance))
-        yield lab
+        with replace_stack(known):
+            yield lab
 
 
 def instances(lab: Lab) -> tuple[Instance, ...]:

@@ -4,6 +4,7 @@ from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_lab
 from tuchanka.api.running import run
 from tuchanka.base.errors import HostError
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.machines.base import Missing
 from tuchanka.machines.providers.machine import track_machines
@@ -41,7 +42,7 @@ async def _inject(lab: Lab, fault: Fault, target: str) -> None:
     primary = None
     if fault.scope == "cluster":
         cluster = lab.topology.cluster(target)
-        state = await lab.stack_of(cluster).observe(lab, cluster)
+        state = await stack_of(cluster).observe(lab, cluster)
         primary = next((instance.primary for instance in state.instances), None)
     await inject(fault, make_target(lab, None, None, fault, target, primary))
 

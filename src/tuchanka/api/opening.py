@@ -22,7 +22,6 @@ from tuchanka.base.errors import (
 from tuchanka.base.waiting import at_pace
 from tuchanka.cluster.contract.blueprint import profile_timeouts, read_timeouts, require_usable, watchdog_s
 from tuchanka.cluster.deployment.causes import log_causes
-from tuchanka.cluster.deployment.flushing import flush_changes
 from tuchanka.cluster.deployment.folder import StateFolder, labs_root
 from tuchanka.cluster.deployment.hold import Hold
 from tuchanka.cluster.deployment.model import Lab
@@ -31,6 +30,7 @@ from tuchanka.cluster.deployment.revision import read_stamp, refuse_newer
 from tuchanka.cluster.deployment.secrets import hide_secrets
 from tuchanka.cluster.deployment.servers import Servers, folder_of
 from tuchanka.cluster.deployment.shared_state import fetch_state, node_names, reach_like, server_of
+from tuchanka.cluster.flushing import flush_changes
 from tuchanka.machines import logbook
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.machine import track_machines

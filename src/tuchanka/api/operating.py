@@ -9,6 +9,7 @@ from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.contract.operate import Switch
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.operations import archive, restore
 from tuchanka.manage.operations.outage import Watched
@@ -102,7 +103,7 @@ def restore_target(
             steps = run(restore.restore_copies(deployment, plan, progress))
         if is_cluster:
             report_absent_nodes(call, cluster, plan.cold)
-        return RestoreResult(steps, deployment.stack_of(cluster).plans_restores and plan.cold is None)
+        return RestoreResult(steps, stack_of(cluster).plans_restores and plan.cold is None)
 
 
 def _restore_from_archive(

@@ -10,6 +10,7 @@ from functools import partial
 from tuchanka.api.call import Call, by_hand
 from tuchanka.api.opening import open_as_described, select_clusters
 from tuchanka.base.waiting import both, together
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.service_health import MachineHealth
@@ -54,9 +55,7 @@ class ClusterWatch:
     async def look(self) -> Seen:
         """Observe the clusters once, and return their states and problems."""
         thorough = time.monotonic() - self._looked >= THOROUGH_S
-        looks = together(
-            *(self.deployment.stack_of(one).observe(self.deployment, one, thorough=thorough) for one in self.chosen)
-        )
+        looks = together(*(stack_of(one).observe(self.deployment, one, thorough=thorough) for one in self.chosen))
         if thorough:
             names = [name for cluster in self.chosen for name in service_health.around(self.deployment, cluster)]
             states, self._problems = await both(looks, service_health.problems(self.deployment, names))

@@ -29,6 +29,8 @@ class Traits:
     """Whether its machines run etcd and a REST API, which need certificates of the cluster's own authority."""
     own_checks: tuple[str, ...]
     """The checks of a trial that look at what only this stack keeps."""
+    secrets: tuple[str, ...]
+    """The names of the passwords that the stack needs, other than the replication password."""
     collector: str | None
     """The module that tells Zabbix the state of its clusters, if there is one."""
 
@@ -42,6 +44,7 @@ PACEMAKER = Traits(
     drops_lost_synchronous=False,
     has_etcd=False,
     own_checks=("scores", "fail counts"),
+    secrets=(),
     collector="tuchanka.stacks.pacemaker.collector",
 )
 PATRONI = Traits(
@@ -53,6 +56,7 @@ PATRONI = Traits(
     drops_lost_synchronous=True,
     has_etcd=True,
     own_checks=(),
+    secrets=("patroni_rewind", "patroni_api"),
     collector=None,
 )
 

@@ -10,7 +10,7 @@ import pytest
 
 from tuchanka.base.errors import MachineError
 from tuchanka.base.files import File
-from tuchanka.cluster.deployment.flushing import PROGRAM
+from tuchanka.cluster.flushing import PROGRAM
 from tuchanka.machines.providers.machine import Executor, track_machines
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.stacks.pacemaker.operate.reconfigure import FLUSH_CIB

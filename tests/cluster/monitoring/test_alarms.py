@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from prometheus_client import generate_latest
 
-from tests.fake_machines import FakeMachine, FakeProvider
+from tests.fake_machines import FakeMachine, FakeProvider, use_stack
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
 from tests.stacks.patroni import test_reports
 from tuchanka.api.watching import ClusterWatch
@@ -23,7 +23,6 @@ from tuchanka.postgres.readiness import Reason
 from tuchanka.services.zabbix.service import template
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.topology.load import load
-from tuchanka.topology.types import Cluster
 
 HEALTHY = join_reports(CLUSTER, healthy())
 
@@ -148,9 +147,7 @@ class Late:
     def __init__(self, *looks: ClusterState) -> None:
         self.looks = looks
         self.asked = 0
-
-    def stack_of(self, _: Cluster) -> "Late":
-        return self
+        use_stack(self)
 
     def machine(self, name: str) -> FakeMachine:
         machine = FakeProvider().machine(name)

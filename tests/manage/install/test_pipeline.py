@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.fake_machines import FakeMachine, FakeProvider, Step
+from tests.fake_machines import FakeMachine, FakeProvider, Step, use_stack
 from tuchanka.base.errors import DeploymentError, InputError, UnknownName
 from tuchanka.base.files import File
 from tuchanka.base.runner import Completed
@@ -318,8 +318,8 @@ def test_the_clusters_are_stopped_before_their_machines_are_kept(
         asyncio.run(provider.machine(name).power_on())
     monkeypatch.setattr(provider, "machine", lambda name: Another(provider.machines[name]))
     stopped: list[list[str]] = []
-    stack = StoppedStack(stopped)
-    asyncio.run(pipeline.take_snapshot(replace(lab, stack_of=lambda _: stack), "mine", Silent()))
+    use_stack(StoppedStack(stopped))
+    asyncio.run(pipeline.take_snapshot(lab, "mine", Silent()))
     assert stopped == [[*NODES]]
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.conftest import ROOT
+from tests.fake_machines import use_stack
 from tuchanka.base.errors import MachineError
 from tuchanka.base.files import File
 from tuchanka.base.runner import Completed
@@ -61,7 +62,8 @@ def test_corosync_is_reloaded_only_when_every_running_node_has_the_key(
 
     monkeypatch.setattr(configuration, "observe", observe)
     lab: Any = SimpleNamespace(topology=TOPOLOGY, folder=StateFolder(tmp_path), machine=nodes.get, made=bool)
-    lab.secrets, lab.stack_of = lambda: secrets_of(lab), lambda _: SimpleNamespace(observe=observe)
+    lab.secrets = lambda: secrets_of(lab)
+    use_stack(SimpleNamespace(observe=observe))
     lab.secrets()
     renewal.renew(lab, renewal.Renewable.PASSWORDS)
     (failure,) = asyncio.run(renewal.catch_up(lab, TOPOLOGY.clusters[0], Silent()))

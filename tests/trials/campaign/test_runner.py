@@ -6,17 +6,15 @@ from collections.abc import Callable
 from dataclasses import asdict, replace
 from pathlib import Path
 from types import SimpleNamespace
-from typing import cast
 
 import pytest
 
 from tests import clock
-from tests.fake_machines import FakeProvider, Step
+from tests.fake_machines import FakeProvider, Step, use_stack
 from tests.measure.analysis.forged import power_loss
 from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.files import File
 from tuchanka.base.runner import Completed
-from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
@@ -53,7 +51,8 @@ class World:
     def __init__(self, folder: Path) -> None:
         self.provider = FakeProvider([("dpkg-query", Completed(0, "pacemaker 3.0.0\n", ""))])
         (folder / "lab").mkdir()
-        self.lab = Lab(StateFolder(folder / "lab"), TOPOLOGY, self.provider, lambda _: cast("Stack", self))
+        use_stack(self)
+        self.lab = Lab(StateFolder(folder / "lab"), TOPOLOGY, self.provider)
         self.folder = folder / "out"
         self.played: Played = recovers
         self.unmendable: set[str] = set()

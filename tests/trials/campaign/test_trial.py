@@ -6,17 +6,16 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
 from tests import clock
-from tests.fake_machines import FakeProvider
+from tests.fake_machines import FakeProvider, use_stack
 from tests.patience import HANGS_S
 from tuchanka.base.errors import DeadlineExceeded, MachineError, RestoreRefused
 from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
-from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
@@ -63,7 +62,8 @@ class World:
 
     def __init__(self, folder: Path, away_s: float) -> None:
         self.provider = FakeProvider(clock=now)
-        self.lab = Lab(StateFolder(folder), TOPOLOGY, self.provider, lambda _: cast("Stack", self))
+        use_stack(self)
+        self.lab = Lab(StateFolder(folder), TOPOLOGY, self.provider)
         self.away_s = away_s
         self.cut: float | None = None
         self.trouble: dict[str, Exception] = {}

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.fake_machines import FakeProvider, Step
+from tests.fake_machines import FakeProvider, Step, use_stack
 from tests.postgres.test_controldata import PRIMARY
 from tests.trials.faults.test_services import target_of
 from tuchanka.base.errors import DeadlineExceeded
@@ -133,7 +133,8 @@ def test_everything_is_lost_at_once_and_restored_once(tmp_path: Path, monkeypatc
     provider = FakeProvider(answers)
     recorded: list[Event] = []
     target = target_of(tmp_path, provider, fault)
-    lab = Lab(target.deployment.folder, target.deployment.topology, provider, lambda _: stack)
+    use_stack(stack)
+    lab = Lab(target.deployment.folder, target.deployment.topology, provider)
     target = replace(target, deployment=lab, record=recorded.append)
     asyncio.run(fault.heal(target))
     assert stack.asked == []

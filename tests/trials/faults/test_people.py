@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.fake_machines import FakeProvider
+from tests.fake_machines import FakeProvider, use_stack
 from tests.made import make
 from tuchanka.cluster.contract.restore import Restore
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -80,7 +80,8 @@ def stack(provider: FakeProvider) -> Takes:
 @pytest.fixture
 def lab(tmp_path: Path, provider: FakeProvider, stack: Takes) -> Lab:
     folder = StateFolder(tmp_path)
-    return Lab(folder, TOPOLOGY, provider, lambda _: stack)
+    use_stack(stack)
+    return Lab(folder, TOPOLOGY, provider)
 
 
 def target_of(lab: Lab, fault: str) -> Target:

@@ -3,13 +3,13 @@
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.measure.events.facts import NodeFacts
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.topology.prediction import Prediction, Reaction
 from tuchanka.topology.types import Cluster, Topology
 
 if TYPE_CHECKING:
-    from tuchanka.cluster.deployment.model import Deployment
     from tuchanka.measure.events.kinds import Event
 
 
@@ -39,5 +39,5 @@ class Auditor(Protocol):
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
         """Predict the cluster's reaction to a fault of the primary's node; ``None`` if it can't be predicted."""
 
-    async def begin_audit(self, deployment: "Deployment", cluster: Cluster) -> FinishAudit:
+    async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
         """Record the facts of a healthy cluster before a trial, and return the function that audits it afterwards."""

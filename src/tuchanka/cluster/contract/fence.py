@@ -1,16 +1,14 @@
 """How a stack tests fencing devices, and fences a node on request."""
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal, Protocol
+from typing import Literal, Protocol
 
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.state import ClusterState
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.topology.failover import FencingDevice
 from tuchanka.topology.types import Cluster
-
-if TYPE_CHECKING:
-    from tuchanka.cluster.deployment.model import Deployment
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,13 +36,13 @@ class Fencer(Protocol):
         """Return how the node would be fenced; refuse if the cluster could not keep serving."""
 
     async def ask_device(
-        self, deployment: "Deployment", cluster: Cluster, device: FencingDevice
+        self, deployment: Deployment, cluster: Cluster, device: FencingDevice
     ) -> tuple[DeviceAnswer, ...]:
         """Query the state of a node's fencing device from every other node that is online."""
 
     async def fence(
         self,
-        deployment: "Deployment",
+        deployment: Deployment,
         cluster: Cluster,
         node: str,
         by: str,

@@ -1,6 +1,6 @@
 """How a stack renders its files, and creates a cluster."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Protocol
 
 from tuchanka.base.files import File
@@ -14,10 +14,6 @@ if TYPE_CHECKING:
 
 class Installer(Protocol):
     """The members of a stack that install machines and create clusters."""
-
-    @property
-    def secrets(self) -> Sequence[str]:
-        """The names of the passwords that the stack needs, other than the replication password."""
 
     def render_files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of the stack's files on a machine, without secrets."""

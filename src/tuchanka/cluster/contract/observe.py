@@ -1,35 +1,33 @@
 """How a stack reports the state of a cluster."""
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.state import ClusterState
 from tuchanka.topology.types import Cluster, Instance
-
-if TYPE_CHECKING:
-    from tuchanka.cluster.deployment.model import Deployment
 
 
 class Observer(Protocol):
     """The members of a stack that read the state of a cluster, and change nothing."""
 
-    async def observe(self, deployment: "Deployment", cluster: Cluster, *, thorough: bool = False) -> ClusterState:
+    async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> ClusterState:
         """Return the state of the cluster, read from all nodes at once.
 
         With ``thorough``, also check whether each copy could take over, which takes the nodes some time.
         """
 
-    async def read_roles(self, deployment: "Deployment", cluster: Cluster, instance: Instance) -> Mapping[str, str]:
+    async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return node → role (``primary``, ``standby``, ``stopped``) of each copy of the instance."""
 
-    async def read_alarms(self, deployment: "Deployment", cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
+    async def read_alarms(self, deployment: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
         """Return the active alarms, and all problems of the cluster and of its services."""
 
-    async def is_lost(self, deployment: "Deployment", cluster: Cluster, node: str) -> bool:
+    async def is_lost(self, deployment: Deployment, cluster: Cluster, node: str) -> bool:
         """Say whether the cluster has dealt with the loss of a node: it is fenced, and the rest has quorum."""
 
-    async def wait_healthy(self, deployment: "Deployment", cluster: Cluster, note: Note) -> ClusterState:
+    async def wait_healthy(self, deployment: Deployment, cluster: Cluster, note: Note) -> ClusterState:
         """Wait until the cluster is healthy; ``note`` is told what is still missing.
 
         Raises:

@@ -2,19 +2,16 @@
 
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal, Protocol
+from typing import Any, Literal, Protocol
 
 from tuchanka.base.errors import SwitchoverRefused
 from tuchanka.base.runner import Runner
 from tuchanka.cluster.contract.fence import Fencer
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Node
 from tuchanka.topology.types import Cluster, Instance
-
-if TYPE_CHECKING:
-    from tuchanka.cluster.deployment.model import Deployment
-
 
 Operation = Callable[[Note], Coroutine[Any, Any, ClusterState]]
 """Runs an operation, reports what it waits for, and returns the resulting state of the cluster."""
@@ -66,10 +63,10 @@ def make_switchover_refusal(instance: Instance, why: str) -> SwitchoverRefused:
 class Reconfigurer(Protocol):
     """The part of a stack that adopts changes made during maintenance mode, without restarting a server."""
 
-    async def adopt_version(self, deployment: "Deployment", cluster: Cluster, upgraded: Instance) -> None:
+    async def adopt_version(self, deployment: Deployment, cluster: Cluster, upgraded: Instance) -> None:
         """Make the stack manage the servers of the instance's new PostgreSQL version."""
 
-    async def adopt_vips(self, deployment: "Deployment", was: Cluster, now: Cluster) -> None:
+    async def adopt_vips(self, deployment: Deployment, was: Cluster, now: Cluster) -> None:
         """Make the stack manage the VIPs that the instances have in the cluster ``now``."""
 
     async def set_vip(self, node: Node, action: Literal["start", "stop"], address: str, prefix: int) -> None:
@@ -90,18 +87,18 @@ class Operator(Protocol):
     def reconfigurer(self) -> Reconfigurer | None:
         """The stack's support for upgrades, and for moves that take a VIP along; ``None`` if it has none."""
 
-    async def bring_up(self, deployment: "Deployment", cluster: Cluster, progress: Progress) -> None:
+    async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
         """Make the cluster healthy, whatever state it is in."""
 
-    async def start(self, deployment: "Deployment", cluster: Cluster, note: Note) -> None:
+    async def start(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
         """Power the machines on, start a cluster that was stopped cleanly, and wait until it is healthy."""
 
-    async def stop(self, deployment: "Deployment", cluster: Cluster, nodes: Sequence[Node]) -> None:
+    async def stop(self, deployment: Deployment, cluster: Cluster, nodes: Sequence[Node]) -> None:
         """Stop the cluster software on these nodes, which must be powered on."""
 
     async def plan_switchover(
         self,
-        deployment: "Deployment",
+        deployment: Deployment,
         cluster: Cluster,
         instance: Instance,
         to: str | None,
@@ -117,13 +114,13 @@ class Operator(Protocol):
             UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.
         """
 
-    async def catch_up(self, deployment: "Deployment", cluster: Cluster, switch: Switch, note: Note) -> None:
+    async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
         """Wait until the target of a switchover has the WAL that the primary had when the switchover was planned."""
 
-    async def switch_over(self, deployment: "Deployment", cluster: Cluster, switch: Switch, note: Note) -> None:
+    async def switch_over(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
         """Move the primary to the target of the switchover, and return when it has moved."""
 
-    async def put_in_standby(self, deployment: "Deployment", cluster: Cluster, node: str) -> Operation:
+    async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
         """Return an operation that moves all resources off a node, and waits until they have moved.
 
         Raises:
@@ -131,7 +128,7 @@ class Operator(Protocol):
             DeploymentError: the cluster runs nowhere.
         """
 
-    async def take_out_of_standby(self, deployment: "Deployment", cluster: Cluster, node: str) -> Operation:
+    async def take_out_of_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
         """Return an operation that lets a node run resources again, and waits until the cluster is healthy.
 
         Raises:
@@ -139,7 +136,7 @@ class Operator(Protocol):
         """
 
     async def set_maintenance(
-        self, deployment: "Deployment", cluster: Cluster, wanted: Literal["on", "off"]
+        self, deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"]
     ) -> Operation:
         """Return an operation that turns maintenance mode on or off, and waits until that is in force.
 
@@ -147,11 +144,11 @@ class Operator(Protocol):
             DeploymentError: the cluster runs nowhere.
         """
 
-    async def restart(self, deployment: "Deployment", cluster: Cluster, instance: Instance, node: str | None) -> None:
+    async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
         """Restart the instance's server on one node, or on all; return when it runs again."""
 
-    async def plan_absence(self, deployment: "Deployment", cluster: Cluster, node: str) -> Absence:
+    async def plan_absence(self, deployment: Deployment, cluster: Cluster, node: str) -> Absence:
         """Plan how a node leaves the cluster for an update; refuse in the same cases as ``put_in_standby``."""
 
-    async def end_planned_work(self, deployment: "Deployment", cluster: Cluster, work: Unfinished, node: str) -> bool:
+    async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
         """End an unfinished standby, maintenance or restart; return false if the cluster runs on no node."""

@@ -2,21 +2,18 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal, Protocol
+from typing import Literal, Protocol
 
 from tuchanka.cluster.contract.operate import Work
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.topology.types import Cluster, Instance
-
-if TYPE_CHECKING:
-    from tuchanka.cluster.deployment.model import Deployment
-
 
 Purpose = Literal["up", "restore", "start"]
 """The command for which a cold start is planned."""
 
 
-Reinitialise = Callable[["Deployment", Cluster, Instance, str], Awaitable[None]]
+Reinitialise = Callable[[Deployment, Cluster, Instance, str], Awaitable[None]]
 """Deletes the data of the standby on this node, copies it anew, and returns when it streams."""
 
 
@@ -85,13 +82,13 @@ class Restorer(Protocol):
         """The stack's own command for rebuilding a standby; ``None`` if it has none."""
 
     async def plan_cold_start(
-        self, deployment: "Deployment", cluster: Cluster, purpose: Purpose, progress: Progress
+        self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
         """Power the machines on, and plan which copies to promote; ``None`` if no choice can lose data."""
 
     async def plan_restore(
         self,
-        deployment: "Deployment",
+        deployment: Deployment,
         cluster: Cluster,
         node: str,
         instance: str | None = None,
@@ -101,17 +98,17 @@ class Restorer(Protocol):
         """Plan the restore of a failed node; with ``force``, also over data that no other copy has."""
 
     async def plan_restore_all(
-        self, deployment: "Deployment", cluster: Cluster, *, force: bool
+        self, deployment: Deployment, cluster: Cluster, *, force: bool
     ) -> tuple[PlannedStep, ...]:
         """Return the steps that ``restore_all`` would begin with now."""
 
     async def restore_all(
-        self, deployment: "Deployment", cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
+        self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
         """Restore every node that needs it, except the nodes that are ``away``, and return the steps."""
 
     async def start_from_archive(
-        self, deployment: "Deployment", cluster: Cluster, refills: Sequence[Refill], progress: Progress
+        self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
     ) -> None:
         """Stop the instances, restore their copies from the archive, and make the cluster healthy with them.
 

@@ -5,7 +5,7 @@ Each stack has a ``STACK`` in ``stacks/NAME/stack.py``. The modules beside this 
 
 from collections.abc import Mapping
 from importlib import import_module
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
@@ -14,15 +14,12 @@ from tuchanka.cluster.contract.install import Installer
 from tuchanka.cluster.contract.observe import Observer
 from tuchanka.cluster.contract.operate import Operator
 from tuchanka.cluster.contract.restore import Restorer
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.services import registry
 from tuchanka.topology.traits import NAMES, StackName
 from tuchanka.topology.types import Cluster, Instance, Topology
-
-if TYPE_CHECKING:
-    from tuchanka.cluster.deployment.model import Deployment
-
 
 Part = TypeVar("Part")
 
@@ -67,7 +64,7 @@ def find_standby_and_primary(cluster: Cluster, instance: Instance, roles: Mappin
     return standby, primary
 
 
-async def find_primary_node(deployment: "Deployment", cluster: Cluster, instance: Instance) -> str:
+async def find_primary_node(deployment: Deployment, cluster: Cluster, instance: Instance) -> str:
     """Return the node with the instance's primary.
 
     Raises:

@@ -3,13 +3,12 @@
 ``Deployment`` is the interface. ``Lab`` implements it with a provider's machines, and ``servers.Servers`` by SSH.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Protocol, Self, TypeAlias
 
-from tuchanka.cluster.contract.stack import Stack, stack_of, stacks_of
 from tuchanka.cluster.deployment.folder import STAGES, Stages, StateFolder, read_stages, write_stages
 from tuchanka.cluster.deployment.secrets import Secrets, ensure_keys, ensure_secrets
 from tuchanka.machines.base import Machine, Node, Provider
@@ -37,10 +36,6 @@ class Deployment(Protocol):
     @property
     def path(self) -> Path:
         """The state folder."""
-
-    @property
-    def stack_of(self) -> Callable[[Cluster], Stack]:
-        """The function that returns a cluster's stack."""
 
     def at(self, topology: Topology) -> Self:
         """Return the same machines with another topology."""
@@ -82,15 +77,11 @@ class Deployment(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Lab:
-    """A deployment on machines that a provider creates, which can be powered off, disconnected and snapshotted.
-
-    ``stack_of`` returns a cluster's stack.
-    """
+    """A deployment on a provider's machines, which can be powered off, disconnected and snapshotted."""
 
     folder: StateFolder
     topology: Topology
     provider: Provider
-    stack_of: Callable[[Cluster], Stack] = stack_of
 
     @property
     def path(self) -> Path:
@@ -169,7 +160,7 @@ def needed_by(topology: Topology, clusters: Sequence[Cluster]) -> tuple[str, ...
 
 def secrets_of(deployment: Deployment) -> Secrets:
     """Return the secrets in the state folder, with all that the topology needs."""
-    of_stacks = (name for stack in stacks_of(deployment.topology) for name in stack.secrets)
+    of_stacks = (name for cluster in deployment.topology.clusters for name in cluster.traits.secrets)
     return ensure_secrets(deployment.folder, (*registry.secrets(deployment.topology), *of_stacks))
 
 

@@ -1,13 +1,12 @@
 """A deployment on existing servers, reached by SSH. Functions that require a ``Lab`` don't accept it."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Self
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.cluster.contract.stack import Stack, stack_of
 from tuchanka.cluster.deployment.folder import USERS_ROOT, Stages, StateFolder, read_stages, write_stages
 from tuchanka.cluster.deployment.hold import GuardedServer, Hold
 from tuchanka.cluster.deployment.model import Deployment, Way, needed_by, secrets_of
@@ -31,7 +30,6 @@ class Servers:
     """
 
     topology: Topology
-    stack_of: Callable[[Cluster], Stack] = stack_of
     hold: Hold | None = None
     copy: StateFolder | None = None
 

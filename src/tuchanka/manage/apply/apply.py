@@ -12,11 +12,11 @@ from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.folder import STAGES, keep_image, keep_topology
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress, Silent
-from tuchanka.cluster.deployment.recording import record_shared
 from tuchanka.cluster.deployment.revision import stamp_folder
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.health import against
 from tuchanka.cluster.proxies import pause_clients
+from tuchanka.cluster.recording import record_shared
 from tuchanka.manage.apply import changes, pending
 from tuchanka.manage.apply.acting import machines, membership_steps, update_steps
 from tuchanka.manage.apply.acting.files import activate_files, reset_and_reload, write_files

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.adopted import REPLACED, Adjustment, Comparison, find_comparer
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
@@ -108,7 +109,7 @@ async def apply_managed(servers: Deployment, work: ManagedWork, progress: Progre
         DeploymentError: the cluster is not healthy, or a step has failed.
     """
     (cluster,) = servers.topology.clusters
-    stack = servers.stack_of(cluster)
+    stack = stack_of(cluster)
     state = await stack.observe(servers, cluster)
     for problem in ["it is in maintenance"] if state.maintenance else problems(state, cluster):
         raise DeploymentError(

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.operate import Absence
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.disk_sizes import size_instances
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
@@ -125,7 +126,7 @@ async def plan_measurement(servers: Deployment, node: str) -> Absence:
     cluster = servers.topology.cluster_of(node)
     if not rules.uses_watchdogs(cluster):
         raise DeploymentError(f"{cluster.name} uses no watchdog", where=node, hint="there is nothing to measure")
-    state = await servers.stack_of(cluster).observe(servers, cluster)
+    state = await stack_of(cluster).observe(servers, cluster)
     for instance in state.instances:
         if instance.primary == node:
             hint = f"run 'tuchanka switchover {instance.name}' first"
@@ -139,7 +140,7 @@ async def plan_measurement(servers: Deployment, node: str) -> Absence:
         )
     for conflict in rules.find_holders(node, device):
         raise DeploymentError(conflict.what, where=node, hint=conflict.hint)
-    return await servers.stack_of(cluster).plan_absence(servers, cluster, node)
+    return await stack_of(cluster).plan_absence(servers, cluster, node)
 
 
 async def measure_standby(servers: Deployment, node: str, absence: Absence, progress: Progress) -> Measurement:

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 
 from tuchanka.base.errors import DeploymentError, InputError, UnknownName
 from tuchanka.base.waiting import together
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.folder import STAGES, topology_at
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
@@ -101,7 +102,7 @@ async def _setup(lab: Lab, cluster: Cluster, fresh: Collection[str], progress: P
             if node.name not in fresh:
                 await go_back(lab, node, "install")
         await renewal.before_setup(lab, cluster)
-        await lab.stack_of(cluster).setup(lab, cluster)
+        await stack_of(cluster).setup(lab, cluster)
         await together(*map(come_to_rest, nodes))
         for node in nodes:
             await _end(lab, node, "setup")
@@ -222,12 +223,12 @@ async def take_snapshot(lab: Lab, name: str, progress: Progress) -> None:
         InputError: a machine has a snapshot of that name; nothing has been changed.
     """
     made = refuse_taken(lab, name)
-    states = [await lab.stack_of(cluster).observe(lab, cluster) for cluster in lab.topology.clusters]
+    states = [await stack_of(cluster).observe(lab, cluster) for cluster in lab.topology.clusters]
     running = [lab.topology.cluster(state.name) for state in states if state.running or state.unseen]
     on = {machine.name: machine for machine in made if await machine.power_state() == "on"}
     for cluster in running:
         with progress.step("stop", cluster.name):
-            await lab.stack_of(cluster).stop(lab, cluster, [on[one.name] for one in cluster.nodes if one.name in on])
+            await stack_of(cluster).stop(lab, cluster, [on[one.name] for one in cluster.nodes if one.name in on])
 
     async def one(machine: Machine) -> None:
         with progress.step("snapshot", machine.name):
@@ -238,7 +239,7 @@ async def take_snapshot(lab: Lab, name: str, progress: Progress) -> None:
     await together(*map(make_ready, on.values()))
     for cluster in running:
         with progress.step("start", cluster.name) as note:
-            await lab.stack_of(cluster).start(lab, cluster, note)
+            await stack_of(cluster).start(lab, cluster, note)
 
 
 def _names(lab: Lab) -> list[str]:

@@ -12,7 +12,7 @@ from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.files import File, write_atomically
 from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.contract.configuration import configuration_of
-from tuchanka.cluster.contract.stack import stacks_of
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment, needed_by
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.secrets import OF_ALL, certificate_files, ensure_secrets, forget_certificates
@@ -63,7 +63,7 @@ def renew(deployment: Deployment, what: Renewable) -> None:
             deployment.folder, [*machines, *(file.stem for file in deployment.folder.secrets.glob("role-*.pem"))]
         )
     else:
-        of_stacks = (name for stack in stacks_of(deployment.topology) for name in stack.secrets)
+        of_stacks = (name for cluster in deployment.topology.clusters for name in cluster.traits.secrets)
         ensure_secrets(deployment.folder, (), anew=(*OF_ALL, heartbeat.PASSWORD, *of_stacks))
 
 
@@ -79,7 +79,7 @@ async def catch_up(
     certified = _owing(deployment, Renewable.CERTIFICATES, needed_by(deployment.topology, [cluster]))
     if not (nodes or certified):
         return []
-    state = await deployment.stack_of(cluster).observe(deployment, cluster)
+    state = await stack_of(cluster).observe(deployment, cluster)
     primaries = {instance.name: primary for instance in state.instances if (primary := instance.primary)}
     if len(primaries) < len(cluster.instances):
         return [DeploymentError("has no primary", where=cluster.name)]

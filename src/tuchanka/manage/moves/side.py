@@ -8,7 +8,7 @@ from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.system_paths import PATHS
-from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
@@ -78,7 +78,7 @@ async def side_of(deployment: Deployment, name: str) -> Side:
         instance = in_other_version(instance, int(version))
         node = await _writable(deployment, instance)
     else:
-        node = primary_of(await deployment.stack_of(cluster).read_roles(deployment, cluster, instance))
+        node = primary_of(await stack_of(cluster).read_roles(deployment, cluster, instance))
     if node is None:
         raise DeploymentError("has no primary", where=name, hint="run 'tuchanka status' for the cause")
     machine = deployment.machine(node)

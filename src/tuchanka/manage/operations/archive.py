@@ -10,7 +10,7 @@ from tuchanka.cluster.archive.backup import make_backup, must_be_archived, must_
 from tuchanka.cluster.archive.refill import stays_behind
 from tuchanka.cluster.archive.restore import Aside, Target
 from tuchanka.cluster.contract.restore import PlannedStep, Refill
-from tuchanka.cluster.contract.stack import find_primary_node
+from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.manage.moves import record
@@ -174,12 +174,12 @@ async def recover_from_archive(deployment: Deployment, plan: RecoveryPlan, progr
                 await _push_wal(deployment, plan.cluster, instance)
                 # The last question before anything is stopped: now the archive has all.
                 await must_reach(deployment, instance, copy.node, plan.target, time.time(), whole=True)
-    await deployment.stack_of(plan.cluster).start_from_archive(deployment, plan.cluster, plan.refills, progress)
+    await stack_of(plan.cluster).start_from_archive(deployment, plan.cluster, plan.refills, progress)
     return await end_revived(deployment, plan.refills[0].instance) if plan.target else ()
 
 
 def _list_steps(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill]) -> tuple[PlannedStep, ...]:
-    whole = deployment.stack_of(cluster).refills_stop_cluster
+    whole = stack_of(cluster).refills_stop_cluster
     stopped = cluster.name if whole else " and ".join(copy.instance for copy in refills)
     filled = [
         PlannedStep(
@@ -201,12 +201,12 @@ def _list_steps(deployment: Deployment, cluster: Cluster, refills: Sequence[Refi
 
 async def _find_left_behind(deployment: Deployment, cluster: Cluster, instance: Instance) -> tuple[str, ...]:
     """List the subscriptions and slots that a recovery doesn't set back, if a primary can be asked."""
-    primary = (await deployment.stack_of(cluster).observe(deployment, cluster)).instance(instance.name).primary
+    primary = (await stack_of(cluster).observe(deployment, cluster)).instance(instance.name).primary
     return await stays_behind(deployment.machine(primary), instance.port) if primary else ()
 
 
 async def _push_wal(deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
     """Archive the primary's current WAL, if there is a primary, since the recovery target may be in it."""
-    primary = (await deployment.stack_of(cluster).observe(deployment, cluster)).instance(instance.name).primary
+    primary = (await stack_of(cluster).observe(deployment, cluster)).instance(instance.name).primary
     if primary is not None:
         await push_all(deployment.machine(primary), primary, instance.name, instance.port)

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.fence import DeviceAnswer, FencingPlan
-from tuchanka.cluster.contract.stack import require_part
+from tuchanka.cluster.contract.stack import require_part, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import Power, PowerLog
@@ -36,9 +36,7 @@ async def try_device(deployment: Deployment, cluster: Cluster, node: str, progre
     """Ask the node's device for its state; nothing is switched."""
     with progress.step("ask", node):
         device = require_device(cluster, node)
-        answers = await require_part(deployment.stack_of(cluster).fencer, cluster).ask_device(
-            deployment, cluster, device
-        )
+        answers = await require_part(stack_of(cluster).fencer, cluster).ask_device(deployment, cluster, device)
         return DeviceTest(device.agent, answers, await _read_power_state(deployment, node))
 
 
@@ -48,7 +46,7 @@ async def plan_fencing(deployment: Deployment, cluster: Cluster, node: str) -> F
     Raises:
         DeploymentError, SwitchoverRefused: the stack can't, or the cluster would not serve on.
     """
-    stack = deployment.stack_of(cluster)
+    stack = stack_of(cluster)
     return require_part(stack.fencer, cluster).plan(await stack.observe(deployment, cluster), cluster, node)
 
 
@@ -56,7 +54,7 @@ async def fence_node(
     deployment: Deployment, cluster: Cluster, node: str, plan: FencingPlan, progress: Progress
 ) -> tuple[Fencing | None, tuple[str, ...] | None]:
     """Fence the node; return what the journals say, and why the machine stopped meanwhile, as far as known."""
-    stack = deployment.stack_of(cluster)
+    stack = stack_of(cluster)
     known, before = (await stack.observe(deployment, cluster)).fenced, _read_stop_reasons(deployment, node)
     with progress.step("fence", node) as note:
         seen = await require_part(stack.fencer, cluster).fence(deployment, cluster, node, plan.by, note, known)

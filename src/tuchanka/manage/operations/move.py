@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.deployment.recording import record_nodes
+from tuchanka.cluster.recording import record_nodes
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.plan import begin_move, find_request

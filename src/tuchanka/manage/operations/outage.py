@@ -9,7 +9,7 @@ from typing import Generic, TypeVar
 from tuchanka.base.errors import DeploymentError, NoWay
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.waiting import wait_until
-from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import Node
@@ -173,7 +173,7 @@ async def watch_outage(
         result = await act()
         with progress.step("service", instance.name):
             await wait_until(back, deadline_s=BACK_S, what="the recovery of the service", why_not=why_not)
-    primary = primary_of(await deployment.stack_of(cluster).read_roles(deployment, cluster, instance))
+    primary = primary_of(await stack_of(cluster).read_roles(deployment, cluster, instance))
     if primary is None:
         raise DeploymentError(f"{instance.name} has no primary to count commits on", where=cluster.name)
     counted = await count_commits(

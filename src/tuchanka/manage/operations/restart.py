@@ -1,6 +1,6 @@
 """Restarts an instance's servers through their stack."""
 
-from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.manage.operations.outage import Gap
@@ -14,7 +14,7 @@ async def restart_instance(
 ) -> None:
     """Restart the server on one node, or on all; after a kill, ``standby.end_planned_work`` cleans up."""
     with progress.step("restart", node or instance.name):
-        await deployment.stack_of(cluster).restart(deployment, cluster, instance, node)
+        await stack_of(cluster).restart(deployment, cluster, instance, node)
 
 
 async def restart_rolling(
@@ -26,7 +26,7 @@ async def restart_rolling(
         await restart_instance(deployment, cluster, instance, progress, node=node)
         await wait_healthy(deployment, cluster, progress)
 
-    primary = primary_of(await deployment.stack_of(cluster).read_roles(deployment, cluster, instance))
+    primary = primary_of(await stack_of(cluster).read_roles(deployment, cluster, instance))
     for node in instance.nodes:
         if node != primary:
             await restart_on(node)

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from tuchanka.base.errors import InputError, UnknownName
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Restore
-from tuchanka.cluster.contract.stack import require_part
+from tuchanka.cluster.contract.stack import require_part, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import make_ready
@@ -51,7 +51,7 @@ async def plan_restore(deployment: Deployment, request: RestoreRequest, progress
 
 
 async def _plan(deployment: Deployment, request: RestoreRequest, progress: Progress) -> RestorePlan:
-    cluster, stack = request.cluster, deployment.stack_of(request.cluster)
+    cluster, stack = request.cluster, stack_of(request.cluster)
     if request.force or request.instance:
         _must_plan_restores(deployment, request)
     kept = [instance.name for instance in cluster.instances if request.node in instance.nodes]
@@ -78,14 +78,12 @@ async def preview_restore(
     plan = await _plan(deployment, request, progress)
     if first := plan.cold or plan.of_node:
         return first.steps
-    return await deployment.stack_of(request.cluster).plan_restore_all(
-        deployment, request.cluster, force=request.force
-    )
+    return await stack_of(request.cluster).plan_restore_all(deployment, request.cluster, force=request.force)
 
 
 async def restore_copies(deployment: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
     """Carry out a planned restore, and return the steps that the nodes needed."""
-    request, stack = plan.request, deployment.stack_of(plan.request.cluster)
+    request, stack = plan.request, stack_of(plan.request.cluster)
     if plan.cold is not None:
         await plan.cold.carry_out(progress)
         await renewal.catch_up(deployment, request.cluster, progress)
@@ -107,7 +105,7 @@ async def restore_copies(deployment: Deployment, plan: RestorePlan, progress: Pr
 
 async def _has_only_primaries(deployment: Deployment, request: RestoreRequest) -> bool:
     """Say whether every requested copy on the node is a primary, so that a cold start has left nothing to restore."""
-    state = await deployment.stack_of(request.cluster).observe(deployment, request.cluster)
+    state = await stack_of(request.cluster).observe(deployment, request.cluster)
     held = [instance.name for instance in request.cluster.instances if request.node in instance.nodes]
     return {state.instance(name).primary for name in held if request.instance in {None, name}} == {request.node}
 
@@ -116,7 +114,7 @@ async def _save_discarded_wal(
     deployment: Deployment, request: RestoreRequest, progress: Progress
 ) -> tuple[PlannedStep, ...]:
     """Save the WAL of former primaries before they are started under a stack that rewinds them by itself."""
-    state, steps = await deployment.stack_of(request.cluster).observe(deployment, request.cluster), []
+    state, steps = await stack_of(request.cluster).observe(deployment, request.cluster), []
     for instance in request.cluster.instances:
         primary = state.instance(instance.name).copy(state.instance(instance.name).primary or "")
         for node in (node for node in instance.nodes if request.node in {None, node} and not state.node(node).silent):
@@ -144,11 +142,11 @@ async def reinitialise_standby(
 ) -> None:
     """Have the stack delete a standby's data, and copy it again from the primary."""
     with progress.step("base backup", node):
-        await require_part(deployment.stack_of(cluster).reinitialise, cluster)(deployment, cluster, instance, node)
+        await require_part(stack_of(cluster).reinitialise, cluster)(deployment, cluster, instance, node)
 
 
 def _must_plan_restores(deployment: Deployment, request: RestoreRequest) -> None:
-    if not deployment.stack_of(request.cluster).plans_restores:
+    if not stack_of(request.cluster).plans_restores:
         name = request.node or request.cluster.name
         what = (
             f"{request.cluster.stack.capitalize()} itself chooses the method of a restore, "

@@ -3,6 +3,7 @@
 from typing import Literal
 
 from tuchanka.cluster.contract.operate import Unfinished
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.state import ClusterState
@@ -16,7 +17,7 @@ async def put_in_standby(deployment: Deployment, cluster: Cluster, node: str, pr
     Raises:
         SwitchoverRefused: no other node could take over the node's resources; nothing was changed.
     """
-    work = await deployment.stack_of(cluster).put_in_standby(deployment, cluster, node)
+    work = await stack_of(cluster).put_in_standby(deployment, cluster, node)
     with progress.step("standby", node) as note:
         return await work(note)
 
@@ -25,13 +26,13 @@ async def take_out_of_standby(
     deployment: Deployment, cluster: Cluster, node: str, progress: Progress
 ) -> ClusterState:
     """End a node's standby mode, and wait until the cluster is healthy; a rebooted node is restored."""
-    stack = deployment.stack_of(cluster)
+    stack = stack_of(cluster)
     seen = (await stack.observe(deployment, cluster)).node(node)
     if not (seen.stack_running or seen.silent) and await end_planned_work(deployment, cluster, "standby", node):
         await restore_copies(
             deployment, await plan_restore(deployment, RestoreRequest(cluster, node), progress), progress
         )
-    work = await deployment.stack_of(cluster).take_out_of_standby(deployment, cluster, node)
+    work = await stack_of(cluster).take_out_of_standby(deployment, cluster, node)
     with progress.step("unstandby", node) as note:
         return await work(note)
 
@@ -40,11 +41,11 @@ async def set_maintenance(
     deployment: Deployment, cluster: Cluster, mode: Literal["on", "off"], progress: Progress
 ) -> ClusterState:
     """Turn a cluster's maintenance mode on or off, and wait until that is in force."""
-    work = await deployment.stack_of(cluster).set_maintenance(deployment, cluster, mode)
+    work = await stack_of(cluster).set_maintenance(deployment, cluster, mode)
     with progress.step("maintenance", cluster.name) as note:
         return await work(note)
 
 
 async def end_planned_work(deployment: Deployment, cluster: Cluster, work: Unfinished, node: str = "") -> bool:
     """End an unfinished standby, maintenance or restart; return false if the cluster runs on no node."""
-    return await deployment.stack_of(cluster).end_planned_work(deployment, cluster, work, node)
+    return await stack_of(cluster).end_planned_work(deployment, cluster, work, node)

@@ -6,6 +6,7 @@ from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.runner import Runner
 from tuchanka.base.sizes import size
 from tuchanka.cluster.contract.operate import Switch
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.manage.operations.outage import Watched, watch_outage
@@ -33,7 +34,7 @@ async def switch_over(
     Raises:
         UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.
     """
-    stack = deployment.stack_of(cluster)
+    stack = stack_of(cluster)
     switch = await stack.plan_switchover(deployment, cluster, instance, to, is_repeatable=is_repeatable)
     if switch.done:
         return Watched(switch, time.monotonic(), None)

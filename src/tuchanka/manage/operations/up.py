@@ -4,10 +4,11 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.restore import ColdStart
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment, Lab, needed_by
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.deployment.recording import record_shared
+from tuchanka.cluster.recording import record_shared
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Node, Power
 from tuchanka.manage.install import pipeline, renewal
@@ -49,14 +50,14 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
     """
     machines = needed_by(deployment.topology, [cluster])
     await renewal.catch_up(deployment, cluster, progress, machines)
-    await deployment.stack_of(cluster).bring_up(deployment, cluster, progress)
+    await stack_of(cluster).bring_up(deployment, cluster, progress)
     await renewal.complete(deployment, cluster, progress, machines)
 
 
 async def wait_healthy(deployment: Deployment, cluster: Cluster, progress: Progress) -> ClusterState:
     """Wait until the cluster is healthy, without repairing anything."""
     with progress.step("healthy", cluster.name) as note:
-        return await deployment.stack_of(cluster).wait_healthy(deployment, cluster, note)
+        return await stack_of(cluster).wait_healthy(deployment, cluster, note)
 
 
 async def prepare_boot(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
@@ -69,12 +70,12 @@ async def prepare_boot(deployment: Deployment, cluster: Cluster, progress: Progr
 async def plan_start(deployment: Deployment, cluster: Cluster, progress: Progress) -> ColdStart | None:
     """Plan a cold start if a copy is on an older timeline or unreachable; otherwise return ``None``."""
     await prepare_boot(deployment, cluster, progress)
-    return await deployment.stack_of(cluster).plan_cold_start(deployment, cluster, "start", progress)
+    return await stack_of(cluster).plan_cold_start(deployment, cluster, "start", progress)
 
 
 async def start_cluster(deployment: Deployment, cluster: Cluster, cold: ColdStart | None, progress: Progress) -> None:
     """Start the cluster, by the ``cold`` plan if there is one, and wait until its standbys stream."""
-    stack = deployment.stack_of(cluster)
+    stack = stack_of(cluster)
     if cold is None:
         with progress.step("start", cluster.name) as note:
             await stack.start(deployment, cluster, note)
@@ -91,4 +92,4 @@ async def stop_cluster(
     with progress.step("stop", cluster.name):
         meant = deployment.nodes(cluster) if nodes is None else nodes
         on = [node for node in meant if not isinstance(node, Power) or await node.power_state() == "on"]
-        await deployment.stack_of(cluster).stop(deployment, cluster, on)
+        await stack_of(cluster).stop(deployment, cluster, on)

@@ -13,6 +13,7 @@ from pathlib import Path
 from tuchanka.base.files import write_atomically
 from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.contract.operate import Absence
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
@@ -53,7 +54,7 @@ async def plan_update(
         with progress.step("packages", name):
             return await _upgrades(deployment, name).find_changes(deployment.machine(name))
 
-    names = order_nodes(await deployment.stack_of(cluster).observe(deployment, cluster), begun)
+    names = order_nodes(await stack_of(cluster).observe(deployment, cluster), begun)
     found = dict(zip(names, await together(*map(ask_mirror, names)), strict=True))
     due = await find_reboots_due(deployment, names) if reboot else []
     return {name: changes for name, changes in found.items() if changes or name in {begun, *due}}
@@ -78,9 +79,7 @@ async def update_cluster(
         SwitchoverRefused: no standby could take over what a node has.
         CommandFailed: the installation failed; its node is in standby, and the next run goes on there.
     """
-    names = (
-        order_nodes(await deployment.stack_of(cluster).observe(deployment, cluster)) if planned is None else planned
-    )
+    names = order_nodes(await stack_of(cluster).observe(deployment, cluster)) if planned is None else planned
     gaps: dict[str, Gap] = {}
 
     async def update_nodes(leave: Callable[[Absence], Awaitable[object]]) -> None:
@@ -118,7 +117,7 @@ async def reboot_node(deployment: Deployment, cluster: Cluster, name: str, progr
     Raises:
         SwitchoverRefused: no standby could take over what the node has.
     """
-    absence = await deployment.stack_of(cluster).plan_absence(deployment, cluster, name)
+    absence = await stack_of(cluster).plan_absence(deployment, cluster, name)
     gaps = await _measure_work(deployment, cluster, partial(absence.leave, progress), progress)
     await reboot_machine(deployment.machine(name), progress)
     with progress.step("healthy", cluster.name) as note:
@@ -130,7 +129,7 @@ async def _measure_work(
     deployment: Deployment, cluster: Cluster, work: Callable[[], Awaitable[object]], progress: Progress
 ) -> dict[str, Gap]:
     """Do the work while the heartbeat writes to each instance, if the cluster is healthy."""
-    state = await deployment.stack_of(cluster).observe(deployment, cluster)
+    state = await stack_of(cluster).observe(deployment, cluster)
     gaps: dict[str, Gap] = {}
 
     async def watch(instances: Sequence[Instance]) -> None:
@@ -160,7 +159,7 @@ async def _update_node(
     if fetch:
         with progress.step("fetch", name):
             await _upgrades(deployment, name).fetch(machine)
-    absence = await deployment.stack_of(cluster).plan_absence(deployment, cluster, name)
+    absence = await stack_of(cluster).plan_absence(deployment, cluster, name)
     write_atomically(_memory(deployment, cluster), json.dumps(name))
     await leave(absence)
     await _install(machine, progress, reboot=reboot)

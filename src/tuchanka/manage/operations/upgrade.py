@@ -10,7 +10,7 @@ from tuchanka.cluster.deployment.folder import keep_topology, with_version
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.recorded import as_applied
-from tuchanka.cluster.deployment.recording import record_nodes
+from tuchanka.cluster.recording import record_nodes
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.record import Move

@@ -10,6 +10,7 @@ from typing import Protocol
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import together
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
@@ -97,7 +98,7 @@ async def hand(
 
 async def _must_be_healthy(deployment: Deployment, cluster: Cluster) -> None:
     reconfigurer_of(deployment, cluster)
-    found = problems(await deployment.stack_of(cluster).observe(deployment, cluster, thorough=True), cluster)
+    found = problems(await stack_of(cluster).observe(deployment, cluster, thorough=True), cluster)
     if found:
         raise DeploymentError(
             f"isn't healthy: {found[0]}", where=cluster.name, hint="run 'tuchanka status' for details"

@@ -14,6 +14,7 @@ from tuchanka.base.errors import DeadlineExceeded, DeploymentError, InputError
 from tuchanka.base.files import write_atomically
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import together
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
@@ -89,7 +90,7 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
         if deployment.topology.on_servers:  # in a lab it would be ours, of an upgrade that was killed
             await refuse_data(deployment.machine(node), replace(instance, postgresql=to).paths)
     reconfigurer_of(deployment, cluster)
-    state = await deployment.stack_of(cluster).observe(deployment, cluster)
+    state = await stack_of(cluster).observe(deployment, cluster)
     primary = state.instance(instance.name).primary
     missing = (*problems(state, cluster), *(() if primary else ("it has no primary",)))
     if missing or primary is None:

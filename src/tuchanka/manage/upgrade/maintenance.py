@@ -3,7 +3,7 @@
 from typing import Literal
 
 from tuchanka.cluster.contract.operate import Reconfigurer
-from tuchanka.cluster.contract.stack import require_part
+from tuchanka.cluster.contract.stack import require_part, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.state import ClusterState
@@ -16,12 +16,12 @@ def reconfigurer_of(deployment: Deployment, cluster: Cluster) -> Reconfigurer:
     Raises:
         DeploymentError: it can't.
     """
-    return require_part(deployment.stack_of(cluster).reconfigurer, cluster)
+    return require_part(stack_of(cluster).reconfigurer, cluster)
 
 
 async def set_maintenance(
     deployment: Deployment, cluster: Cluster, mode: Literal["on", "off"], note: Note
 ) -> ClusterState:
     """Begin or end the maintenance, as a part of another step."""
-    work = await deployment.stack_of(cluster).set_maintenance(deployment, cluster, mode)
+    work = await stack_of(cluster).set_maintenance(deployment, cluster, mode)
     return await work(note)

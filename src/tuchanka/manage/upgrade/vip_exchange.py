@@ -7,6 +7,7 @@ from typing import Literal
 
 from tuchanka.base.errors import InputError
 from tuchanka.base.waiting import together, wait_until
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.folder import keep_topology, with_vips
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
@@ -157,7 +158,7 @@ class VipExchange:
         For a moment both have it. That is safe, for neither lets clients in; and those who still ask the old node
         are sent away at once.
         """
-        states = [await deployment.stack_of(cluster).observe(deployment, cluster) for cluster in self.clusters]
+        states = [await stack_of(cluster).observe(deployment, cluster) for cluster in self.clusters]
         holders = {vip.name: vip.nodes for state in states for vip in state.vips}
         named = {
             vip.address: vip.name

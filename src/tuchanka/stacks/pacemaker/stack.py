@@ -53,7 +53,6 @@ class Pacemaker:
     packages: Sequence[str] = SYSTEM.packages.stacks["pacemaker"].measured
     evidence: Mapping[str, str] = EVIDENCE
     journal_rules: Sequence[JournalRule] = RULES
-    secrets: Sequence[str] = ()
     plans_restores = True
     refills_stop_cluster = True
     fencer: Fencer = fence

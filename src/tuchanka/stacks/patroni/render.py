@@ -33,13 +33,14 @@ from tuchanka.stacks.patroni.names import (
     peers,
 )
 from tuchanka.stacks.patroni.settings import sender_timeout_s, settings_of
+from tuchanka.topology.traits import PATRONI
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
 
 PACKAGE = "tuchanka.stacks.patroni"
 FETCH_S = 5
 """How long a promotion waits for the store of an archive that doesn't answer."""
 REWINDER = "rewinder"
-REWIND, API = "patroni_rewind", "patroni_api"
+REWIND, API = PATRONI.secrets
 """The names of the secrets: the password of that role, and what changes something through the REST API."""
 API_USER = "patroni"
 PARAMETERS = {

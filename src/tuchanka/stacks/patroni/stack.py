@@ -29,7 +29,6 @@ class Patroni:
     packages: Sequence[str] = SYSTEM.packages.stacks["patroni"].measured
     evidence: Mapping[str, str] = journal.EVIDENCE
     journal_rules: Sequence[JournalRule] = journal.RULES
-    secrets: Sequence[str] = (render.REWIND, render.API)
     plans_restores = False
     refills_stop_cluster = False
     fencer = None

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from tuchanka import __version__
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, MachineError, TuchankaError
 from tuchanka.base.waiting import together, wait_until
-from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Console, Node, Power
 from tuchanka.machines.systems import SYSTEM
@@ -99,7 +99,7 @@ def _is_of_interest(entry: dict[str, Any]) -> bool:
 
 async def run_started(deployment: Deployment, clusters: tuple[Cluster, ...], command: str) -> RunStarted:
     """Return what is measured; the clusters' machines are on."""
-    of_stacks = dict.fromkeys(package for cluster in clusters for package in deployment.stack_of(cluster).packages)
+    of_stacks = dict.fromkeys(package for cluster in clusters for package in stack_of(cluster).packages)
     packages = (*(SYSTEM.packages.server.format(version) for version in deployment.topology.versions), *of_stacks)
     found = {
         cluster.name: await SYSTEM.installer.read_versions(deployment.nodes(cluster)[0], packages)
@@ -159,7 +159,7 @@ async def ask_primary(
 
     async def answered() -> list[T]:
         nonlocal trouble
-        primary = primary_of(await deployment.stack_of(cluster).read_roles(deployment, cluster, instance))
+        primary = primary_of(await stack_of(cluster).read_roles(deployment, cluster, instance))
         if primary is None:
             return []
         try:
@@ -249,7 +249,7 @@ async def _look_at_alarms(
     async def as_wanted() -> bool:
         nonlocal seen
         try:
-            alarms, wrong = await deployment.stack_of(cluster).read_alarms(deployment, cluster)
+            alarms, wrong = await stack_of(cluster).read_alarms(deployment, cluster)
         except (DeadlineExceeded, MachineError) as error:
             alarms, wrong = (), (str(error),)
         seen = AlarmsSeen(time.monotonic(), trial, list(alarms), list(wrong))
@@ -273,9 +273,7 @@ async def keep_evidence(deployment: Deployment, cluster: Cluster, folder: Path, 
     """
     here = Path(FOLDER) / f"trial-{trial}" / moment
     machines = deployment.machines_of((cluster,))
-    await together(
-        *(_of_machine(one, folder / here / one.name, deployment.stack_of(cluster).evidence) for one in machines)
-    )
+    await together(*(_of_machine(one, folder / here / one.name, stack_of(cluster).evidence) for one in machines))
     return str(here)
 
 

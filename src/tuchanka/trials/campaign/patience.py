@@ -12,7 +12,7 @@ from random import Random
 from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.base.files import read_text
 from tuchanka.base.waiting import truth, wait_until
-from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress, Silent
 from tuchanka.machines.base import DiskHang, Machine, PowerLog
@@ -110,7 +110,7 @@ async def interrupt(lab: Lab, cluster: Cluster, instance: Instance, kind: Kind, 
     stops = _stops(machine)
     lasted = await _interrupted(machine, kind, seconds)
     expected: Reaction = "stuck stop" if kind == "storage" else "failover"
-    reaction = lab.stack_of(cluster).predict(lab.topology, cluster, expected)
+    reaction = stack_of(cluster).predict(lab.topology, cluster, expected)
     await asyncio.sleep((reaction.seconds if reaction else 0.0) + MARGIN_S)
     await bring_up(lab, cluster, Silent())
     after = await _primary(lab, cluster, instance)
@@ -144,7 +144,7 @@ async def _without_storage(machine: Machine, seconds: float) -> float:
 
 async def _primary(lab: Lab, cluster: Cluster, instance: Instance) -> str:
     async def found() -> str | None:
-        return primary_of(await lab.stack_of(cluster).read_roles(lab, cluster, instance))
+        return primary_of(await stack_of(cluster).read_roles(lab, cluster, instance))
 
     # Under a load that takes all processors a node may be too busy for one look.
     what, hint = f"a primary of {instance.name}", "run 'tuchanka status' for the cause"

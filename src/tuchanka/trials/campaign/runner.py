@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.waiting import together
-from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.folder import topology_at
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
@@ -159,7 +159,7 @@ class _Campaign:
             trial = await self._arrange(cluster, planned, fault)
             note(f"{fault.name} on {trial.target.name}; {self.left()}")
             healthy = await run_trial(self.deployment, trial, self.history, self.progress)
-            verdicts = judge(self.history.events[begin:], self.deployment.stack_of(cluster).journal_rules)
+            verdicts = judge(self.history.events[begin:], stack_of(cluster).journal_rules)
             (verdict,) = [one for one in verdicts if one.subject.trial == number]
             if not verdict.recovered:
                 self.failed = True
@@ -177,7 +177,7 @@ class _Campaign:
 
     async def _arrange(self, cluster: Cluster, planned: Planned, fault: Fault) -> Trial:
         deployment, instance = self.deployment, cluster.instance(planned.instance)
-        copies = await deployment.stack_of(cluster).read_roles(deployment, cluster, instance)
+        copies = await stack_of(cluster).read_roles(deployment, cluster, instance)
         draw = dice(self.todo.options.seed, planned)
         name = resolve(fault, deployment.topology, cluster, instance.name, planned.target, copies, draw)
         target: Spot
@@ -190,12 +190,8 @@ class _Campaign:
         hit = {copies.get(machine.name, "witness") for machine in target.machines}
         neither = "service" if fault.scope == "service" else "witness"
         role = next((one for one in ("primary", "standby") if one in hit), neither)
-        prediction = fault.predicts and deployment.stack_of(cluster).predict(
-            deployment.topology, cluster, fault.predicts
-        )
-        failover = deployment.stack_of(cluster).predict(deployment.topology, cluster, "failover") or Prediction(
-            "failover", ()
-        )
+        prediction = fault.predicts and stack_of(cluster).predict(deployment.topology, cluster, fault.predicts)
+        failover = stack_of(cluster).predict(deployment.topology, cluster, "failover") or Prediction("failover", ())
         return Trial(
             planned.number,
             cluster,
@@ -214,9 +210,7 @@ class _Campaign:
     async def _healthy(self, cluster: Cluster, number: int) -> None:
         """Bring the cluster up; where that fails, once more from its snapshot. Servers have to be healthy."""
         if not isinstance(self.deployment, Lab):
-            if wrong := problems(
-                await self.deployment.stack_of(cluster).observe(self.deployment, cluster, thorough=True), cluster
-            ):
+            if wrong := problems(await stack_of(cluster).observe(self.deployment, cluster, thorough=True), cluster):
                 raise DeploymentError(
                     wrong[0], where=cluster.name, hint="a drill needs a healthy cluster: see 'tuchanka status'"
                 )

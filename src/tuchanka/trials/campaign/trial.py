@@ -10,6 +10,7 @@ from itertools import chain
 
 from tuchanka.base.errors import DeadlineExceeded, TuchankaError
 from tuchanka.base.waiting import together, truth, wait_until, within
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node, OwnClock, Pause
@@ -190,7 +191,7 @@ async def _break_and_repair(
 ) -> None:
     number, cluster = trial.number, trial.cluster
     await _compare_clocks(deployment.nodes(cluster), state)
-    audit = await deployment.stack_of(cluster).begin_audit(deployment, cluster)
+    audit = await stack_of(cluster).begin_audit(deployment, cluster)
     await alarms_closed(deployment, cluster, number, history.add)
     watches = [
         ServiceWatch(instance.name, tuple(vip.name for vip in instance.standby_vips))

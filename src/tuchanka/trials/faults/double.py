@@ -5,7 +5,7 @@ import contextlib
 
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.waiting import wait_until
-from tuchanka.cluster.contract.stack import find_standby_and_primary
+from tuchanka.cluster.contract.stack import find_standby_and_primary, stack_of
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Power
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
@@ -22,12 +22,12 @@ LOST_S = 90.0
 async def lose_standby(target: Target, cluster: Cluster) -> tuple[str, str]:
     """Cut the first standby's power, and wait until it is fenced; returns its name and the primary's."""
     instance = target.instance or cluster.instances[0]
-    roles = await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance)
+    roles = await stack_of(cluster).read_roles(target.deployment, cluster, instance)
     standby, primary = find_standby_and_primary(cluster, instance, roles)
     await target.deployment.machine(standby).power_off()
 
     async def has_settled() -> bool:
-        return await target.deployment.stack_of(cluster).is_lost(target.deployment, cluster, standby)
+        return await stack_of(cluster).is_lost(target.deployment, cluster, standby)
 
     hint = "run 'tuchanka status' for details"
     await wait_until(has_settled, deadline_s=LOST_S, interval_s=0.3, what=f"the end of {standby}", hint=hint)

@@ -4,7 +4,7 @@ import time
 
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
-from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.machines.base import Machine, Power, SlowSystemDisk
 from tuchanka.stacks.patroni.names import ETCD_DATA, members
 from tuchanka.topology.types import Cluster
@@ -27,8 +27,7 @@ async def _others(target: Target) -> list[Machine]:
     for cluster in _of_patroni(target):
         voters = [member.name for member in members(target.deployment.topology, cluster)]
         roles = [
-            await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance)
-            for instance in cluster.instances
+            await stack_of(cluster).read_roles(target.deployment, cluster, instance) for instance in cluster.instances
         ]
         primaries = {primary_of(copies) for copies in roles}
         voters.sort(key=lambda name: name in primaries)

@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterable
 
 from tuchanka.base.errors import MachineError
 from tuchanka.base.waiting import together
-from tuchanka.cluster.deployment.flushing import flush_changes
 from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.flushing import flush_changes
 from tuchanka.machines.base import make_ready
 from tuchanka.machines.providers.machine import track_machines
 from tuchanka.topology.types import Cluster

@@ -9,7 +9,7 @@ from typing import Literal
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together, wait_until
-from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Power
@@ -168,10 +168,7 @@ async def lose_source(target: Target) -> float:
 async def lose_target(target: Target) -> float:
     """Cut the power of the primary that a database is copied to, and bring the move to its end."""
     cluster, _, other = both(target)
-    if (
-        primary_of(await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, other))
-        not in target.machine_names
-    ):
+    if primary_of(await stack_of(cluster).read_roles(target.deployment, cluster, other)) not in target.machine_names:
         await switch_over(target.deployment, cluster, other, Silent(), measure=False)
     return await lose_source(target)
 

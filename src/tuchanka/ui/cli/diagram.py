@@ -11,6 +11,7 @@ from tuchanka.api.opening import load_topology, open_as_described, select_cluste
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
 from tuchanka.base.waiting import together
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.health import problems
 from tuchanka.topology.types import Cluster
@@ -61,7 +62,7 @@ def diagram(
 
 
 async def _seen(deployment: Deployment, chosen: tuple[Cluster, ...]) -> list[Picture]:
-    states = await together(*(deployment.stack_of(cluster).observe(deployment, cluster) for cluster in chosen))
+    states = await together(*(stack_of(cluster).observe(deployment, cluster) for cluster in chosen))
     when = f"{datetime.now():%Y-%m-%d %H:%M:%S}"  # noqa: DTZ005 - local
     return [
         seen(deployment.topology, cluster, state, problems(state, cluster), when=when)

@@ -18,7 +18,7 @@ from tuchanka.api.running import run as run_to_end
 from tuchanka.api.watching import omit_uncreated
 from tuchanka.base.errors import InputError, UnknownName
 from tuchanka.base.waiting import together
-from tuchanka.cluster.contract.stack import journal_rules
+from tuchanka.cluster.contract.stack import journal_rules, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import PairState
 from tuchanka.manage.adopt.failover import Entry, read_failovers
@@ -93,7 +93,7 @@ def moment_of(text: str, now: float) -> float:
 async def _examine(deployment: Deployment, instance: str, since: float) -> tuple[list[Loss], PairState | None]:
     """Return what failovers have discarded, and the present state of a synchronous pair."""
     cluster = deployment.topology.cluster_with_instance(instance)
-    state = await deployment.stack_of(cluster).observe(deployment, cluster)
+    state = await stack_of(cluster).observe(deployment, cluster)
     return await find_losses(deployment, state, cluster.instance(instance), since), state.instance(instance).pair
 
 

@@ -10,6 +10,7 @@ from rich.text import Text
 from tuchanka.api.opening import lock_deployment
 from tuchanka.api.running import run
 from tuchanka.cluster.contract.fence import DeviceAnswer
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.operations import fence as fencing
 from tuchanka.measure.events.journal import Fencing
@@ -86,7 +87,7 @@ def _cost(deployment: Deployment, primaries: tuple[str, ...], node: str) -> str:
     if not primaries:
         return ""
     cluster = deployment.topology.cluster_of(node)
-    predicted = deployment.stack_of(cluster).predict(deployment.topology, cluster, "failover")
+    predicted = stack_of(cluster).predict(deployment.topology, cluster, "failover")
     about = f", a write outage of about {predicted.seconds:.0f} s" if predicted else ""
     return f", which has the primary of {', '.join(primaries)}{about}"
 

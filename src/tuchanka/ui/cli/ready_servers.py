@@ -8,6 +8,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 from tuchanka.api.opening import open_as_described
 from tuchanka.api.running import run
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.state import InstanceState
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.session.facts import Seen
@@ -40,7 +41,7 @@ def check_servers(
         found = run(examine(visits, instance))
     problems = list(found.problems)
     for cluster in () if topology.adopted else topology.clusters:
-        for state in run(servers.stack_of(cluster).observe(servers, cluster, thorough=True)).instances:
+        for state in run(stack_of(cluster).observe(servers, cluster, thorough=True)).instances:
             problems += _find_neighbours(state)
             pair = state.pair if instance and instance.name == state.name else None
             if pair and pair.is_unhealthy:

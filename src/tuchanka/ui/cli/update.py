@@ -9,6 +9,7 @@ import typer
 from tuchanka.api.opening import lock_deployment
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.machines.systems.system import Change
 from tuchanka.manage.operations import update as rolling_update
 from tuchanka.manage.operations.outage import Gap
@@ -102,7 +103,7 @@ def reboot(
         if topology.is_node(node):
             cluster = topology.cluster_of(node)
             if dry_run:
-                run(deployment.stack_of(cluster).plan_absence(deployment, cluster, node))
+                run(stack_of(cluster).plan_absence(deployment, cluster, node))
             else:
                 gaps = run(rolling_update.reboot_node(deployment, cluster, node, progress))
         elif topology.machine(node) != topology.witness:

@@ -13,6 +13,7 @@ from tuchanka.base.errors import DeadlineExceeded, TuchankaError
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import paced, together
 from tuchanka.cluster.changes import Change, changes
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.health import with_findings_of
@@ -79,7 +80,7 @@ class Watch:
         self.findings = Findings(cluster.name, "unknown", "querying the nodes")
         self.looked: float | None = None
         self._cluster, self._past, self._stuck_jobs, self._on_news = cluster, past, stuck_jobs, on_news
-        pattern = wanted_lines(deployment.stack_of(cluster).journal_rules)
+        pattern = wanted_lines(stack_of(cluster).journal_rules)
         self._pulses = {
             machine.name: Pulse(machine, pattern, self._take_sign, self._take_line)
             for machine in deployment.machines_of((cluster,))
@@ -139,7 +140,7 @@ class Watch:
         thorough = self._state is None or (now - self._examined >= every_s and now - self._changed >= OFTEN_S)
         if thorough:
             self._examined = now
-        state = await deployment.stack_of(cluster).observe(deployment, cluster, thorough=thorough)
+        state = await stack_of(cluster).observe(deployment, cluster, thorough=thorough)
         self._state = state if thorough else with_findings_of(self._state, state)
         self.looked = time.time()
         self._judge()

@@ -95,7 +95,7 @@ async def create_cluster(deployment: Deployment, cluster: Cluster, change: int, 
         with progress.step("setup", cluster.name):
             for instance in (instance for instance in cluster.instances if not instance.data_from):
                 await copies.clear_directories(deployment, instance, change)
-            await stack_of(cluster).setup(Bare(deployment.topology, deployment.stack_of, deployment.hold), cluster)
+            await stack_of(cluster).setup(Bare(deployment.topology, deployment.hold), cluster)
             await together(*(sync_disks(node, cluster.instances) for node in deployment.nodes(cluster)))
         for instance in (instance for instance in cluster.instances if instance.data_from):
             await hand_over.hand_over(deployment, instance, progress)

@@ -9,11 +9,12 @@ from tuchanka.base.files import File
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.blueprint import with_topology
 from tuchanka.cluster.contract.configuration import Migration, configuration_of
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment, Lab, needed_by
 from tuchanka.cluster.deployment.record import digest
-from tuchanka.cluster.deployment.recording import read_shared_record
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.system import system_files
+from tuchanka.cluster.recording import read_shared_record
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting.directories import find_migrations
 from tuchanka.manage.apply.pending import read_pending
@@ -102,7 +103,7 @@ async def _find_alone(deployment: Deployment, primaries: Collection[str]) -> tup
     for cluster in deployment.topology.clusters:
         has_pairs = any(instance.is_pair for instance in cluster.instances)
         if has_pairs and all(instance.name in primaries for instance in cluster.instances):
-            state = await deployment.stack_of(cluster).observe(deployment, cluster)
+            state = await stack_of(cluster).observe(deployment, cluster)
             if any(instance.pair and instance.primary in instance.pair.sole for instance in state.instances):
                 alone.append(cluster.name)
     return tuple(alone)

@@ -9,7 +9,7 @@ from tuchanka.base.errors import SwitchoverRefused
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.operate import Unfinished
-from tuchanka.cluster.contract.stack import primary_of
+from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Power
 from tuchanka.manage.operations import restart as restarts
@@ -108,9 +108,7 @@ async def reinitialise(target: Target) -> float:
     began = time.monotonic()
     for cluster in target.clusters:
         for instance in instances(target, cluster):
-            primary = primary_of(
-                await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance)
-            )
+            primary = primary_of(await stack_of(cluster).read_roles(target.deployment, cluster, instance))
             for node in nodes(target, cluster):
                 if node in instance.nodes and node != primary:
                     await restore.reinitialise_standby(target.deployment, cluster, instance, node, Silent())

@@ -7,7 +7,7 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Runner
 from tuchanka.base.system_paths import PATHS
 from tuchanka.base.waiting import together, wait_until
-from tuchanka.cluster.contract.stack import find_standby_and_primary, primary_of
+from tuchanka.cluster.contract.stack import find_standby_and_primary, primary_of, stack_of
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Power, make_ready
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
@@ -51,7 +51,7 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
         DeploymentError: there is no primary.
         DeadlineExceeded: no standby takes over.
     """
-    old = primary_of(await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance))
+    old = primary_of(await stack_of(cluster).read_roles(target.deployment, cluster, instance))
     if old is None:
         raise DeploymentError(
             f"{instance.name} has no primary", where=cluster.name, hint="run 'tuchanka status' for details"
@@ -61,7 +61,7 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
 
     async def taken_over() -> bool:
         nonlocal new
-        new = primary_of(await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance))
+        new = primary_of(await stack_of(cluster).read_roles(target.deployment, cluster, instance))
         return new not in {None, old}
 
     await wait_until(taken_over, deadline_s=TAKEN_OVER_S, interval_s=0.5, what=f"a new primary of {instance.name}")
@@ -83,7 +83,7 @@ async def promote_standby(target: Target) -> float:
     """Promote a standby by hand, beside the primary, and write there; return when it had taken that."""
     (cluster,) = target.clusters
     instance = target.instance or cluster.instances[0]
-    roles = await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance)
+    roles = await stack_of(cluster).read_roles(target.deployment, cluster, instance)
     standby, _ = find_standby_and_primary(cluster, instance, roles)
     mark(target.deployment, PROMOTED, standby)
     await run_script(target, standby, instance, PROMOTE)
@@ -99,7 +99,7 @@ async def end_second_primary(target: Target) -> None:
 async def _restore_marked(target: Target, name: str) -> None:
     deployment = target.deployment
     for cluster in target.clusters:
-        stack = deployment.stack_of(cluster)
+        stack = stack_of(cluster)
         for node in [node.name for node in cluster.nodes if has_mark(deployment, name, node.name)]:
             await make_ready(deployment.machine(node))
             kept = [instance for instance in cluster.instances if node in instance.nodes]

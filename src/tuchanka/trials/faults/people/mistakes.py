@@ -12,7 +12,7 @@ from typing import Literal
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.quoting import with_variables
 from tuchanka.base.runner import Runner
-from tuchanka.cluster.contract.stack import find_standby_and_primary
+from tuchanka.cluster.contract.stack import find_standby_and_primary, stack_of
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Power
 from tuchanka.manage.operations.switchover import switch_over
@@ -62,7 +62,7 @@ class Mistake:
 
 
 async def _do(target: Target, cluster: Cluster, instance: Instance, mistake: Mistake) -> float:
-    roles = await target.deployment.stack_of(cluster).read_roles(target.deployment, cluster, instance)
+    roles = await stack_of(cluster).read_roles(target.deployment, cluster, instance)
     standby, primary = find_standby_and_primary(cluster, instance, roles)
     nodes = {"primary": (primary,), "standby": (standby,), "all": instance.nodes}
     began = monotonic()

@@ -12,6 +12,7 @@ from tuchanka.base.errors import CommandFailed, DeadlineExceeded, TuchankaError
 from tuchanka.base.runner import Runner
 from tuchanka.base.system_paths import PATHS
 from tuchanka.base.waiting import apart
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.shared_state import HOME
 from tuchanka.topology.types import Topology
@@ -48,7 +49,7 @@ async def flush_changes(deployment: Deployment, machines: Iterable[Runner]) -> l
         places = [f"{depth}:{path}" for path, depth in list_directories(topology, machine.name).items()]
         await machine.run(["perl", "-", *places], stdin=PROGRAM, timeout=FLUSH_S)
         if topology.is_node(machine.name):
-            reconfigurer = deployment.stack_of(topology.cluster_of(machine.name)).reconfigurer
+            reconfigurer = stack_of(topology.cluster_of(machine.name)).reconfigurer
             if reconfigurer:
                 await reconfigurer.flush_configuration(machine)
 
