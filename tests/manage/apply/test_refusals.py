@@ -18,6 +18,7 @@ from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.rehearsal import check_preconditions, rehearse_work
 from tuchanka.manage.apply.planning.steps import Step, Work
 from tuchanka.manage.apply.transition import Transition
+from tuchanka.node.data_directory import CONTROL
 from tuchanka.stacks.pacemaker.render.helpers import PATCH_PAF, SETTINGS, UNKNOWN_PAF, render_paf_check
 from tuchanka.topology.failover import STOCK
 from tuchanka.topology.load import load
@@ -33,17 +34,23 @@ def make_lab(script: fake_machines.Script, topology: Topology = TOPOLOGY) -> Lab
     return Lab(StateFolder(Path("/nowhere")), topology, provider)
 
 
+def dump_control(system: int) -> str:
+    return f"\n {CONTROL.pack(system, 1, 1).hex(' ')}\n"
+
+
 def copy_onto(identifier: str) -> None:
-    lab = make_lab([(f"^{node} .*od -An", Completed(0, text, "")) for node, text in ((A, " 7\n"), (B, identifier))])
+    lab = make_lab(
+        [(f"^{node} .*od -An", Completed(0, text, "")) for node, text in ((A, dump_control(7)), (B, identifier))]
+    )
     asyncio.run(refuse_foreign_data(lab, TOPOLOGY.cluster_of(B).instances[0], B, (A,)))
 
 
-@pytest.mark.parametrize("identifier", ["", " 7\n"], ids=["empty", "a copy"])
+@pytest.mark.parametrize("identifier", ["", dump_control(7)], ids=["empty", "a copy"])
 def test_an_empty_directory_and_a_copy_are_accepted(identifier: str):
     copy_onto(identifier)
 
 
-@pytest.mark.parametrize("identifier", [" 8\n", "none\n"], ids=["another database", "other files"])
+@pytest.mark.parametrize("identifier", [dump_control(8), "\n"], ids=["another database", "other files"])
 def test_other_data_is_not_taken_for_a_copy(identifier: str):
     with pytest.raises(DeploymentError, match="has other data"):
         copy_onto(identifier)

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from tuchanka.node.data_directory import is_working_in, read_data_file
 from tuchanka.node.session import as_postgres
 
 ESTABLISHED = "01"
@@ -18,6 +19,9 @@ GONE = (FileNotFoundError, ProcessLookupError)
 
 class Host:
     """The node on which the keeper runs. The files of a data directory are read as the user postgres."""
+
+    read_data_file = staticmethod(read_data_file)
+    is_working_in = staticmethod(is_working_in)
 
     def read_clock(self) -> float:
         """Return the monotonic time in seconds."""
@@ -63,12 +67,6 @@ class Host:
         _flush(Path(path))
         _flush(Path(path).parent)
 
-    def read_data_file(self, path: str, size: int) -> bytes:
-        """Return the first bytes of a file in a data directory; none if the file cannot be read."""
-        with suppress(FileNotFoundError, PermissionError), as_postgres(), Path(path).open("rb") as file:
-            return file.read(size)
-        return b""
-
     def list_data_files(self, path: str) -> list[str]:
         """Return the names in a subdirectory of a data directory."""
         with suppress(FileNotFoundError), as_postgres():
@@ -80,12 +78,6 @@ class Host:
         with suppress(FileNotFoundError, PermissionError), as_postgres():
             return int(Path(path).stat().st_mtime)
         return 0
-
-    def is_working_in(self, pid: int, directory: str) -> bool:
-        """Say whether a process of the user postgres has this working directory."""
-        with suppress(*GONE, PermissionError), as_postgres():
-            return Path(directory).samefile(f"/proc/{pid}/cwd")
-        return False
 
     def list_children(self, pid: int) -> dict[int, str]:
         """Return process ID → title for the children of a process."""

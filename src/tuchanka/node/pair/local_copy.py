@@ -4,16 +4,14 @@ import hashlib
 import logging
 import re
 import signal
-import struct
 
+from tuchanka.node import data_directory
+from tuchanka.node.data_directory import CONTROL_BYTES, CONTROL_FILE, PID_BYTES, PID_FILE, SHUT_DOWN
 from tuchanka.node.pair.host import Host
 from tuchanka.node.pair.marks import EPOCH_LEAP, Marks
 from tuchanka.node.pair.settings import PairFiles
 
 LOG = logging.getLogger(__name__)
-CONTROL = struct.Struct("=Q8xi28xI")
-"""The system identifier, the state and the last checkpoint's timeline. Source: PostgreSQL, pg_control.h."""
-SHUT_DOWN = 1
 SEGMENT = re.compile(r"[0-9A-F]{24}")
 WAITING_TITLE = re.compile(r" waiting for [0-9A-F]+/[0-9A-F]+$")
 """Source: PostgreSQL, SyncRepWaitForLSN."""
@@ -125,7 +123,7 @@ class LocalCopy:
 
     def identify_data(self) -> list[str]:
         """Return the system identifier and the digest of the last backup label, if there is one."""
-        system = self._read_control()[0]
+        system = self._read_control().system
         if not system or self.host.exists(f"{self.data}.rewinding"):
             return []
         label = self._read("backup_label", LABEL_BYTES) or self._read("backup_label.old", LABEL_BYTES)
@@ -133,8 +131,8 @@ class LocalCopy:
 
     def find_postmaster(self) -> int:
         """Return the server's process ID, or 0; after a crash, postmaster.pid may name any process."""
-        pid = self._read("postmaster.pid", 32).partition(b"\n")[0]
-        return int(pid) if pid.isdigit() and self.host.is_working_in(int(pid), self.data) else 0
+        pid = data_directory.parse_postmaster_pid(self._read(PID_FILE, PID_BYTES))
+        return pid if pid and self.host.is_working_in(pid, self.data) else 0
 
     def read_start_time(self) -> int:
         """Return when a server was last started on this data directory, or 0."""
@@ -146,11 +144,11 @@ class LocalCopy:
 
     def is_primary(self) -> bool:
         """Say whether the server runs as a primary, and has not written its shutdown checkpoint."""
-        return not self.is_standby() and bool(self.find_postmaster()) and self._read_control()[1] != SHUT_DOWN
+        return not self.is_standby() and bool(self.find_postmaster()) and self._read_control().state != SHUT_DOWN
 
     def read_checkpoint_timeline(self) -> int:
         """Return the timeline of the last checkpoint, or 0 without data."""
-        return self._read_control()[2]
+        return self._read_control().timeline
 
     def find_newest_timeline(self) -> int:
         """Return the newest timeline of which the copy has WAL, or 0."""
@@ -206,9 +204,8 @@ class LocalCopy:
     def _read_numbers(self, path: str) -> list[int]:
         return [int(word) for word in (self.host.read_file(path) or "").split() if word.isdecimal()]
 
-    def _read_control(self) -> tuple[int, int, int]:
-        head = self._read("global/pg_control", CONTROL.size)
-        return CONTROL.unpack(head) if len(head) == CONTROL.size else (0, 0, 0)
+    def _read_control(self) -> data_directory.Control:
+        return data_directory.decode_control(self._read(CONTROL_FILE, CONTROL_BYTES))
 
     def _read(self, name: str, size: int) -> bytes:
         return self.host.read_data_file(f"{self.data}/{name}", size)

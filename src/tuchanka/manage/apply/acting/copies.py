@@ -9,6 +9,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import kept
+from tuchanka.node.data_directory import CONTROL_BYTES, CONTROL_FILE, decode_control
 from tuchanka.node.postgres import data_files, pg_ctl, storage
 from tuchanka.node.postgres.base_backup import base_backup
 from tuchanka.node.postgres.work_state import Note, ignore_note
@@ -18,13 +19,14 @@ from tuchanka.stacks.common.instance import IS_EMPTY, refuse_data, refuse_files
 from tuchanka.stacks.common.replication_tls import secure_replication
 from tuchanka.topology.types import Instance
 
-# The control file begins with the system identifier, and a bare server has no pg_controldata.
-SYSTEM = f'{IS_EMPTY} || od -An -N8 -tu8 "$1/global/pg_control" || echo none'
+# A bare server has no pg_controldata.
+READ_CONTROL = f'! {IS_EMPTY} || exit 0; echo; od -An -v -tx1 -N{CONTROL_BYTES} "$1/{CONTROL_FILE}" || true'
 
 
 async def read_system_identifier(machine: Node, paths: InstancePaths) -> str:
     """Return the system identifier of a node's data directory; empty if the directory is empty."""
-    return (await machine.run(["sh", "-c", SYSTEM, "system", paths.data])).stdout.strip()
+    head = (await machine.run(["sh", "-c", READ_CONTROL, "system", paths.data])).stdout
+    return head and str(decode_control(bytes.fromhex(head)).system or "none")
 
 
 async def refuse_foreign_data(deployment: Deployment, instance: Instance, node: str, others: tuple[str, ...]) -> None:

@@ -10,7 +10,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from tests.stacks.pacemaker.pair.simulation.clock import Process
-from tuchanka.node.pair.local_copy import CONTROL
+from tuchanka.node.data_directory import CONTROL
 from tuchanka.node.pair.settings import KEPT
 
 if TYPE_CHECKING:
