@@ -2,7 +2,6 @@
 
 import os
 import subprocess
-import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,7 +9,6 @@ import pytest
 
 from tuchanka.node.guard import node
 from tuchanka.node.guard.successors import Standby, find_objection, has_reserve
-from tuchanka.services.zabbix.bundle import program
 
 Key = dict[str, object]
 GOOD = Standby("b", 0, {"state": "running"}, is_fit=True)
@@ -71,11 +69,3 @@ def test_another_server_on_the_port_is_not_taken_for_the_instance(tmp_path: Path
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=tmp_path) as backend:
         assert node.find_postmaster(backend.pid, str(tmp_path)) == os.getpid()
         assert node.find_postmaster(backend.pid, str(tmp_path.parent)) is None
-
-
-def test_the_program_needs_only_the_standard_library(tmp_path: Path):
-    for path, text in program("tuchanka.node.guard.main").items():
-        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / path).write_text(text)
-    argv = [sys.executable, "-ISB", str(tmp_path), str(tmp_path / "missing")]
-    assert "FileNotFoundError" in subprocess.run(argv, capture_output=True, text=True, check=False).stderr

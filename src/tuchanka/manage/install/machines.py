@@ -16,11 +16,13 @@ from tuchanka.machines.base import Bmc, LiveSnapshots, Machine, Node, come_to_re
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.install.own_files import certificates_in, keys_in, keytab_in, password_in
+from tuchanka.manage.install.package import stage_package
 from tuchanka.node.archive.paths import STORE_CA
 from tuchanka.node.roles.settings import DIRECTORY_PASSWORD
 from tuchanka.services import registry, store
 from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
 from tuchanka.services.archive.service import PASSPHRASE, archived_here, secrets_conf
+from tuchanka.services.node_package import LINK, render_package
 from tuchanka.stacks.common.instance import replicator_files
 from tuchanka.stacks.common.replication_tls import prepare_node
 from tuchanka.topology.services import Accounts, Archive
@@ -129,7 +131,10 @@ async def install(deployment: Deployment, machine: Node, note: Note) -> None:
         )
     files = machine_files(topology, name)
     await machine.run(["sh", "-ec", KEEP_REPLACED, "keep", *files])
-    await machine.put(with_record(files) | all_secrets(deployment, name))
+    if files.keys() & render_package().keys():
+        await machine.run(["sh", "-e"], stdin=(await stage_package(machine)).encode())
+    others = {path: file for path, file in with_record(files).items() if not path.startswith(LINK)}
+    await machine.put(others | all_secrets(deployment, name))
     await prepare_node(deployment, machine)
     await prepare(topology, machine)
     await machine.run(["systemctl", "daemon-reload"])

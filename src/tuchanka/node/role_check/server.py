@@ -1,7 +1,4 @@
-"""The program role-check: ``SETTINGS_FILE``. It accepts HTTPS and plain HTTP on one port, and changes nothing.
-
-This module and all that it imports are installed on the nodes, and run there with the standard library alone.
-"""
+"""The program role-check: ``SETTINGS_FILE``. It accepts HTTPS and plain HTTP on one port, and changes nothing."""
 
 import http.client
 import json

@@ -24,13 +24,12 @@ from tuchanka.services.accounts.names import (
 )
 from tuchanka.services.accounts.servers import keytab_text
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, Sql, client_networks, unless_there
+from tuchanka.services.node_package import render_program
 from tuchanka.services.templating import fill
-from tuchanka.services.zabbix.bundle import program
 from tuchanka.topology.services import Directory
 from tuchanka.topology.types import DIRECTORY, KDC, Cluster, Instance, Topology
 
 PACKAGE = "tuchanka.services.accounts"
-ROLES_MODULE = "tuchanka.node.roles.sync"
 SYSTEMD = "/etc/systemd/system"
 KEYTABS = "/etc/tuchanka/keytabs"
 """What a node's keytabs are made from: orders for ktutil(1), or the user's own keytab in Base64."""
@@ -99,8 +98,7 @@ class AccountsService(Service):
             Synced(one.name, one.postgresql, one.port, its.uri, its.base, its.reader, topology.accounts.groups)
             for one in instances
         ]
-        files = {f"{ROLES_PROGRAM}/{path}": File(text) for path, text in program(ROLES_MODULE).items()}
-        return {SYNCED: File(synced_json(synced)), **files} | {
+        return {SYNCED: File(synced_json(synced)), **render_program("roles-sync")} | {
             f"{SYSTEMD}/{roles_unit(one.name)}.{kind}": File(
                 fill(PACKAGE, f"roles.{kind}.j2", instance=one, program=ROLES_PROGRAM)
             )

@@ -4,7 +4,6 @@ Source: pgBackRest 2.55, "Configuration Reference".
 """
 
 from collections.abc import Mapping, Sequence
-from importlib import resources
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
@@ -28,8 +27,11 @@ from tuchanka.node.archive.paths import (
     pusher_conf,
 )
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
+from tuchanka.services.node_package import (
+    read_node_file,
+    render_program,
+)
 from tuchanka.services.templating import fill
-from tuchanka.services.zabbix.bundle import program
 from tuchanka.topology.services import Archive
 from tuchanka.topology.types import DAY_S, Cluster, Instance, Topology
 
@@ -216,7 +218,6 @@ LEAST_VERSION = "2.54"
 """Of pgBackRest: the first that takes a backup from the primary when no standby is there."""
 LEAST_VERSION_WITH_HOST = "2.55"
 """The first pgBackRest that makes a backup on a node when the repository is on another host."""
-KEEPER_MODULE = "tuchanka.node.archive.keeper"
 UNITS = "/etc/systemd/system"
 
 
@@ -291,7 +292,7 @@ class ArchiveService(Service):
         files |= {KEPT: File(keeper_json(kept))}
         if self.certified(topology, machine):
             files |= {f"{UNITS}/{SERVER}.d/lost-peer.conf": File(read_resource("lost-peer.conf"))}
-        files |= {f"{KEEPER}/{path}": File(content) for path, content in program(KEEPER_MODULE).items()}
+        files |= render_program("archive-keeper")
         for one in kept:
             files |= {
                 f"{UNITS}/{keeper_unit(one.instance)}.{kind}": File(
@@ -348,4 +349,4 @@ class ArchiveService(Service):
 
 def read_resource(name: str) -> str:
     """Return a file of ``node/archive``."""
-    return resources.files("tuchanka.node.archive").joinpath(name).read_text(encoding="utf-8")
+    return read_node_file(f"archive/{name}")

@@ -27,9 +27,9 @@ from tuchanka.services.base import (
     client_networks,
     unless_there,
 )
+from tuchanka.services.node_package import render_program
 from tuchanka.services.scram import verifier
 from tuchanka.services.templating import fill
-from tuchanka.services.zabbix.bundle import program
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.network import PROXY, ROLE_CHECK_OFFSET
 from tuchanka.topology.types import Instance, Topology
@@ -82,7 +82,7 @@ class ProxyService(Service):
         proxied = list_proxied(topology, machine)
         if not proxied:
             return {}
-        files = {f"{CONTROL}/{path}": File(text) for path, text in program("tuchanka.node.proxy.control").items()}
+        files = render_program("proxy")
         for instance in proxied:
             files |= _render_instance(topology, machine, instance)
         return files

@@ -2,20 +2,18 @@
 
 import json
 from dataclasses import asdict
-from importlib import resources
 
 from tuchanka.base.files import File
 from tuchanka.node.guard.settings import GuardSettings
 from tuchanka.services.base import PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
-from tuchanka.services.zabbix.bundle import program
+from tuchanka.services.node_package import read_node_file, render_program, render_restart
 from tuchanka.stacks.patroni.names import CLIENT_PORT, NAMESPACE, InstanceNames, members
 from tuchanka.topology.types import Cluster, Instance, Topology
 
-PACKAGE = "tuchanka.node.guard"
 PROGRAM, UNITS, UNIT = "/usr/lib/tuchanka/patroni-guard", "/etc/systemd/system", "patroni-guard@.service"
 DROP_IN = f"{UNITS}/patroni@.service.d/guard.conf"
 FIT_KEYS = "/tuchanka/fit/"
-RESTART_GUARDS = resources.files(PACKAGE).joinpath("restart.sh").read_text(encoding="utf-8")
+RESTART_GUARDS = render_restart("patroni-guard", "/etc/patroni", "patroni@", "guard")
 
 
 def render_guard_files(topology: Topology, cluster: Cluster, instance: Instance, node: str) -> dict[str, File]:
@@ -38,9 +36,9 @@ def render_guard_files(topology: Topology, cluster: Cluster, instance: Instance,
         key=PATRONI_KEY,
     )
     return {
-        **{f"{PROGRAM}/{path}": File(text) for path, text in program(f"{PACKAGE}.main").items()},
+        **render_program("patroni-guard"),
         names.guard_config: File(json.dumps(asdict(settings), indent=2) + "\n"),
-        f"{UNITS}/{UNIT}": File(resources.files(PACKAGE).joinpath(UNIT).read_text(encoding="utf-8")),
+        f"{UNITS}/{UNIT}": File(read_node_file(f"guard/{UNIT}")),
         DROP_IN: File("[Unit]\nWants=patroni-guard@%i.service\n"),
     }
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from importlib import resources
 from typing import Literal
 
 from tuchanka.base.files import File
@@ -14,6 +13,7 @@ from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.tls import listen_addresses, offers_tls
 from tuchanka.services.archive.service import PUSH_S, archived_here, programs_conf
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
+from tuchanka.services.node_package import read_node_file
 from tuchanka.services.templating import fill
 from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
@@ -175,7 +175,7 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
         names.config: File(patroni_config(topology, cluster, instance, here)),
         **({names.vip_config: File(vip_config(topology, cluster, instance, here))} if instance.has_vip else {}),
         names.pg_isready: File(fill(PACKAGE, "pg_isready.j2", instance=instance), mode=0o755),
-        HTTP_RELAY: File(resources.files("tuchanka.node").joinpath("http_relay.py").read_text(encoding="utf-8")),
+        HTTP_RELAY: File(read_node_file("http_relay.py")),
         HTTP_UNIT: File(fill(PACKAGE, "http_service.j2", program=HTTP_RELAY, ca=PATRONI_CA)),
         f"{DROP_INS}/http.conf": File("[Unit]\nWants=patroni-http@%i.service\n"),
         f"{DROP_INS}/{LATE_ADDRESS}": wait_for_address(here.address),

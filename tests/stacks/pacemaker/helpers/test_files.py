@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tuchanka.base.files import File
+from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.node import agent as package
 from tuchanka.stacks.pacemaker.render.helpers import (
     AGENT,
@@ -39,6 +40,7 @@ from tuchanka.stacks.pacemaker.render.helpers import (
     text,
 )
 from tuchanka.topology.failover import ALL, STOCK, Helpers
+from tuchanka.topology.load import load
 
 NAMES = [field.name for field in fields(Helpers)]
 PARTS = {"first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address"}
@@ -90,6 +92,7 @@ INSTALLED = sorted(
     for file in Path(next(iter(package.__path__))).iterdir()
     if file.suffix in {".pl", ".sh", ".nft", ".service"}
 )
+OF_A_PAIR = machine_files(load(Path(__file__).parents[4] / "examples/pair.toml"), "tuchanka2a")
 
 
 def files_of(helpers: Helpers = ALL, **changed: Any) -> Mapping[str, File]:
@@ -135,7 +138,7 @@ def test_every_file_has_its_licence_and_can_be_read_as_it_is_installed(name: str
     content = text(name)
     assert "SPDX-License-Identifier: MIT" in "\n".join(content.splitlines()[:3])
     assert "{{" not in content
-    assert content in {file.content for file in files_of().values()}
+    assert content in {file.content for file in (files_of() | OF_A_PAIR).values()}
 
 
 @pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")

@@ -6,13 +6,16 @@ from collections.abc import Collection, Iterable, Mapping
 from tuchanka.base.directories import line_for
 from tuchanka.base.files import File
 from tuchanka.base.quoting import identifier
+from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.record import RECORD, REPLACED, digest, stamp_line
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.manage.apply.planning.server import SYSTEM
 from tuchanka.manage.apply.planning.wanted import find_impact, render_wanted
+from tuchanka.manage.install.package import stage_package
 from tuchanka.manage.install.renewal import NEW
 from tuchanka.node.postgres.psql import psql
+from tuchanka.services.node_package import LAUNCHER, LINK, render_package
 from tuchanka.topology.types import Instance, Topology
 
 ACTIVATE_S = 120.0
@@ -48,27 +51,35 @@ async def _stage(machine: Node, topology: Topology, paths: Collection[str], secr
     wanted = {**render_wanted(machine.name, topology, (), {}).files, **secrets}
     files = {path: wanted[path] for path in paths if path in wanted}
     prepare, exchange, finish = [f"install -d -m 700 {REPLACED}"], [], []
+    packaged = {path for path in paths if path.startswith(LINK) and wanted.keys() >= render_package().keys()}
+    if packaged:  # first, since the launchers need it
+        exchange.append(await stage_package(machine))
     for path in paths:
         new, place = path + NEW, find_impact(topology, machine.name, path).new_path or path
         quoted = shlex.quote(place)
         prepare.append(f"test ! -e {quoted} || cp -p --parents --backup=numbered {quoted} {REPLACED}")
-        if path in files:
+        if path in files and path not in packaged:
             prepare += [line_for(path, "touch", new), line_for(path, "sync", new)]
             exchange.append(line_for(path, "mv", "-T", new, place))
             finish.append(f"sync {shlex.quote(path.rpartition('/')[0])}")
-        else:
+        elif path not in packaged:
             exchange.append(line_for(path, "rm", "-f", path, place))
             finish.append("sync --file-system /etc")  # its folder may never have been there
         if path in files and path not in secrets:
             entry = shlex.quote(f"{digest(files[path].content)}  {path}")
             exchange.append(f"test ! -e {RECORD} || echo {entry} >> {RECORD}")
-    if files:
-        await machine.put({path + NEW: file for path, file in files.items()})
+    if staged := {path + NEW: file for path, file in files.items() if path not in packaged}:
+        await machine.put(staged)
     return "".join(f"{line}\n" for line in (*prepare, *exchange, *dict.fromkeys(finish)))
 
 
-async def activate_files(machine: Node, topology: Topology, paths: Iterable[str], *, together: bool = False) -> None:
+async def activate_files(
+    machine: Node, topology: Topology, paths: Collection[str], *, together: bool = False
+) -> None:
     """Put files in force on a machine; with ``together``, run only the step that all nodes must take first."""
+    if any(path.startswith(LINK) for path in paths):  # every program has changed
+        files = machine_files(topology, machine.name)
+        paths = [*paths, *(path for path, file in files.items() if file.content.startswith(LAUNCHER))]
     usages = [find_impact(topology, machine.name, path) for path in paths]
     for script in filter(None, dict.fromkeys(usage.together if together else usage.activation for usage in usages)):
         await machine.run(["sh", "-ec", script, "activate"], timeout=ACTIVATE_S)

@@ -30,6 +30,8 @@ from tuchanka.node.postgres.long_work import run_long
 from tuchanka.services import registry
 from tuchanka.services.archive import repository
 from tuchanka.services.archive.service import SERVER
+from tuchanka.services.node_package import HOME as PROGRAMS_HOME
+from tuchanka.services.node_package import render_package
 from tuchanka.topology.network import PROXY
 from tuchanka.topology.types import Cluster, Instance
 
@@ -196,6 +198,8 @@ async def remove_installation(deployment: Deployment, name: str) -> None:
     own = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()
     own |= {*machines.all_secrets(deployment, name), RECORD}
     removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(own))
+    if own & render_package().keys():
+        removals += f"rm -rf {PROGRAMS_HOME}/node {PROGRAMS_HOME}/versions\n"
     await machine.run(["sh", "-e"], stdin=f"{removals}systemctl daemon-reload\n".encode())
 
 

@@ -22,7 +22,9 @@ from tuchanka.manage.apply.planning.wanted import PROGRAMS, find_impact
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.install import machines
 from tuchanka.manage.install.needs import needs_of
+from tuchanka.manage.install.package import render_call
 from tuchanka.services import registry
+from tuchanka.services.node_package import LINK
 
 
 def _find_applied_deployment(transition: Transition, machine: str) -> Deployment:
@@ -69,6 +71,8 @@ async def _update(transition: Transition, step: Step, progress: Progress) -> Non
         if any(find_impact(topology, name, path).activation is None for path in step.subjects):
             configures = any(not path.startswith(PROGRAMS) for path in step.subjects)
             await _refresh_services(deployment, name, restart=configures)
+        if any(path.startswith(LINK) for path in step.subjects):
+            await machine.run(["sh", "-e"], stdin=render_call("remove_unused_packages").encode())
         pending.mark_done(deployment.path, name, step.subjects)
 
 

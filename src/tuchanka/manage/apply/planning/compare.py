@@ -15,6 +15,7 @@ from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
 from tuchanka.manage.apply.planning.server import SYSTEM, Server, Setting
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, Wanted
 from tuchanka.postgres.known import Parameter, in_unit
+from tuchanka.services.node_package import LINK
 
 SECRET = re.compile(
     r"""((?:passw(?:or)?d|passphrase\w*|token(?!: \d{1,7}$)|_key|secrets?|_pass|bindpw)["']?\s*(?:[=:]| value=)\s*|://[^/:@\s]*:(?=\S*@)).+""",
@@ -81,6 +82,7 @@ def _compare_file(wanted: Wanted, observed: Observed, path: str) -> Difference |
         asked=wanted.is_asked(path),
         dormant=path.endswith("/postgresql.conf") or _find_unloaded_file(wanted, observed, path) is not None,
         outdated=origin == "version"
+        or (origin == "hand" and path.startswith(LINK))  # no update can keep a part of the package
         or (not secret and origin != "topology" and _is_outdated(wanted, observed, path)),
     )
 

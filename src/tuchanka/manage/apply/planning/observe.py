@@ -14,6 +14,7 @@ from tuchanka.machines.base import Node
 from tuchanka.manage.apply.planning.server import QUERY, SYSTEM, Server, read_server
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, Wanted
 from tuchanka.node.postgres.psql import as_owner, command
+from tuchanka.services.node_package import OLD_BUNDLES
 from tuchanka.topology.types import Instance
 
 LOOK_S, SQL_S = 20, 6
@@ -79,7 +80,7 @@ async def observe_machine(machine: Node, wanted: Wanted, instances: Sequence[Ins
     record, present = read_digests(shown["record"]), read_digests(shown["recorded programs"])
     leftovers = (path for path in present if path not in wanted.usages and present[path] == record.get(path))
     # A machine without instances may be the witness of other deployments, too.
-    own_leftovers = tuple(leftovers) if instances else ()
+    own_leftovers = tuple(path for path in leftovers if not path.startswith(OLD_BUNDLES)) if instances else ()
     return Observed(files, record, {name: told for name, told in servers.items() if told}, own_leftovers)
 
 

@@ -10,6 +10,7 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.system import CHRONY
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
+from tuchanka.services.node_package import LINK
 from tuchanka.services.proxy import service as proxy
 from tuchanka.services.zabbix.monitored import MONITORED
 from tuchanka.stacks.common import slot_guard
@@ -76,7 +77,8 @@ def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
             return ChangeImpact("reload" if name in SERVER_FILES else "nothing", instance.name)
     if path == CHRONY or path.startswith(proxy.PROXY_PATHS):
         return ChangeImpact("service", activation="systemctl try-restart chrony" if path == CHRONY else proxy.RELOAD)
-    if path == MONITORED:  # it has whole instances, and the collector reads none of the keys that apply changes
+    # The collector reads none of the keys that apply changes. ``activate_files`` restarts the package's programs.
+    if path == MONITORED or path.startswith(LINK):
         return ChangeImpact("service", activation="")
     is_read_by_each_run = path.startswith(NODE_COMMANDS) or path in {HOSTS, ARCHIVE_SETTINGS}
     return ChangeImpact("nothing", activation="") if is_read_by_each_run else ChangeImpact("service")

@@ -43,7 +43,7 @@ async def adopt_version(deployment: Deployment, cluster: Cluster, upgraded: Inst
     """
     by = (await find_contact(deployment, cluster)).machine
     if upgraded.is_pair:
-        await together(*(node.run(["sh", "-c", RESTART_KEEPERS, "keepers"]) for node in deployment.nodes(cluster)))
+        await together(*(node.run(["sh", "-ec", RESTART_KEEPERS, "keepers"]) for node in deployment.nodes(cluster)))
     paths = upgraded.paths
     resource = f"--resource={upgraded.name}"
     for name, value in {"bindir": paths.programs, "pgdata": paths.config, "datadir": paths.data}.items():

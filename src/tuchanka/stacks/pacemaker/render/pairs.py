@@ -1,10 +1,8 @@
 """The files of the synchronous pairs on a node: the keeper, its settings and unit, and the agents' parts. Pure."""
 
 import math
-from importlib import resources
 
 from tuchanka.base.files import File
-from tuchanka.base.quoting import with_variables
 from tuchanka.node.pair.own_vote import STEP_ASIDE
 from tuchanka.node.pair.settings import (
     KEPT,
@@ -16,13 +14,12 @@ from tuchanka.node.pair.settings import (
     write_settings,
 )
 from tuchanka.postgres.config import synchronous_standby_names
-from tuchanka.services.zabbix.bundle import program
+from tuchanka.services.node_package import read_node_file, render_program, render_restart
 from tuchanka.stacks.pacemaker.render.fencing import COMMIT_AGENT
 from tuchanka.stacks.pacemaker.render.helpers import FOLDER, SBIN, UNITS, text
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.types import Cluster, Instance
 
-PACKAGE = "tuchanka.node.pair"
 UNIT = "pair-keeper@.service"
 DROP_IN = f"{UNITS}/pacemaker.service.d/pairs.conf"
 QDEVICE_DROP_IN = f"{UNITS}/corosync-qdevice.service.d/pairs.conf"
@@ -41,13 +38,14 @@ PAIR_PATHS = (
     f"{SBIN}/{COMMIT_AGENT}",
 )
 """How the paths of all these files begin."""
-
-
-def _read(name: str) -> str:
-    return resources.files(PACKAGE).joinpath(name).read_text(encoding="utf-8")
-
-
-RESTART_KEEPERS = with_variables(_read("restart_keepers.sh"), program=PROGRAM, settings=SETTINGS, run=RUN, kept=KEPT)
+REMOVE_MARKS = f"""\
+for mark in {RUN}/*.preferred {RUN}/*.conf {KEPT}/*.*; do
+    name=${{mark##*/}}
+    [ ! -e "$mark" ] || [ -e "{SETTINGS}/${{name%%.*}}.json" ] || {{ rm "$mark"; sync "${{mark%/*}}"; }}
+done
+"""
+"""The marks of an instance that is no longer a pair would be out of date when it becomes a pair again."""
+RESTART_KEEPERS = render_restart("pair-keeper", SETTINGS, "corosync") + REMOVE_MARKS
 
 
 def render_pair_files(cluster: Cluster, node: str, timing: Timing) -> dict[str, File]:
@@ -57,9 +55,9 @@ def render_pair_files(cluster: Cluster, node: str, timing: Timing) -> dict[str, 
         return {}
     wants = "".join(f"Wants={UNIT.replace('@', f'@{instance.name}')}\n" for instance in pairs)
     return {
-        **{f"{PROGRAM}/{path}": File(text) for path, text in program(f"{PACKAGE}.keeper").items()},
+        **render_program("pair"),
         **{find_settings_file(pair.name): File(_render_settings(cluster, pair, node, timing)) for pair in pairs},
-        f"{UNITS}/{UNIT}": File(_read(UNIT)),
+        f"{UNITS}/{UNIT}": File(read_node_file(f"pair/{UNIT}")),
         DROP_IN: File(f"[Unit]\n{wants}"),
         QDEVICE_DROP_IN: File(STEPS_ASIDE),
         f"{FOLDER}/pair.pl": File(text("pair.pl")),

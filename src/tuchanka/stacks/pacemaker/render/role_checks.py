@@ -1,29 +1,20 @@
 """The files of the HTTP role checks on a node: the program, its settings and its unit. Pure."""
 
 import json
-from importlib import resources
 
 from tuchanka.base.files import File
-from tuchanka.base.quoting import with_variables
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
-from tuchanka.services.zabbix.bundle import program
+from tuchanka.services.node_package import read_node_file, render_program, render_restart
 from tuchanka.stacks.pacemaker.render.helpers import UNITS
 from tuchanka.topology.network import ROLE_CHECK_OFFSET
 from tuchanka.topology.types import Cluster, Instance
 
-PACKAGE = "tuchanka.node.role_check"
 PROGRAM, SETTINGS = "/usr/lib/tuchanka/role-check", "/etc/tuchanka/role-check"
 UNIT = "role-check@.service"
 DROP_IN = f"{UNITS}/pacemaker.service.d/role-checks.conf"
 ROLE_CHECK_PATHS = (f"{PROGRAM}/", f"{SETTINGS}/", f"{UNITS}/{UNIT}", DROP_IN)
 """How the paths of all these files begin."""
-
-
-def _read(name: str) -> str:
-    return resources.files(PACKAGE).joinpath(name).read_text(encoding="utf-8")
-
-
-RESTART_ROLE_CHECKS = with_variables(_read("restart.sh"), program=PROGRAM, settings=SETTINGS)
+RESTART_ROLE_CHECKS = render_restart("role-check", SETTINGS, "pacemaker")
 
 
 def list_checked(cluster: Cluster, node: str) -> list[Instance]:
@@ -39,12 +30,12 @@ def render_role_check_files(cluster: Cluster, node: str) -> dict[str, File]:
         return {}
     wants = "".join(f"Wants={UNIT.replace('@', f'@{instance.name}')}\n" for instance in checked)
     return {
-        **{f"{PROGRAM}/{path}": File(text) for path, text in program(f"{PACKAGE}.server").items()},
+        **render_program("role-check"),
         **{
             f"{SETTINGS}/{instance.name}.json": File(_render_settings(cluster, instance, node))
             for instance in checked
         },
-        f"{UNITS}/{UNIT}": File(_read(UNIT)),
+        f"{UNITS}/{UNIT}": File(read_node_file(f"role_check/{UNIT}")),
         DROP_IN: File(f"[Unit]\n{wants}"),
     }
 

@@ -1,1 +1,1 @@
-services/archive/bounded.pl, as it is
+node/archive/bounded.pl, as it is

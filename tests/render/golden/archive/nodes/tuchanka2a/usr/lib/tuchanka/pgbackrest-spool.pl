@@ -1,1 +1,1 @@
-services/archive/spool.pl, as it is
+node/archive/spool.pl, as it is

@@ -1,1 +1,1 @@
-stacks/pacemaker/helpers/first_aid.pl, as it is
+node/agent/first_aid.pl, as it is

@@ -1,1 +1,1 @@
-stacks/pacemaker/helpers/follow_primary.pl, as it is
+node/agent/follow_primary.pl, as it is

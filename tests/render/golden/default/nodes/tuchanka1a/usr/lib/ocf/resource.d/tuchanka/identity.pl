@@ -1,1 +1,1 @@
-stacks/pacemaker/helpers/identity.pl, as it is
+node/agent/identity.pl, as it is

@@ -1,1 +1,1 @@
-stacks/pacemaker/helpers/last_record.pl, as it is
+node/agent/last_record.pl, as it is

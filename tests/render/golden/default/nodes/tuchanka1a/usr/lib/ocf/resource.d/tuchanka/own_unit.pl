@@ -1,1 +1,1 @@
-stacks/pacemaker/helpers/own_unit.pl, as it is
+node/agent/own_unit.pl, as it is

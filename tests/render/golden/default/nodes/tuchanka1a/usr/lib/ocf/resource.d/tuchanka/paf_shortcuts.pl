@@ -1,1 +1,1 @@
-stacks/pacemaker/helpers/paf_shortcuts.pl, as it is
+node/agent/paf_shortcuts.pl, as it is

@@ -1,1 +1,1 @@
-stacks/pacemaker/helpers/patch_paf.pl, as it is
+node/agent/patch_paf.pl, as it is

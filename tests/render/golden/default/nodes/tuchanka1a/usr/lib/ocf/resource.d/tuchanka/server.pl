@@ -1,1 +1,1 @@
-stacks/pacemaker/helpers/server.pl, as it is
+node/agent/server.pl, as it is

@@ -1,1 +1,1 @@
-stacks/pacemaker/helpers/storage_progress.pl, as it is
+node/agent/storage_progress.pl, as it is

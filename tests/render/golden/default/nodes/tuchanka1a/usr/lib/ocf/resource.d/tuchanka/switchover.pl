@@ -1,1 +1,1 @@
-stacks/pacemaker/helpers/switchover.pl, as it is
+node/agent/switchover.pl, as it is

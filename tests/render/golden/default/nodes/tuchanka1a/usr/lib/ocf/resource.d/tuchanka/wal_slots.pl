@@ -1,1 +1,1 @@
-stacks/pacemaker/helpers/wal_slots.pl, as it is
+node/agent/wal_slots.pl, as it is

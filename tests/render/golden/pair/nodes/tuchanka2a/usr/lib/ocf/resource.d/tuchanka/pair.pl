@@ -1,1 +1,1 @@
-stacks/pacemaker/pair/pair.pl, as it is
+node/agent/pair.pl, as it is

@@ -1,0 +1,40 @@
+# shellcheck shell=sh disable=SC2154
+# Functions that install the package, for sh -e. Variables: home, version (the package's hash), and replaced.
+directory=$home/versions/$version
+
+# Compiles and flushes the files that were put into $directory.new. If this version exists, its files are repaired.
+prepare_package() (
+    umask 022
+    cp -rlfT "$directory.new" "$directory"
+    rm -r "$directory.new"
+    python3 -IS -m compileall -q "$directory"
+    find "$directory" -print0 | xargs -0 -n 32 -P 8 sync "$home/versions"
+)
+
+switch_package() {
+    ln -sfT "versions/$version" "$home/node.new"
+    mv -T "$home/node.new" "$home/node"
+    sync "$home"
+}
+
+# What a process still uses stays until the next update.
+remove_unused_packages() {
+    for old in "$home"/versions/*; do
+        [ "$(realpath "$old")" = "$(realpath "$home/node")" ] || flock --nonblock -E 0 "$old" rm -r "$old"
+    done
+    # Before the package, each program had its own modules, and locked nothing. They may have been edited by hand.
+    for bundle in "$home"/*/tuchanka; do
+        program=${bundle%/*}
+        grep -qs run_program "$program/__main__.py" || continue
+        ! is_running_bundle "$program" || { sleep 1 && ! is_running_bundle "$program"; } || continue
+        cp -r --parents "$bundle" "$replaced"
+        rm -r "$bundle"
+    done
+}
+
+is_running_bundle() {
+    for pid in $(pgrep -f "python3[^ ]* (-[A-Z]+ )*$1( |\$)"); do
+        grep -qs FLOCK "/proc/$pid"/fdinfo/* || return 0
+    done
+    return 1
+}

@@ -1,0 +1,20 @@
+"""The entry point of the programs on a node. Each imports only its own modules, since some start often."""
+
+import fcntl
+import os
+import sys
+
+PROGRAMS = {
+    "archive-keeper": "tuchanka.node.archive.keeper",
+    "pair": "tuchanka.node.pair.keeper",
+    "patroni-guard": "tuchanka.node.guard.main",
+    "proxy": "tuchanka.node.proxy.control",
+    "role-check": "tuchanka.node.role_check.server",
+    "roles-sync": "tuchanka.node.roles.sync",
+}
+
+
+def run_program(name: str) -> None:
+    """Run a program's ``main``, with a lock that keeps an update from removing this version's directory."""
+    fcntl.flock(os.open(sys.path[0], os.O_RDONLY), fcntl.LOCK_SH)
+    sys.exit(__import__(PROGRAMS[name], fromlist=["main"]).main())
