@@ -18,6 +18,7 @@ from typing import Any, Self, TypeVar
 from tests.patience import HANGS_S
 from tests.real import forks
 from tests.real.leftovers import leftovers, pids
+from tests.real.network import confine, is_client
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster.deployment.folder import DEFAULT_ROOT, lock_file
 from tuchanka.machines.base import Machine
@@ -131,15 +132,19 @@ class RealLab:
     def argv(self, *words: str) -> list[str]:
         return [str(self.program), "--lab", str(self.folder), *words]
 
+    def argv_confined(self, *words: str) -> list[str]:
+        """Return the program's command line, in the lab's network if it does not enter that by itself."""
+        return self.argv_inside(*self.argv(*words)) if is_client(words) else self.argv(*words)
+
     def run(self, *words: str, status: int | None = 0, seconds: float = 2 * HANGS_S, stdin: str = "") -> Done:
         """Run a command of the program to its end and check its exit status."""
-        argv = self.argv(*words)
+        argv = self.argv_confined(*words)
         with contextlib.ExitStack() as stack:
             # Files, not pipes: what a command leaves running may hold its output open.
             given, out, err = (stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(3))
             given.write(stdin)
             given.seek(0)
-            if self.program == PROGRAM:
+            if argv[0] == str(PROGRAM):
                 exit_status = forks.run(argv, given, out, err, seconds)
             else:
                 ended = subprocess.run(argv, stdin=given, stdout=out, stderr=err, timeout=seconds, check=False)
@@ -165,7 +170,7 @@ class RealLab:
 
     def start(self, *words: str) -> Running:
         """Start a command of the program."""
-        running = Running(self.argv(*words))
+        running = Running(self.argv_confined(*words))
         self.started.append(running)
         return running
 
@@ -176,7 +181,7 @@ class RealLab:
         return ["nsenter", f"--target={self.leader(node)}", "--all", "--", *command]
 
     def argv_inside(self, *command: str) -> list[str]:
-        return ["nsenter", f"--net={self.paths.namespace_file}", "--", *command]
+        return confine(self.paths.namespace_file, *command)
 
     def execute(self, node: str, *command: str, status: int | None = 0, seconds: float = HANGS_S) -> str:
         """Run a command on a machine and return what it printed, errors too; past the program, which takes longer."""

@@ -19,6 +19,9 @@ import pytest
 
 from tests.patience import until
 from tests.real.bed.__main__ import KEPT
+from tests.real.lab import PROGRAM
+from tests.real.network import confine, is_client
+from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.topology.load import load
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
@@ -79,6 +82,8 @@ MISTAKES = {
 class Bed:
     name: str
     file: Path
+    installed: str = ""
+    """The stack whose packages new servers already have; without one, they are stock servers."""
 
     @property
     def nodes(self) -> list[str]:
@@ -88,16 +93,30 @@ class Bed:
     def config(self) -> Path:
         return KEPT.with_name(self.name) / "ssh_config"
 
-    def run(self, *argv: str | Path, check: bool = True) -> subprocess.CompletedProcess[str]:
-        environment = {
-            **os.environ,
-            "BED": self.name,
-            "PGPASSWORD": "beats123",
-            "XDG_STATE_HOME": str(self.file.parent),
-        }
+    @property
+    def environment(self) -> dict[str, str]:
+        own = {"BED": self.name, "INSTALLED": self.installed, "XDG_STATE_HOME": str(self.file.parent)}
+        return {**os.environ, **own, "PGPASSWORD": "beats123"}
+
+    def argv(self, *command: str | Path, inside: bool = True) -> list[str]:
+        """Return the command in the servers' network, or else in one from which only SSH to the bastion leads out."""
+        if command[: len(BED)] == BED:  # it makes the network, and contacts no server's address
+            return [*map(str, command)]
+        return confine(LabPaths(self.config.parent).namespace_file if inside else None, *command)
+
+    def start(self, *command: str | Path, **options: Any) -> subprocess.Popen[str]:
+        """Start a command in the servers' network, with the options of ``Popen``."""
+        return subprocess.Popen(self.argv(*command), cwd=ROOT, text=True, **{"env": self.environment, **options})
+
+    def start_tuchanka(self, *words: str, **options: Any) -> subprocess.Popen[str]:
+        """Start the program; its progress can be read from ``stderr``."""
+        pipes = {"stdout": subprocess.DEVNULL, "stderr": subprocess.PIPE}
+        return self.start(PROGRAM, "--topology", self.file, *words, **pipes, **options)
+
+    def run(self, *argv: str | Path, check: bool = True, inside: bool = True) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(
-            argv,
-            env=environment,
+            self.argv(*argv, inside=inside),
+            env=self.environment,
             cwd=ROOT,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -113,8 +132,9 @@ class Bed:
         return self.run(*BED, "console", node, "sh", "-c", f"cd /; {script}").stdout
 
     def tuchanka(self, *words: str, check: bool = True, inside: bool = False) -> subprocess.CompletedProcess[str]:
-        program = Path(sys.executable).with_name("tuchanka")
-        return self.run(*(*BED, "inside") * inside, program, "--topology", self.file, *words, check=check)
+        """Run the program. It has to manage with SSH alone, unless it is a client or is put ``inside``."""
+        inside = inside or is_client(words)
+        return self.run(PROGRAM, "--topology", self.file, *words, check=check, inside=inside)
 
     def json(self, *words: str) -> Any:
         return json.loads(self.tuchanka(*words, "--json", check=False).stdout)
@@ -224,8 +244,7 @@ def test_a_node_that_lets_nobody_in_is_one_line(bed: Bed, do: str, undo: str, sa
 
 def test_nothing_stays_on_a_node_whose_connection_is_cut_without_a_word(bed: Bed) -> None:
     node, ours = bed.nodes[-1], "grep -lsz '^TUCHANKA_RUN=' /proc/[0-9]*/environ; pgrep -f '[k]eeper '; true"
-    program = (Path(sys.executable).with_name("tuchanka"), "--topology", bed.file, "mon")
-    with subprocess.Popen(program, stdout=subprocess.PIPE) as watching:
+    with bed.start_tuchanka("mon") as watching:
         try:
             until(lambda: bed.on(node, ours), "the connection")
             with bed.meanwhile(node, BAR % (22, ""), UNBAR):
@@ -250,10 +269,10 @@ def test_a_power_loss_is_measured_and_explained(bed: Bed, tmp_path: Path) -> Non
             f"echo host all beats all md5 >> {instance.paths.config}/pg_hba.conf; {psql} 'select pg_reload_conf()'",
         )
     login = f"{instance.name} user=beats dbname=postgres"
-    assert re.search(rf"{primary} +primary", bed.tuchanka("ready", login, inside=True, check=False).stdout)
+    assert re.search(rf"{primary} +primary", bed.tuchanka("ready", login, check=False).stdout)
     cut = " ".join((*BED, "off", primary))
     options = ("--yes", "--duration", "50s", "--run", cut, "--out", str(tmp_path / "run"))
-    measured = bed.tuchanka("measure", login, *options, inside=True, check=False)
+    measured = bed.tuchanka("measure", login, *options, check=False)
     sys.stdout.write(f"{measured.stdout}predicted: {bed.json('timing')['predicted']['power-off']}\n")
     assert (tmp_path / "run/report.html").exists(), measured.stderr
     (successor,) = until(lambda: {*bed.json("status")[0]["vips"][0]["nodes"]} - {primary}, "the failover")

@@ -41,9 +41,7 @@ APPLY = ("apply", "--yes", "prod")
 
 
 def start(bed: Bed, *words: str) -> subprocess.Popen[str]:
-    command = [str(Path(sys.executable).with_name("tuchanka")), "--topology", str(bed.file), *words]
-    environment = {**os.environ, "XDG_STATE_HOME": str(bed.file.parent / "colleague")}
-    return subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+    return bed.start_tuchanka(*words, env=bed.environment | {"XDG_STATE_HOME": str(bed.file.parent / "colleague")})
 
 
 def is_lived_in(bed: Bed) -> bool:
@@ -71,10 +69,10 @@ def assert_data_is_on_its_disks(bed: Bed) -> None:
 def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bed]:
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
-    made, (servers, top, cluster) = (
-        Bed(request.param, tmp_path_factory.mktemp("bed") / "my.toml"),
-        KINDS[request.param],
-    )
+    servers, top, cluster = KINDS[request.param]
+    # The older and the lived-in servers prove the installation of the packages.
+    installed = request.param if request.param in {"pacemaker", "patroni"} else ""
+    made = Bed(request.param, tmp_path_factory.mktemp("bed") / "my.toml", installed)
     text = (ROOT / "examples/servers.toml").read_text().replace("witness = true\n", f"witness = true\n{cluster}")
     text = text.partition("standby_vips")[0] if cluster else text
     text += LIVED_IN if is_lived_in(made) else ""

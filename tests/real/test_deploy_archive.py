@@ -34,7 +34,7 @@ def bed(request: pytest.FixtureRequest) -> Iterator[Bed]:
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
     name, has_host = f"archive-{request.param}", request.param == "host"
-    made = Bed(name, KEPT.with_name(name) / "owner/my.toml")
+    made = Bed(name, KEPT.with_name(name) / "owner/my.toml", "pacemaker")
     try:
         made.run(*BED, "up", *NODES, "qw", *(["vault"] if has_host else []))
         made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 10\n")
@@ -67,7 +67,7 @@ def mount(bed: Bed, node: str, export: str = "export") -> None:
     move = f"syscall({MOVE_MOUNT}, {tree}, my $e = '', {AT_FDCWD}, my $p = shift, {FROM_DESCRIPTOR}) and die $!"
     argv = [*BED, "console", node, "perl", "-e", move, MOUNT_POINT]
     try:
-        subprocess.run(argv, env={**os.environ, "BED": bed.name}, cwd=ROOT, pass_fds=[tree], check=True)
+        subprocess.run(bed.argv(*argv), env=bed.environment, cwd=ROOT, pass_fds=[tree], check=True)
     finally:
         os.close(tree)
 

@@ -24,7 +24,7 @@ def reboot_by_hand(bed: Bed, node: str) -> None:
 
 @pytest.mark.parametrize("stack", ["pacemaker", "patroni"])
 def test_neighbours_are_named_and_nodes_are_rebooted(stack: str, tmp_path_factory: pytest.TempPathFactory) -> None:
-    with new_bed(stack, "beside", tmp_path_factory.mktemp("bed")) as bed:
+    with new_bed(stack, "beside", tmp_path_factory.mktemp("bed"), stock=True) as bed:
         bed.on("pg2", INSTALL)
         assert "17/main would take the port 5432 at the next boot" in bed.tuchanka(*APPLY, check=False).stderr
         bed.on("pg2", START_CONF % "manual")
@@ -33,7 +33,7 @@ def test_neighbours_are_named_and_nodes_are_rebooted(stack: str, tmp_path_factor
         with writing(bed):
             bed.on("pg2", START_CONF % "auto")
             assert "17/main" in bed.json("plan")["warnings"][0]["what"]
-            assert "17/main" in bed.tuchanka("ready", check=False, inside=True).stdout
+            assert "17/main" in bed.tuchanka("ready", check=False).stdout
             bed.tuchanka("standby", "pg2")
             reboot_by_hand(bed, "pg2")
             assert "another PostgreSQL server" in bed.tuchanka("unstandby", "pg2", check=False).stderr

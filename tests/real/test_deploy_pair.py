@@ -21,11 +21,11 @@ ORDERS = 100
 
 
 @contextmanager
-def new_pair_bed(name: str, folder: Path, *more: str) -> Iterator[Bed]:
+def new_pair_bed(name: str, folder: Path, *more: str, stock: bool = False) -> Iterator[Bed]:
     """Give the example's topology, with its bare servers and ``more``."""
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
-    made = Bed(name, folder / "my.toml")
+    made = Bed(name, folder / "my.toml", "" if stock else "pacemaker")
     example = (ROOT / "examples/servers.toml").read_text()
     made.file.write_text(example.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
     try:
@@ -38,14 +38,14 @@ def new_pair_bed(name: str, folder: Path, *more: str) -> Iterator[Bed]:
 
 @pytest.fixture
 def bed(tmp_path: Path) -> Iterator[Bed]:
-    with new_pair_bed("deployed-pair", tmp_path) as made:
+    with new_pair_bed("deployed-pair", tmp_path, stock=True) as made:
         yield made
 
 
 def run_sql(bed: Bed, *statements: str, check: bool = True) -> str:
     """Commit each statement through the VIP, as a client in the servers' network."""
     psql = ("timeout", str(HANGS_S), "psql", "-XAtq", "--set=ON_ERROR_STOP=1", THROUGH_VIP)
-    return bed.run(*BED, "inside", *psql, *(f"--command={text}" for text in statements), check=check).stdout.strip()
+    return bed.run(*psql, *(f"--command={text}" for text in statements), check=check).stdout.strip()
 
 
 def is_synchronous(bed: Bed) -> bool:

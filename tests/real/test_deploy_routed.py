@@ -44,7 +44,7 @@ def bed() -> Iterator[Bed]:
     """With KEEP_BEDS=1 a bed that is there is used as it is, and stays."""
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
-    made = Bed("routed", KEPT.with_name("routed") / "owner/my.toml")
+    made = Bed("routed", KEPT.with_name("routed") / "owner/my.toml", "pacemaker")
     try:
         made.run(*BED, "up", "pg1", "px1", "qw")
         made.run(*BED, "up", "--routed", "pg2", "px2")

@@ -39,18 +39,20 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(params=STACKS)
 def bed(request: pytest.FixtureRequest, released: Path, tmp_path: Path) -> Iterator[Bed]:
-    with new_bed(request.param, "old", tmp_path) as made:
+    # Only stock servers show that the update installs the packages that the release did not need.
+    stock = request.function is test_one_apply_updates_everything
+    with new_bed(request.param, "old", tmp_path, stock=stock) as made:
         made.run(released, "--topology", made.file, *APPLY)
         make_database(as_lab(made), "pg1", "select")
         yield made
 
 
 @contextmanager
-def new_bed(kind: str, name: str, folder: Path) -> Iterator[Bed]:
+def new_bed(kind: str, name: str, folder: Path, *, stock: bool = False) -> Iterator[Bed]:
     """Give three bare servers, and the released example's topology for one of the ``STACKS``."""
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
-    made, stack = Bed(f"{name}-{kind}", folder / "my.toml"), STACKS[kind]
+    made, stack = Bed(f"{name}-{kind}", folder / "my.toml", "" if stock else kind), STACKS[kind]
     text = subprocess.check_output(["git", "show", f"{RELEASED}:examples/servers.toml"], cwd=ROOT, text=True)
     text = text.replace("witness = true\n", f"witness = true\n{stack}")
     text = text.partition("standby_vips")[0] if stack else text
@@ -71,10 +73,7 @@ def as_lab(bed: Bed) -> Any:
         psql = ("runuser", "-u", "postgres", "--", "psql", "-XAtc", statement, database)
         return bed.run(*BED, "console", node, *psql).stdout.strip()
 
-    def argv_inside(*argv: str) -> list[str]:
-        return ["env", f"BED={bed.name}", *BED, "inside", *argv]
-
-    return cast("Any", SimpleNamespace(sql=sql, argv_inside=argv_inside))
+    return cast("Any", SimpleNamespace(sql=sql, argv_inside=bed.argv))
 
 
 def primary(bed: Bed) -> str:
@@ -93,10 +92,7 @@ def writing(bed: Bed) -> Iterator[None]:
 
 
 def kill_apply(bed: Bed, line: str, later_s: float = 0) -> None:
-    command = [Path(sys.executable).with_name("tuchanka"), "--topology", bed.file, *APPLY]
-    environment = {**os.environ, "XDG_STATE_HOME": str(bed.file.parent)}
-    pipes: Any = {"stdout": subprocess.DEVNULL, "stderr": subprocess.PIPE}
-    with subprocess.Popen(command, env=environment, text=True, **pipes) as running:
+    with bed.start_tuchanka(*APPLY) as running:
         said = []
         for said_now in running.stderr or ():
             said.append(said_now)

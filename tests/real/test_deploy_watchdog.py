@@ -102,7 +102,7 @@ def test_the_first_apply_refuses_a_watchdog_that_is_taken_and_measures_on_reques
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("WATCHDOG_FACTOR", "3")
-    with new_bed("pacemaker", "first", tmp_path) as bed:
+    with new_bed("pacemaker", "first", tmp_path, stock=True) as bed:
         with bed.meanwhile("pg2", TAKE, f"rm {SYSTEMD}/watchdog.conf"):
             assert "pg2: systemd takes /dev/watchdog" in bed.tuchanka(*APPLY, check=False).stderr
         hold = "systemd-run --quiet --unit=holder sh -c 'exec 3> /dev/watchdog; sleep 50; printf V >&3'"

@@ -117,7 +117,7 @@ async def make_depot(bed: Bed) -> None:
 def bed() -> Iterator[Bed]:
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
-    made = Bed("deployed", KEPT.with_name("deployed") / "owner/my.toml")
+    made = Bed("deployed", KEPT.with_name("deployed") / "owner/my.toml", "pacemaker")
     try:
         made.run(*BED, "up", "pg1", "pg2", "qw", "depot")
         made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 20\n")
@@ -163,7 +163,7 @@ def test_it_recovers_as_a_lab_does(bed: Bed, tmp_path: Path, fault: str) -> None
         "--out",
         str(tmp_path / "run"),
     )
-    measured = bed.tuchanka("measure", "user=beats dbname=postgres", *options, inside=True, check=False)
+    measured = bed.tuchanka("measure", "user=beats dbname=postgres", *options, check=False)
     sys.stdout.write(measured.stdout)
     bed.run(*BED, "on", primary)
     bed.run(*BED, "plug", primary)

@@ -83,11 +83,8 @@ def find_lost(bed: Bed, node: str, written: Written) -> set[int]:
 
 @contextmanager
 def writing(bed: Bed, *hosts: str, **options: str) -> Iterator[Written]:
-    argv, pipe = [*BED, "inside", sys.executable, str(Path(__file__).with_name("writer.py"))], subprocess.PIPE
-    written = Written(set())
-    with subprocess.Popen(
-        argv, cwd=ROOT, env=os.environ | {"BED": bed.name}, stdin=pipe, stdout=pipe, text=True
-    ) as client:
+    written, pipe = Written(set()), subprocess.PIPE
+    with bed.start(sys.executable, Path(__file__).with_name("writer.py"), stdin=pipe, stdout=pipe) as client:
         assert client.stdin
         assert client.stdout
         try:
@@ -107,11 +104,7 @@ def writing(bed: Bed, *hosts: str, **options: str) -> Iterator[Written]:
 
 
 def kill_when(bed: Bed, is_reached: Callable[[], object], *words: str) -> None:
-    command = [str(Path(sys.executable).with_name("tuchanka")), "--topology", str(bed.file), *words]
-    environment = os.environ | {"XDG_STATE_HOME": str(bed.file.parent)}
-    with subprocess.Popen(
-        command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
-    ) as run:
+    with bed.start_tuchanka(*words) as run:
         try:
             until(lambda: run.poll() is not None or is_reached(), "the moment to kill the command")
             assert run.poll() is None, run.communicate(timeout=HANGS_S)[1]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import ADDRESSES, CLUSTER, NODES, UP_S, Running, new_lab, wait_for
+from tests.real.lab import ADDRESSES, CLUSTER, NODES, UP_S, new_lab, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -47,7 +47,7 @@ def test_transactions_show_both_primaries(watched: Watched, tmp_path: Path) -> N
             "--yes",
             f"--out={out}",
         )
-        lab.started.append(running := Running(lab.argv_inside(*lab.argv(*words))))
+        running = lab.start(*words)
         running.wait_for(lambda: commits(timeline) > 20, "commits")
         wait_for(
             lambda: lab.sql(new, "select 1 from pg_tables where tablename ~ '_work'"), "the table on the standby"

@@ -16,6 +16,8 @@ bed down                   remove all of it
 
 A server that is switched on with WATCHDOG_FACTOR=2 is reset after twice its watchdog's timeout.
 With BOOT_DELAY=60, it stays silent for 60 s before each boot.
+With INSTALLED=pacemaker or patroni, new servers named pg1, pg2 … and qw start from a cached snapshot that has the
+stack's packages, also after a wipe. Lived-in servers always start from the stock system.
 Another word in $BED makes another bed. What the next one starts from is kept in /var/tmp/tuchanka-servers/kept.
 """
 
@@ -33,6 +35,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
+from tests.real.bed import snapshots
+from tests.real.network import confine
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.files import File
 from tuchanka.machines.providers import bridge, cgroups, router
@@ -54,11 +58,14 @@ async def wipe(server: NspawnMachine) -> None:
     await server.seed(seed(server.name))
     await server.power_on()
     await server.wait_ready()
-    await live_in(server)
+    await finish_first_boot(server)
 
 
-async def live_in(server: NspawnMachine) -> None:
-    """Give a new server of the lived-in variant its history, in the order of the scripts' names."""
+async def finish_first_boot(server: NspawnMachine) -> None:
+    """Unmask a snapshot's units, or give a lived-in server its history, in the order of the scripts' names."""
+    if "snapshot" in SERVERS[server.name]:
+        await server.run(["systemctl", "--quiet", "unmask", *snapshots.HELD_UNITS])
+        await server.run(["sync", "--file-system", "/"], timeout=900)
     if SERVERS[server.name].get("lived_in"):
         for script in sorted(Path(__file__).with_name("lived-in").glob("*.sh")):
             await server.run(["bash", "-ec", script.read_text(), script.name], timeout=900)
@@ -117,9 +124,8 @@ def address(name: str, plus: int = 0) -> str:
 def machine(name: str) -> NspawnMachine:
     if name not in SERVERS:
         sys.exit(f"bed: there is no {name}, only {', '.join(SERVERS)}")
-    return NspawnMachine(
-        PATHS, name, base=KEPT / SERVERS[name]["debian"], limits=LIMITS, watchdog_s=None, has_bmc=True
-    )
+    base = KEPT / SERVERS[name].get("snapshot", SERVERS[name]["debian"])
+    return NspawnMachine(PATHS, name, base=base, limits=LIMITS, watchdog_s=None, has_bmc=True)
 
 
 def make_key(file: Path, comment: str) -> None:
@@ -170,10 +176,22 @@ def start(group: str, *argv: str) -> None:
 
 def start_relays() -> None:
     """Let SSH in, and apt out: by sockets that are files, for these belong to no network."""
-    inside = ["nsenter", f"--net={PATHS.namespace_file}", "socat"]
+    inside = confine(PATHS.namespace_file, "socat")
     start("relays", *inside, f"UNIX-LISTEN:{BASTION},unlink-early,mode=666,fork", f"TCP:{address('bastion')}:22")
     start("relays", "socat", f"UNIX-LISTEN:{PATHS.run}/apt,unlink-early,fork", "TCP:deb.debian.org:80")
     start("relays", *inside, f"TCP-LISTEN:{APT_PORT},bind={GATE},reuseaddr,fork", f"UNIX-CONNECT:{PATHS.run}/apt")
+
+
+def choose_snapshots(stack: str) -> None:
+    """Let the servers that have no disk yet start with the stack's packages."""
+    if not stack:
+        return
+    if stack not in snapshots.STACKS:
+        sys.exit(f"bed: INSTALLED is {' or '.join(snapshots.STACKS)}, not {stack}")
+    for name, server in SERVERS.items():
+        packages = snapshots.list_packages(name, stack, server["debian"])
+        if packages and not server.get("lived_in") and not machine(name).paths.disk.exists():
+            server["snapshot"] = snapshots.ensure_snapshot(KEPT / server["debian"], packages).name
 
 
 async def up(*wanted: str) -> None:
@@ -193,13 +211,14 @@ async def up(*wanted: str) -> None:
                 KEPT / "id.pub",
             ]
             subprocess.run(["flock", KEPT / "lock", *stock], stdout=sys.stderr, check=True)
+    choose_snapshots(os.environ.get("INSTALLED", ""))
     BED.mkdir(exist_ok=True)
     LIST.write_text(json.dumps(SERVERS, indent=1))
     PATHS.run.mkdir(parents=True, exist_ok=True, mode=0o700)
     await bridge.make_network(PATHS.namespace, IPv4Network(f"{NET}.0/24"), IPv4Address(GATE))
     if ROUTED in wanted:
         route = f"ip address replace {ROUTED_NET}.254/24 dev {bridge.BRIDGE}\n{router.KEEP_MAC}{router.FORWARD}"
-        subprocess.run(["nsenter", f"--net={PATHS.namespace_file}", "sh", "-ec", route], check=True)
+        subprocess.run(confine(PATHS.namespace_file, "sh", "-ec", route), check=True)
     if int(INOTIFY.read_text()) < 512:  # the kernel's 128 are soon used up: every systemd takes some
         INOTIFY.write_text("512")
     if not cgroups.processes(f"{PATHS.group}/relays"):
@@ -216,11 +235,11 @@ async def up(*wanted: str) -> None:
         await server.power_on()
         await server.wait_ready()
         if is_new:
-            await live_in(server)
+            await finish_first_boot(server)
 
     await asyncio.gather(*map(switch_on, SERVERS))
     await cgroups.kill(f"{PATHS.group}/bmcs")
-    start("bmcs", "nsenter", f"--net={PATHS.namespace_file}", sys.executable, "-m", "tests.real.bed", "bmcs")
+    start("bmcs", *confine(PATHS.namespace_file, sys.executable, "-m", "tests.real.bed", "bmcs"))
     write_ssh_config()
     print(SSH_CONFIG)
 
@@ -259,7 +278,7 @@ async def main(verb: str, *words: str) -> list[str]:
     elif verb == "console":
         return await machine(words[0]).command(words[1:])
     elif verb == "inside":
-        return ["nsenter", f"--net={PATHS.namespace_file}", *words]
+        return confine(PATHS.namespace_file, *words)
     elif verb == "up":
         await up(*words)
     else:
