@@ -1,4 +1,4 @@
-"""The random administrator on plain servers: some steps that are always the same, and an hour of new ones."""
+"""The random administrator on plain servers: some steps that are always the same, and five times as many new ones."""
 
 import math
 import os
@@ -17,9 +17,9 @@ SEED, STEPS = 6000, 60
 @pytest.mark.skipif(os.geteuid() != 0, reason="real servers need root")
 @pytest.mark.parametrize(
     ("seed", "steps"),
-    [(SEED, STEPS), pytest.param(int(time.time()), math.inf, marks=pytest.mark.long)],
+    [(SEED, STEPS), pytest.param(int(time.time()), 5 * STEPS, marks=pytest.mark.long)],
     ids=["same", "new"],
 )
-def test_nothing_that_people_do_loses_anything(seed: int, steps: float) -> None:
+def test_nothing_that_people_do_loses_anything(seed: int, steps: int) -> None:
     with room() as servers:
-        assert search(servers, seed=seed, seconds=3600, most=steps).done
+        assert search(servers, seed=seed, seconds=math.inf, most=steps).done

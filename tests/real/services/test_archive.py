@@ -127,7 +127,7 @@ def test_a_standby_that_was_away_too_long_needs_no_copy(pair: LabWithServices) -
 @pytest.mark.long
 def test_everything_is_lost(pair: LabWithServices) -> None:
     node = primary(pair)
-    pair.sql(node, "insert into shop select 8")
+    pair.sql(node, "create table saved as select generate_series(1, 8)")
     pair.sql(node, "select pg_switch_wal()")
     wait_for(lambda: whole(pair), "a whole archive", seconds=WHOLE_S, every=EVERY_S)
     refused = pair.run("restore", CLUSTER, "--from-archive", "--yes", status=3)
@@ -144,5 +144,5 @@ def test_everything_is_lost(pair: LabWithServices) -> None:
     assert f"{DATA} isn't empty, and isn't a data directory; move that directory away" in foreign.stderr
     pair.execute(NODES[0], "rm", "-r", DATA)
     pair.run("restore", CLUSTER, "--from-archive", "--yes")
-    assert pair.sql(primary(pair), "select count(*) from shop") == "8"
+    assert pair.sql(primary(pair), "select count(*) from saved") == "8"
     wait_for(lambda: pair.run("status", CLUSTER, status=None).returncode == 0, "health", every=1)
