@@ -16,6 +16,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from tests.long.record import Recorder
 from tests.patience import HANGS_S
 
 ANY_PACE = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -28,6 +29,10 @@ ROOT = Path(__file__).parents[1]
 
 
 gc.disable()  # what the collection of the tests makes stays to the end
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(Recorder(ROOT))
 
 
 def pytest_sessionstart() -> None:

@@ -169,8 +169,12 @@ def test_the_quick_tests_need_root_only_for_their_own_missing_packages(program: 
     [
         ("", "quick", 1, "reports_a_crash", ["--labs", "--long"]),
         ("--labs", "test", 4, "test_deploy_pair.py", ["--long"]),
-        ("--long", "test", 5, "-m long", []),
-        ("--long --labs", "test", 5, "-m long", []),
+        ("--long", "test", 5, "tests.long run all", []),
+        ("--long --labs", "test", 5, "tests.long run all", []),
+        ("--shard 3", "test", 1, "tests.long run 3", []),
+        ("--shard", "test", 1, "tests.long run commit", []),
+        ("--shard --labs", "test", 5, "tests.long run commit", ["--long"]),
+        ("--shards", "quick", 1, "tests.long table", []),
         ("--long -k word", "test", 1, "pytest -k word", []),
         ("-k word", "quick" if os.geteuid() else "test", 1, "pytest -k word", []),
     ],
@@ -182,6 +186,7 @@ def test_each_tier_runs_its_tests_and_names_the_rest(
         "scripts/lib/host.sh": 'prepare_host() { echo "$1"; }; say() { echo "$1" >&2; }',
         "scripts/lib/venv.sh": "settle_python() { :; }; make_venv() { :; }",
         "scripts/check": "true",
+        ".venv/bin/python": 'echo python "$@"; exit "$STATUS"',
         ".venv/bin/pytest": 'echo pytest "$@"; exit "$STATUS"',
     }.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
