@@ -20,6 +20,7 @@
     └── DeadlineExceeded          a wait reached its deadline
 
 An error is one line that says *what* is wrong, *where* (file and key, node, command) and *what to do*.
+Its *code* names the cause for programs, and defaults to the class's code; docs/reference/errors.md lists all codes.
 """
 
 import re
@@ -53,10 +54,12 @@ def in_words(argv: Sequence[str]) -> str:
 class TuchankaError(Exception):
     """What went wrong, where, and what to do about it; ``exit_status`` as in the command-line contract."""
 
+    code = "failed"
     exit_status: ClassVar[int] = 3
 
-    def __init__(self, what: str, *, where: str = "", hint: str = "") -> None:
+    def __init__(self, what: str, *, where: str = "", hint: str = "", code: str = "") -> None:
         super().__init__(what)
+        self.code = code or self.code
         self.what = what
         self.where = where
         self.hint = hint
@@ -70,15 +73,20 @@ class TuchankaError(Exception):
 class InputError(TuchankaError):
     """Usage or bad input."""
 
+    code = "invalid-input"
     exit_status = 2
 
 
 class TopologyError(InputError):
     """The topology file can't be read or contradicts itself."""
 
+    code = "invalid-topology"
+
 
 class NotConfirmed(InputError):
     """An action needs a confirmation that the caller has not given."""
+
+    code = "not-confirmed"
 
 
 class UnknownName(InputError):
@@ -86,6 +94,8 @@ class UnknownName(InputError):
 
     Where there are too many to be listed in an error, ``listed_by`` is the command that shows them.
     """
+
+    code = "unknown-name"
 
     def __init__(self, kind: str, name: str, known: list[str], *, listed_by: str = "") -> None:
         if listed_by:
@@ -99,39 +109,56 @@ class UnknownName(InputError):
 class NotHeld(TuchankaError):
     """The command ran, but its check failed: a trial failed, or a cluster is unhealthy."""
 
+    code = "check-failed"
     exit_status = 1
 
 
 class HostError(TuchankaError):
     """This host lacks root, a program, a kernel feature or disk space."""
 
+    code = "host-error"
+
 
 class ImageError(TuchankaError):
     """The base image can't be built, or the cached one is broken."""
+
+    code = "image-error"
 
 
 class DeploymentError(TuchankaError):
     """The deployment's state doesn't allow the operation."""
 
+    code = "deployment-error"
+
 
 class DeploymentBusy(DeploymentError):
     """Another command holds the deployment's lock."""
+
+    code = "busy"
 
 
 class MachineError(TuchankaError):
     """A machine can't be started, reached or stopped."""
 
+    code = "machine-error"
+
 
 class NoRoot(MachineError):
     """The SSH login succeeds, but sudo is refused."""
+
+    code = "no-sudo"
 
 
 class NoWay(MachineError):
     """A server doesn't forward connections through SSH."""
 
+    code = "no-forwarding"
+
 
 class CommandFailed(MachineError):
     """A command in a machine ended with a status other than 0; ``command`` is what ``in_words`` says of it."""
+
+    code = "command-failed"
 
     def __init__(self, node: str, command: str, status: int, output: str) -> None:
         lines = [line.strip() for line in output.splitlines() if line.strip()]
@@ -145,13 +172,19 @@ class CommandFailed(MachineError):
 class RestoreRefused(TuchankaError):
     """The restore could destroy data that nothing else has."""
 
+    code = "restore-refused"
+
 
 class SwitchoverRefused(TuchankaError):
     """A planned move would lose commits, or stop the service."""
 
+    code = "switchover-refused"
+
 
 class DeadlineExceeded(TuchankaError):
     """A wait reached its deadline."""
+
+    code = "timeout"
 
 
 # --- What a lint says

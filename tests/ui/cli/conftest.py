@@ -3,11 +3,12 @@
 import os
 import signal
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -16,6 +17,7 @@ from tests.patience import HANGS_S
 from tuchanka.api import labs
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment import folder as lab_folder
+from tuchanka.errors import TuchankaError
 from tuchanka.machines.providers.nspawn import provider as nspawn
 from tuchanka.machines.providers.nspawn.provider import KIND
 from tuchanka.ui.cli import campaign, reports
@@ -26,14 +28,18 @@ class Outcome:
     status: int
     out: str
     err: str
+    error: TuchankaError | None = field(default=None, compare=False)
 
-    def refused(self, status: int, *words: str) -> None:
+    def refused(self, status: int, *words: str, code: str = "") -> None:
         """One line that says what, and nothing on standard output."""
         assert self.status == status, self
         assert self.err.startswith("tuchanka: error: "), self
         assert self.err.endswith("\n"), self
         assert self.err.count("\n") == 1, self
         assert self.out == ""
+        if code:
+            assert self.error is not None
+            assert self.error.code == code, self
         for word in words:
             assert word in self.err, self
 
@@ -60,8 +66,9 @@ def tuchanka(capsys: pytest.CaptureFixture[str], lab: Path, monkeypatch: pytest.
 
     def run(*arguments: object) -> Outcome:
         words = [str(word) for word in arguments]
-        status = entry.main(words if "--lab" in words else ["--lab", str(lab), *words])
-        return Outcome(status, *capsys.readouterr())
+        with patch.object(entry, "_say", wraps=entry._say) as say:
+            status = entry.main(words if "--lab" in words else ["--lab", str(lab), *words])
+        return Outcome(status, *capsys.readouterr(), say.call_args.args[0] if say.called else None)
 
     yield run
     signal.signal(signal.SIGTERM, before)

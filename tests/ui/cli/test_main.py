@@ -82,7 +82,7 @@ def test_without_a_command_help_is_shown(capsys: pytest.CaptureFixture[str], arg
 
 
 def test_options_without_a_command(tuchanka: Tuchanka):
-    tuchanka("--json").refused(2, "Missing command")
+    tuchanka("--without-majority").refused(2, "Missing command")
 
 
 def test_help_and_version_are_no_errors(tuchanka: Tuchanka):

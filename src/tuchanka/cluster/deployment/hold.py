@@ -66,9 +66,13 @@ ONLY_IF = f"if no other administrator is working on the cluster, repeat the comm
 class NoMajority(DeploymentError):
     """Too few machines answer to exclude another command, or to know the newest state."""
 
+    code = "no-majority"
+
 
 class LockLost(DeploymentError):
     """Another command may have worked on the cluster since this command took the lock."""
+
+    code = "lock-lost"
 
 
 class Hold:

@@ -20,6 +20,8 @@ from tuchanka.topology.types import Cluster, Topology
 class NoCluster(DeploymentError):
     """The servers have answered, and none is a node of a cluster."""
 
+    code = "no-cluster"
+
 
 async def _ask(node: Node, host: Host, sections: Mapping[str, str]) -> Host:
     """Return the host with these sections, too."""

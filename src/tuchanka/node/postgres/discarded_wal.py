@@ -49,6 +49,8 @@ PRUNE = f'cd "$1" && ls -t | tail -n +{KEPT + 1} | xargs -r rm -rf'
 class WalVanished(DeploymentError):
     """The data directory changed while its WAL was being saved."""
 
+    code = "wal-vanished"
+
 
 @dataclass(frozen=True, slots=True)
 class DiscardedWal:

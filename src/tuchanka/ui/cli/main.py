@@ -7,6 +7,7 @@ import signal
 import sys
 from collections.abc import Mapping, Sequence
 from importlib import import_module
+from itertools import takewhile
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -217,7 +218,9 @@ def _outcome(arguments: list[str]) -> int:
             arguments,
         )
     except (KeyboardInterrupt, Abort) as interrupt:
-        sys.stderr.write(f"tuchanka: interrupted; {str(interrupt) or 'run the command again to continue'}\n")
+        hint = str(interrupt) or "run the command again to continue"
+        sys.stderr.write(f"tuchanka: interrupted; {hint}\n")
+        _print_json_error(TuchankaError("interrupted", hint=hint, code="interrupted"), arguments)
         return 3
     return status
 
@@ -298,4 +301,12 @@ def _say(error: TuchankaError, arguments: list[str]) -> int:
     log = logbook.place() if logbook.may_explain(error) else None
     more = f"; the command's log is in {log}" if log else ""
     sys.stderr.write(f"tuchanka: error: {error}{more}\n")
+    _print_json_error(error, arguments)
     return error.exit_status
+
+
+def _print_json_error(error: TuchankaError, arguments: list[str]) -> None:
+    """Repeat an error as JSON if that was asked for. Standard output may already have the command's result."""
+    if "--json" in takewhile("--".__ne__, arguments):
+        parts = {"code": error.code, "what": error.what, "where": error.where, "hint": error.hint}
+        sys.stderr.write(json.dumps({"error": parts}) + "\n")
