@@ -18,6 +18,9 @@ from tests.long import shards
 from tests.long.record import Outcome, ask_git, read_record, record_result
 from tests.long.shards import SETTINGS, Case, Record, Series, Shard
 
+SHARED_LABS = {("lab", "session"), ("pair", "package")}
+"""The fixtures whose lab serves several modules, with their scopes."""
+
 
 def describe_item(item: pytest.Function) -> Case:
     """Find the fixtures that a test shares. Those of its module make it build on the module's earlier tests."""
@@ -25,11 +28,12 @@ def describe_item(item: pytest.Function) -> Case:
     indices = item.callspec.indices if hasattr(item, "callspec") else {}
     is_long = item.get_closest_marker("long") is not None
     in_module = [fixture.argname for fixture in fixtures if fixture.scope == "module"]
+    labs = [fixture.argname for fixture in fixtures if (fixture.argname, fixture.scope) in SHARED_LABS]
     if not in_module:
-        labs = (fixture.argname for fixture in fixtures if fixture.scope != "function")
-        return Case(item.nodeid, " ".join(name for name in labs if name in SETTINGS["shared_labs"]), is_long)
+        return Case(item.nodeid, " ".join(labs), is_long, uses_session_lab="lab" in labs)
     setup = f"{item.path} {[indices[name] for name in in_module if name in indices]}"
-    return Case(item.nodeid, setup, is_long, not shards.find_pattern(item.nodeid, SETTINGS["independent"]))
+    builds_on_earlier = not shards.find_pattern(item.nodeid, SETTINGS["independent"])
+    return Case(item.nodeid, setup, is_long, builds_on_earlier, uses_session_lab="lab" in labs)
 
 
 class Collector:

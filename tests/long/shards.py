@@ -25,6 +25,11 @@ class Case:
     setup: str = ""
     is_long: bool = True
     builds_on_earlier: bool = False
+    uses_session_lab: bool = False
+
+    @property
+    def file(self) -> str:
+        return self.test.partition("::")[0]
 
 
 Series = tuple[Case, ...]
@@ -65,8 +70,7 @@ def sum_seconds(shard: Shard, record: Record) -> int:
         if is_done(case, record):
             own_s = record[case.test].own_s
             # Only the first user of a setup has waited for it.
-            file = case.test.partition("::")[0]
-            waits = (result.shared_s for test, result in record.items() if test.startswith(file))
+            waits = (result.shared_s for test, result in record.items() if test.startswith(case.file))
             shared_s = max(waits) or shared_s
         total_s += own_s
         if case.setup:
@@ -75,10 +79,10 @@ def sum_seconds(shard: Shard, record: Record) -> int:
 
 
 def pack(every: Iterable[Series], record: Record, limit_s: float = SHARD_S) -> list[Shard]:
-    """Put the tests of each setup into the first shard that has time for them; split only those that fit none."""
-    by_setup: dict[str, list[Shard]] = {}
+    """Put a file's tests of one setup into the first shard that has time for them, and split them if none can."""
+    by_setup: dict[tuple[str, str], list[Shard]] = {}
     for series in every:
-        parts = by_setup.setdefault(series[0].setup or series[0].test, [[]])
+        parts = by_setup.setdefault((series[0].file, series[0].setup), [[]])
         if parts[-1] and sum_seconds([*parts[-1], series], record) > limit_s:
             parts.append([])
         parts[-1].append(series)
@@ -90,7 +94,8 @@ def pack(every: Iterable[Series], record: Record, limit_s: float = SHARD_S) -> l
                 break
         else:
             shards.append(part)
-    return shards
+    # The session's lab runs until pytest ends, and would take processors from the labs of later tests.
+    return [sorted(shard, key=lambda series: (series[0].uses_session_lab, series[0].file)) for shard in shards]
 
 
 def list_rotating(every: Sequence[Series]) -> list[Series]:
@@ -141,8 +146,10 @@ def format_table(shards: Mapping[str, Shard], record: Record) -> str:
         else:
             minutes += " (estimated)"
         tests = ", ".join(f"{count} {outcome}" for outcome, count in sorted(counts.items()))
-        files = dict.fromkeys(case.test.partition(".py")[0].removeprefix("tests/") for case in cases)
-        lines.append(f"| {name} | {minutes} | {tests} | {commits} | {', '.join(files).replace('test_', '')} |")
+        files = dict.fromkeys(
+            case.file.replace("/test_", "/").removeprefix("tests/").removesuffix(".py") for case in cases
+        )
+        lines.append(f"| {name} | {minutes} | {tests} | {commits} | {', '.join(files)} |")
     rotating = [shard for name, shard in shards.items() if name != VMS]
     done = [is_done(case, record) for shard in rotating for case in list_long(shard)]
     hours = f"{sum(sum_seconds(shard, record) for shard in rotating) / 3600:.1f} hours"
