@@ -6,7 +6,7 @@ from typing import TypeVar
 
 import pytest
 
-from tuchanka.errors import TuchankaError
+from tuchanka.base.errors import TuchankaError
 
 E = TypeVar("E", bound=TuchankaError)
 

@@ -15,9 +15,9 @@ import pytest
 from tests.fake_machines import FakeProvider
 from tests.patience import HANGS_S
 from tuchanka.api import labs
+from tuchanka.base.errors import TuchankaError
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment import folder as lab_folder
-from tuchanka.errors import TuchankaError
 from tuchanka.machines.providers.nspawn import provider as nspawn
 from tuchanka.machines.providers.nspawn.provider import KIND
 from tuchanka.ui.cli import campaign, reports
