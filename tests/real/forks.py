@@ -29,12 +29,14 @@ def run(
     files = [f"/proc/{os.getpid()}/fd/{file.fileno()}" for file in (stdin, stdout, stderr)]
     process = _forks.Process(target=_command, args=(list(argv), files, dict(os.environ), Path.cwd(), before))
     process.start()
-    process.join(seconds)
-    if process.exitcode is None:
-        process.kill()
+    try:
+        process.join(seconds)
+        if process.exitcode is None:
+            raise subprocess.TimeoutExpired(list(argv), seconds)
+        return process.exitcode
+    finally:
+        process.kill()  # after an interrupt it would hold the lock, and keep its lab from being destroyed
         process.join()
-        raise subprocess.TimeoutExpired(list(argv), seconds)
-    return process.exitcode
 
 
 def _command(
