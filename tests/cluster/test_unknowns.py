@@ -20,11 +20,12 @@ from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.health import against, problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.cluster.unknowns import find_node_unknowns, find_start_unknowns
+from tuchanka.node.restore import node_state
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.stacks.pacemaker.render.files import node_settings
-from tuchanka.stacks.pacemaker.restore import bring_up, node_state, offers, repair
+from tuchanka.stacks.pacemaker.restore import bring_up, offers, repair
 from tuchanka.stacks.pacemaker.restore.needs import may_serve, to_restore
 from tuchanka.stacks.patroni import operate, reports
 from tuchanka.topology.types import Cluster

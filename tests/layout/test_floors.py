@@ -14,5 +14,4 @@ def names_from(floor: str, *above: str) -> set[str]:
 
 def test_no_floor_calls_one_above_it():
     assert names_from("observe", "operate", "restore") == set()
-    # The names of two units, which the nodes' own program has to know without the rest.
-    assert names_from("operate", "restore") == {"ON_BOOT", "SHOWN"}
+    assert names_from("operate", "restore") == set()

@@ -28,7 +28,7 @@ def list_test_patterns(path: str) -> tuple[str, ...]:
     """Return the tests of a file of the package, the cheapest first."""
     if path.endswith(".pl"):
         return (f"{STACK}/helpers/test_decisions.py", f"{STACK}/helpers/test_*.py")
-    if path.startswith(f"{STACK}/restore/"):
+    if "/restore/" in path:
         own = (f"{STACK}/test_{name}*.py" for name in ("cold", "pair_marks", "restore", "divergence", "bring_up"))
         return (*own, f"{STACK}/pair/test_*.py")
     return (f"{STACK}/pair/test_*.py" if path.startswith("node/") else "manage/apply/test_refusals.py",)

@@ -16,7 +16,7 @@ AGENT_PARTS = (
 AREAS = {
     "pair": ["node/pair/*.py", "node/corosync.py", "node/agent/pair.pl", "node/agent/fence_commits.pl"],
     "agent": [f"node/agent/{part}.pl" for part in AGENT_PARTS],
-    "restore": [f"{STACK}/restore/{name}.py" for name in ("plan", "cold_start", "pair_marks")],
+    "restore": [f"{STACK}/restore/cold_start.py", *(f"node/restore/{name}.py" for name in ("plan", "pair_marks"))],
 }
 PERL_COMMENT = re.compile(r"(?:^|(?<=\s))#.*|^__DATA__(?s:.*)", re.MULTILINE)
 PERL_CONDITIONS = (
@@ -90,7 +90,7 @@ NAMED = {
     ),
     "promotes when the keeper does not answer": ("node/agent/pair.pl", "$answer eq 'yes'", "$answer ne 'no'"),
     "discards the commits that a sole copy has acknowledged": (
-        f"{STACK}/restore/plan.py",
+        "node/restore/plan.py",
         "_find_acknowledged(seen.copy.marks, data.timeline, seen.tail)",
         "''",
     ),

@@ -5,12 +5,13 @@ from pathlib import Path
 from typing import Any
 
 from tests.real.servers import NODE, Container, Servers
+from tuchanka.base.quorum import QuorumState
 from tuchanka.cluster.contract import stack
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment import folder
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.state import ClusterState, Copy, InstanceState, QuorumState
+from tuchanka.cluster.state import ClusterState, Copy, InstanceState
 from tuchanka.machines.providers import registry
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import psql

@@ -8,6 +8,7 @@ from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import ClassVar, Literal
 
+from tuchanka.base.quorum import QuorumState
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.node.postgres.controldata import lsn
@@ -221,30 +222,6 @@ class DeviceState:
     def silent(self) -> bool:
         """Whether it doesn't answer."""
         return self.askable and not self.nodes
-
-
-@dataclass(frozen=True, slots=True)
-class QuorumState:
-    """Votes as corosync counts them; ``device``: whether the quorum device gives its vote (``None``: has none).
-
-    ``needed`` votes are a quorum: more than half of the expected ones, and of two nodes without a witness one.
-    ``without`` are the nodes to which the device gives no vote, though it does to others. None is ``expected`` where
-    the voters aren't known. Half of the votes do with the ``tie_breaker``, a node that is there. The loss of a
-    ``voteless`` node costs no vote.
-    """
-
-    quorate: bool
-    votes: int
-    expected: int
-    device: bool | None
-    needed: int
-    without: tuple[str, ...] = ()
-    tie_breaker: str | None = None
-    voteless: tuple[str, ...] = ()
-
-    def spares(self, votes: int) -> bool:
-        """Whether the others keep their quorum without so many votes; true where there is none to keep."""
-        return not (self.quorate and self.expected) or self.votes - votes >= self.needed
 
 
 @dataclass(frozen=True, slots=True)

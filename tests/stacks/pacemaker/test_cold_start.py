@@ -19,10 +19,10 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.node.pair.marks import EPOCH_LEAP, Marks
 from tuchanka.node.postgres.controldata import ControlData
+from tuchanka.node.restore.pair_marks import KEEPER, find_lost_copy
+from tuchanka.node.restore.plan import CopySeen
 from tuchanka.stacks.pacemaker.restore import cold_start
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan, Found, make_cold_plan
-from tuchanka.stacks.pacemaker.restore.pair_marks import KEEPER, find_lost_copy
-from tuchanka.stacks.pacemaker.restore.plan import CopySeen
 from tuchanka.topology.load import load
 
 A, B = "tuchanka2a", "tuchanka2b"

@@ -5,7 +5,7 @@ import pytest
 
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen, view
 from tuchanka.cluster.health import problems
-from tuchanka.stacks.pacemaker.observe.crm import CrmNode, parse
+from tuchanka.node.crm import CrmNode, parse
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 
 UP = CrmNode(online=True, standby=False, maintenance=False, unclean=False)

@@ -11,7 +11,7 @@ from tuchanka.cluster.changes import changes
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.measure.events.journal import Fencing
-from tuchanka.stacks.pacemaker.observe.crm import parse
+from tuchanka.node.crm import parse
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.topology.load import load
 from tuchanka.ui.tui.cluster_state import state_view

@@ -13,7 +13,7 @@ from tuchanka.cluster.contract.fence import DeviceAnswer, FencingPlan
 from tuchanka.cluster.state import ClusterState
 from tuchanka.manage.operations.fence import require_device
 from tuchanka.measure.events.journal import Fencing as Done
-from tuchanka.stacks.pacemaker.observe.crm import read_quorum
+from tuchanka.node.crm import read_quorum
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.operate import fence
 from tuchanka.stacks.pacemaker.render.fencing import agent_input

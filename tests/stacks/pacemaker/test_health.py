@@ -9,7 +9,7 @@ import pytest
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, look, primary, seen, standby, view
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, problems
 from tuchanka.cluster.state import DeviceState
-from tuchanka.stacks.pacemaker.observe.crm import INFINITY, CrmView
+from tuchanka.node.crm import INFINITY, CrmView
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.topology.failover import Fencing, FencingLevel
 

@@ -10,9 +10,9 @@ from tests.fake_machines import FakeProvider, Step
 from tests.stacks.pacemaker.views import CLUSTER, A, B
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Completed
+from tuchanka.node.restore import on_boot
+from tuchanka.node.restore.on_boot import Reached, begin_together, best
 from tuchanka.stacks.pacemaker.render.files import node_settings
-from tuchanka.stacks.pacemaker.restore import on_boot
-from tuchanka.stacks.pacemaker.restore.on_boot import Reached, begin_together, best
 
 SYSTEM = "7581234567890123456"
 CONTROL = f"""\

@@ -11,9 +11,9 @@ from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.controldata import ControlData
 from tuchanka.node.postgres.wal import NO_LOG
 from tuchanka.node.postgres.written import Tail
+from tuchanka.node.restore.pair_marks import choose_epoch, parse_marks
+from tuchanka.node.restore.plan import check
 from tuchanka.stacks.pacemaker.restore.cold_start import Found, make_cold_plan
-from tuchanka.stacks.pacemaker.restore.pair_marks import choose_epoch, parse_marks
-from tuchanka.stacks.pacemaker.restore.plan import check
 from tuchanka.topology.load import parse
 
 (CLUSTER,) = parse((ROOT / "examples/pair.toml").read_text(), "pair.toml").clusters

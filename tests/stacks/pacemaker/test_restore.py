@@ -12,10 +12,10 @@ from tests.stacks.pacemaker.test_restore_method import BEHIND, DIVERGED, NODE
 from tests.stacks.pacemaker.views import healthy
 from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.cluster.state import ClusterState
+from tuchanka.node.restore.attempts import METHODS, Tried, carry_out_steps
+from tuchanka.node.restore.plan import RestoreStep, Seen, make_plan
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.restore import repair as restore
-from tuchanka.stacks.pacemaker.restore.attempts import METHODS, Tried, carry_out_steps
-from tuchanka.stacks.pacemaker.restore.plan import RestoreStep, Seen, make_plan
 from tuchanka.topology.load import load
 
 CLUSTER = load(None).cluster("tuchanka2")

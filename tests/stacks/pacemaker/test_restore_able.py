@@ -8,7 +8,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from tuchanka.stacks.pacemaker.restore.attempts import UNREADABLE, of_the_primary
+from tuchanka.node.restore.attempts import UNREADABLE, of_the_primary
 
 
 def unreadable(data: Path) -> str:

@@ -8,8 +8,8 @@ from tests.stacks.pacemaker.test_restore_method import BEHIND, DIVERGED, NODE
 from tests.stacks.pacemaker.views import changed
 from tuchanka.node.archive.contents import ArchiveSeen
 from tuchanka.node.postgres.wal import Segment
-from tuchanka.stacks.pacemaker.restore.attempts import Standby, StreamingWatch
-from tuchanka.stacks.pacemaker.restore.plan import Seen, choose, make_plan
+from tuchanka.node.restore.attempts import Standby, StreamingWatch
+from tuchanka.node.restore.plan import Seen, choose, make_plan
 
 ARCHIVE = ArchiveSeen(
     frozenset({Segment(1, 3), Segment(1, 4), Segment(2, 5)}), backup="20261127-191051F", begins=Segment(1, 3)

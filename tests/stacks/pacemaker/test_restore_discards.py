@@ -10,7 +10,7 @@ from tests.stacks.pacemaker.views import changed
 from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.node.postgres.wal import Log
 from tuchanka.node.postgres.written import Tail
-from tuchanka.stacks.pacemaker.restore.plan import Mode, Room, Seen, choose, make_plan
+from tuchanka.node.restore.plan import Mode, Room, Seen, choose, make_plan
 
 FOREIGN = changed(DIVERGED, data=replace(DATA, system="8", timeline=3), history={2: FORK})
 COPIED = changed(DIVERGED, tried=frozenset({"rewind"}))

@@ -10,8 +10,8 @@ from tests.stacks.pacemaker.views import changed
 from tuchanka.base.errors import DeploymentError
 from tuchanka.node.postgres.controldata import ControlData, lsn
 from tuchanka.node.postgres.wal import Log, Segment
-from tuchanka.stacks.pacemaker.restore.copy_facts import first_left, last_shared
-from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room, Seen, choose, make_plan
+from tuchanka.node.restore.copy_facts import first_left, last_shared
+from tuchanka.node.restore.plan import CopySeen, PrimarySeen, Room, Seen, choose, make_plan
 
 GIB = 1 << 30
 NODE = "tuchanka2a"

@@ -22,12 +22,14 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.state import ClusterState
 from tuchanka.node.postgres.controldata import position_text
 from tuchanka.node.postgres.wal import Segment, segment_name
+from tuchanka.node.restore import node_command
+from tuchanka.node.restore.attempts import METHODS
+from tuchanka.node.restore.node_state import find_primary, read_settings, write_settings
+from tuchanka.node.restore.plan import RestoreStep
+from tuchanka.services.node_package import LINK
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.render.files import PROGRAM, command_files, node_settings
-from tuchanka.stacks.pacemaker.restore import node_command, repair
-from tuchanka.stacks.pacemaker.restore.attempts import METHODS
-from tuchanka.stacks.pacemaker.restore.node_state import find_primary, read_settings, write_settings
-from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
+from tuchanka.stacks.pacemaker.restore import repair
 from tuchanka.topology.load import load
 
 TOPOLOGY = load(None)
@@ -301,7 +303,7 @@ def test_a_base_backup_that_fails_ends_it_with_everything_as_it_was():
 
 
 def test_a_restart_that_does_not_stream_is_followed_by_a_base_backup(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("tuchanka.stacks.pacemaker.restore.attempts.STREAM_S", 0.0)
+    monkeypatch.setattr("tuchanka.node.restore.attempts.STREAM_S", 0.0)
     acted = Acted(Copy(timeline=2, state="in archive recovery"), streams_after=("pg_basebackup",))
     acted.run()
     assert [text for text in acted.said if "keep the data as it is" in text]
@@ -334,15 +336,15 @@ def installed(folder: Path) -> Path:
     """Put the node's files below a folder, and return that of the program."""
     for path, file in command_files(CLUSTER, NODE).items():
         (folder / path[1:]).parent.mkdir(parents=True, exist_ok=True)
-        (folder / path[1:]).write_text(file.content, encoding="utf-8")
+        (folder / path[1:]).write_text(file.content.replace(LINK, f"{folder}{LINK}"), encoding="utf-8")
     return folder / PROGRAM[1:]
 
 
 def run_program(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
     """Run it with the standard library alone."""
-    program = installed(folder)
+    installed(folder)
     start = (
-        f"import sys; sys.path.insert(0, {str(program)!r}); from {node_command.__name__} import main; "
+        f"import sys; sys.path.insert(0, {str(folder) + LINK!r}); from {node_command.__name__} import main; "
         f"sys.exit(main({list(words)!r}, {str(folder) + node_command.SETTINGS!r}))"
     )
     return subprocess.run(

@@ -8,7 +8,7 @@ from tests.stacks.pacemaker.views import changed
 from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.node.postgres.controldata import ControlData
 from tuchanka.node.postgres.written import Tail
-from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room, Seen, make_plan
+from tuchanka.node.restore.plan import CopySeen, PrimarySeen, Room, Seen, make_plan
 
 NODE = "tuchanka2a"
 # After a failover: the node was the primary of timeline 1, and wrote 0x100 bytes more than the new one received.

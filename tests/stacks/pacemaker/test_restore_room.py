@@ -12,8 +12,8 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.node.postgres.controldata import position_text
 from tuchanka.node.postgres.work_unit import limit_rate
-from tuchanka.stacks.pacemaker.restore.copy_facts import read_copy, with_expected_wal
-from tuchanka.stacks.pacemaker.restore.plan import RestoreStep, Room, make_plan
+from tuchanka.node.restore.copy_facts import read_copy, with_expected_wal
+from tuchanka.node.restore.plan import RestoreStep, Room, make_plan
 
 FULL = Copy(half_rewound=True, size=100 << 20, free=1 << 20)
 

@@ -4,9 +4,9 @@ from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
 
-from tuchanka.stacks.pacemaker.observe.crm import CrmView, parse
+from tuchanka.node.crm import CrmView, parse
+from tuchanka.node.restore.plan import CopySeen, Seen
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport
-from tuchanka.stacks.pacemaker.restore.plan import CopySeen, Seen
 from tuchanka.topology.load import load
 
 SEEN = Path(__file__).parent / "seen"

@@ -15,8 +15,8 @@ from tests.golden import check_golden
 from tests.render.test_properties import topologies
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, look, primary, standby, view
 from tuchanka.cluster.health import problems
+from tuchanka.node.crm import device_resource
 from tuchanka.postgres.config import synchronous_standby_names
-from tuchanka.stacks.pacemaker.observe.crm import device_resource
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.topology.failover import Fencing, FencingDevice
 from tuchanka.topology.load import load

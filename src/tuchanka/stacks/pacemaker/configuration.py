@@ -21,13 +21,14 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import as_tar
 from tuchanka.machines.unattended import run_to_its_end
+from tuchanka.node.crm import CIB, device_resource
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.long_work import STILL_S
+from tuchanka.node.restore import node_command
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.common.server_progress import watch_servers
 from tuchanka.stacks.pacemaker import cib
-from tuchanka.stacks.pacemaker.observe.crm import CIB, device_resource
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate import members as membership
@@ -45,7 +46,6 @@ from tuchanka.stacks.pacemaker.render.files import (
 from tuchanka.stacks.pacemaker.render.pairs import PAIR_PATHS, RESTART_KEEPERS
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.stacks.pacemaker.render.role_checks import RESTART_ROLE_CHECKS, ROLE_CHECK_PATHS
-from tuchanka.stacks.pacemaker.restore import node_command
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.failover import STOCK

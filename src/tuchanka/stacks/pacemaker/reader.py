@@ -11,6 +11,7 @@ from xml.etree import ElementTree
 from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.base.sections import limited
 from tuchanka.measure.events.journal import JournalRule
+from tuchanka.node.crm import CIB
 from tuchanka.stacks.common import survey
 from tuchanka.stacks.common.survey import ASK_S, FILES, Account, Host, Table, plain_name
 from tuchanka.stacks.pacemaker.adopt import fencing, installed, simulation
@@ -29,7 +30,6 @@ from tuchanka.stacks.pacemaker.adopt.cib import (
 from tuchanka.stacks.pacemaker.adopt.corosync import MEMBERS, Corosync, read_corosync
 from tuchanka.stacks.pacemaker.adopt.risks import STACK, judge_outcomes, risks
 from tuchanka.stacks.pacemaker.adopt.unknowns import find_unknowns
-from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.timing.derive import LONGEST_S

@@ -11,11 +11,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
+from tuchanka.base.quorum import QuorumState
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
 from tuchanka.base.sizes import size
 from tuchanka.base.system_paths import PATHS
 from tuchanka.base.waiting import paced
-from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, QuorumState, VipState
+from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, VipState
 from tuchanka.machines.base import PowerState
 from tuchanka.node.postgres.psql import as_owner
 from tuchanka.node.postgres.work_state import WorkState, read_running

@@ -10,7 +10,7 @@ from lxml import etree
 
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.lint.topology import lint
-from tuchanka.stacks.pacemaker.observe.crm import parse as parse_crm
+from tuchanka.node.crm import parse as parse_crm
 from tuchanka.stacks.pacemaker.render.helpers import CAUGHT_UP, text
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.topology.load import default_text, parse

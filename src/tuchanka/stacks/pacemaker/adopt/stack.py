@@ -12,11 +12,12 @@ from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress, Silent
+from tuchanka.node import crm
 from tuchanka.postgres.readiness import Reason
 from tuchanka.stacks.common.adopted import ASK_S, begin_empty_audit, complete_state
 from tuchanka.stacks.pacemaker.adopt import rejoin
 from tuchanka.stacks.pacemaker.adopt.tools import Tools, clone_of, has_lock_file
-from tuchanka.stacks.pacemaker.observe import crm, nodes
+from tuchanka.stacks.pacemaker.observe import nodes
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control, switchover
 from tuchanka.stacks.pacemaker.stack import Pacemaker

@@ -7,9 +7,9 @@ from xml.etree import ElementTree
 
 from tuchanka.base.sections import limited, read_sections, side_by_side
 from tuchanka.measure.events.facts import NodeFacts, QuorumFacts
+from tuchanka.node.crm import parse, read_quorum
 from tuchanka.stacks.common import node_facts
 from tuchanka.stacks.common.node_facts import Moment
-from tuchanka.stacks.pacemaker.observe.crm import parse, read_quorum
 from tuchanka.topology.types import Cluster
 
 DAEMONS = "corosync|corosync-qdevic|pacemakerd|pacemaker-.*|sbd"

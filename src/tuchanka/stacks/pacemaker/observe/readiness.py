@@ -12,12 +12,12 @@ from xml.etree import ElementTree
 from tuchanka.base.instance_paths import HELPERS_RUN, PGPASS
 from tuchanka.base.sections import knock, limited
 from tuchanka.cluster.state import Copy, InstanceState
+from tuchanka.node.crm import CIB, COMMIT_AGENT
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.node.postgres.replicator import trust_file, verifying, why_not_in
 from tuchanka.postgres.readiness import Kind, Reason
 from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.readiness import places, read_places
-from tuchanka.stacks.pacemaker.observe.crm import CIB, COMMIT_AGENT
 from tuchanka.stacks.pacemaker.observe.state import Constraint, PacemakerCopy
 from tuchanka.topology.found import FoundInstance
 from tuchanka.topology.types import Cluster, Instance

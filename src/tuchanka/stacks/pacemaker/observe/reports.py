@@ -4,20 +4,20 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
+from tuchanka.base.quorum import QuorumState
 from tuchanka.base.sections import read_sections
 from tuchanka.cluster.state import (
     DeviceState,
     InstanceState,
     PairState,
-    QuorumState,
     VipState,
 )
 from tuchanka.machines.base import PowerState, WatchdogState
+from tuchanka.node.crm import CrmView, device_resource, parse, read_quorum
 from tuchanka.node.postgres.work_state import WorkState, read_running
 from tuchanka.postgres.tls import listen_addresses
 from tuchanka.stacks.common.copies import Answer, copies, read_answers
 from tuchanka.stacks.common.readiness import check_durability, list_unchecked, pending
-from tuchanka.stacks.pacemaker.observe.crm import CrmView, device_resource, parse, read_quorum
 from tuchanka.stacks.pacemaker.observe.journal import recent_fencings
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, read_keepers
 from tuchanka.stacks.pacemaker.observe.readiness import Inspected, findings, read_constraints, read_inspected

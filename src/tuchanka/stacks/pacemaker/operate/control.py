@@ -14,12 +14,12 @@ from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.cluster.health import problems
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.node.postgres.long_work import wait_for_servers
+from tuchanka.node.restore.on_boot import ON_BOOT, SHOWN
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.switchover import catch_up_without, standby_refusal
 from tuchanka.stacks.pacemaker.render.files import services
-from tuchanka.stacks.pacemaker.restore.on_boot import ON_BOOT, SHOWN
 from tuchanka.topology.types import Cluster
 
 HEALTHY_S = 120.0

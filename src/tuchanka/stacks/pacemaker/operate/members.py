@@ -11,9 +11,9 @@ from tuchanka.cluster.contract.configuration import Needs, Port
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.machines.systems import SYSTEM
+from tuchanka.node.crm import CIB
 from tuchanka.node.postgres.identity import forget_identifier
 from tuchanka.stacks.common import instance as instances
-from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC, COROSYNC_PORT
 from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node

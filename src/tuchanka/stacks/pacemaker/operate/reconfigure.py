@@ -7,7 +7,7 @@ from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
-from tuchanka.stacks.pacemaker.observe.crm import CIB
+from tuchanka.node.crm import CIB
 from tuchanka.stacks.pacemaker.operate.control import find_contact
 from tuchanka.stacks.pacemaker.render.pairs import RESTART_KEEPERS
 from tuchanka.topology.types import Cluster, Instance

@@ -20,9 +20,9 @@ from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.node.archive.paths import REFUSED
+from tuchanka.node.crm import CIB
 from tuchanka.node.postgres.identity import RECORDS
 from tuchanka.stacks.common import instance as instances
-from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.render import pcs_scripts
 from tuchanka.stacks.pacemaker.render.helpers import AGENT
 from tuchanka.stacks.pacemaker.render.pcs import scripts

@@ -7,8 +7,8 @@ import math
 from collections.abc import Mapping
 
 from tuchanka.base.files import File
+from tuchanka.node import crm
 from tuchanka.services.templating import fill
-from tuchanka.stacks.pacemaker.observe import crm
 from tuchanka.stacks.pacemaker.render.helpers import at_once
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.failover import IPMI_AGENTS, FencingDevice

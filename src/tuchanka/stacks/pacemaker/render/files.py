@@ -11,13 +11,15 @@ from tuchanka.machines.providers import registry as providers
 from tuchanka.node.archive.paths import SETTINGS
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.postgres.psql import AS_POSTGRES, command
+from tuchanka.node.restore import node_command, on_boot
+from tuchanka.node.restore.node_state import KeptInstance, NodeSettings, write_settings
 from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.jobs import QUERY
 from tuchanka.services import registry
 from tuchanka.services.archive import service
 from tuchanka.services.extensions import CRON
+from tuchanka.services.node_package import render_program
 from tuchanka.services.templating import fill
-from tuchanka.services.zabbix.bundle import program
 from tuchanka.services.zabbix.names import SERVICES, jobs_section
 from tuchanka.services.zabbix.service import LOOK_PROGRAM, ZabbixAgents
 from tuchanka.stacks.common.slot_guard import guard_files
@@ -29,8 +31,6 @@ from tuchanka.stacks.pacemaker.render.fencing import fencing_files
 from tuchanka.stacks.pacemaker.render.helpers import FOLLOWING, UNITS, is_told_primary, slot_name, wrapped
 from tuchanka.stacks.pacemaker.render.pairs import render_pair_files
 from tuchanka.stacks.pacemaker.render.role_checks import render_role_check_files
-from tuchanka.stacks.pacemaker.restore import node_command, on_boot
-from tuchanka.stacks.pacemaker.restore.node_state import KeptInstance, NodeSettings, write_settings
 from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
@@ -85,7 +85,7 @@ def command_files(cluster: Cluster, name: str) -> dict[str, File]:
         f"{COMMANDS}/mon": File(mon, mode=0o755),
         f"{COMMANDS}/restore": File(restore, mode=0o755),
         node_command.SETTINGS: File(write_settings(node_settings(cluster, name))),
-    } | {f"{PROGRAM}/{path}": File(text) for path, text in program(node_command.__name__).items()}
+    } | render_program("restore")
 
 
 def node_settings(cluster: Cluster, name: str) -> NodeSettings:

@@ -10,6 +10,7 @@ from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.unknowns import find_start_unknowns, find_unknown_copies, observe_until_known
 from tuchanka.machines.base import Power, make_ready
+from tuchanka.node.restore.plan import RestoreStep
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
@@ -18,7 +19,6 @@ from tuchanka.stacks.pacemaker.restore import cold_start
 from tuchanka.stacks.pacemaker.restore import repair as restore
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan
 from tuchanka.stacks.pacemaker.restore.needs import may_serve, need_of, nodes_down, to_restore
-from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
 from tuchanka.topology.types import Cluster
 
 SETTLE_S = 60.0

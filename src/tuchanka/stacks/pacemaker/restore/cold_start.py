@@ -15,13 +15,13 @@ from tuchanka.node.postgres.controldata import ControlData, lsn, position_text
 from tuchanka.node.postgres.identity import refuse_other_server
 from tuchanka.node.postgres.recover import recover
 from tuchanka.node.postgres.wal import NO_LOG, SEGMENT_BYTES, Log
+from tuchanka.node.restore.copy_facts import hash_log, look_at_copy
+from tuchanka.node.restore.pair_marks import declare_sole, find_lost_copy, read_marks
+from tuchanka.node.restore.plan import RestoreStep
+from tuchanka.node.restore.scores import keep_scores
 from tuchanka.stacks.pacemaker.observe.readiness import LAST_RECORDS
 from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node
 from tuchanka.stacks.pacemaker.render.files import services
-from tuchanka.stacks.pacemaker.restore.copy_facts import hash_log, look_at_copy
-from tuchanka.stacks.pacemaker.restore.pair_marks import declare_sole, find_lost_copy, read_marks
-from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
-from tuchanka.stacks.pacemaker.restore.scores import keep_scores
 from tuchanka.topology.types import Cluster, Instance
 
 ONLY_THERE = "any commit that only {} has is lost if {} is promoted"

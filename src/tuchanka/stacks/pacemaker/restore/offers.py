@@ -10,12 +10,12 @@ from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, R
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
+from tuchanka.node.restore.plan import RestoreStep
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.render.files import noticed_ms
 from tuchanka.stacks.pacemaker.restore import bring_up, cold_start, repair
 from tuchanka.stacks.pacemaker.restore.needs import has_primaries, need_of, refuse_forbidden
-from tuchanka.stacks.pacemaker.restore.plan import RestoreStep
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster
 

@@ -26,15 +26,8 @@ from tuchanka.node.postgres.identity import refuse_other_server
 from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.node.postgres.replicator import tablespaces
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, segments
-from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.rewind import rewind, tidy
-from tuchanka.stacks.common.instance import replicator_files
-from tuchanka.stacks.common.server_progress import ServerProgress
-from tuchanka.stacks.pacemaker.observe.nodes import observe
-from tuchanka.stacks.pacemaker.observe.state import PacemakerState
-from tuchanka.stacks.pacemaker.operate.control import HEALTHY_S, end_wait, start_node, stop_node, wait_healthy
-from tuchanka.stacks.pacemaker.restore import attempts as able
-from tuchanka.stacks.pacemaker.restore.attempts import (
+from tuchanka.node.restore import attempts as able
+from tuchanka.node.restore.attempts import (
     METHODS,
     Standby,
     StreamingWatch,
@@ -43,14 +36,14 @@ from tuchanka.stacks.pacemaker.restore.attempts import (
     change_data,
     copy_data,
 )
-from tuchanka.stacks.pacemaker.restore.copy_facts import (
+from tuchanka.node.restore.copy_facts import (
     has_other_log,
     look_at_copy,
     look_at_room,
     look_at_tail,
     with_expected_wal,
 )
-from tuchanka.stacks.pacemaker.restore.plan import (
+from tuchanka.node.restore.plan import (
     NO_PRIMARY,
     CopySeen,
     Method,
@@ -59,6 +52,13 @@ from tuchanka.stacks.pacemaker.restore.plan import (
     Seen,
     make_plan,
 )
+from tuchanka.postgres.checkpoint import checkpoint
+from tuchanka.postgres.rewind import rewind, tidy
+from tuchanka.stacks.common.instance import replicator_files
+from tuchanka.stacks.common.server_progress import ServerProgress
+from tuchanka.stacks.pacemaker.observe.nodes import observe
+from tuchanka.stacks.pacemaker.observe.state import PacemakerState
+from tuchanka.stacks.pacemaker.operate.control import HEALTHY_S, end_wait, start_node, stop_node, wait_healthy
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster, Instance
 

@@ -9,8 +9,8 @@ from typing import Any
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError, TopologyError
 from tuchanka.cluster.deployment.model import Lab
+from tuchanka.node.crm import CIB
 from tuchanka.stacks.pacemaker.adopt.cib import seconds
-from tuchanka.stacks.pacemaker.observe.crm import CIB
 from tuchanka.stacks.pacemaker.timing.one_way import compute_least_sync_timeout_ms
 from tuchanka.stacks.pacemaker.timing.qdevice import longest_heartbeat_ms
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms, rules

@@ -14,8 +14,8 @@ from tests.stacks.pacemaker.pair.simulation.world import World
 from tuchanka.node.pair.keeper import change_marks
 from tuchanka.node.postgres.controldata import ControlData, position_text
 from tuchanka.node.postgres.wal import Log
+from tuchanka.node.restore.pair_marks import KEEPER, declare_sole
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan, Found, make_cold_plan
-from tuchanka.stacks.pacemaker.restore.pair_marks import KEEPER, declare_sole
 
 REASONS_TO_ASK = {"revert", "promote by hand", "run by hand", "delete state"}
 HEAL_S = 100

@@ -16,22 +16,22 @@ from typing import Any
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, UnknownName
 from tuchanka.base.instance_paths import PGPASS, InstancePaths
+from tuchanka.base.quorum import QuorumState
 from tuchanka.base.runner import Runner
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
-from tuchanka.cluster.state import QuorumState
+from tuchanka.node.crm import CrmView, parse, read_quorum
 from tuchanka.node.postgres.controldata import parse_history
 from tuchanka.node.postgres.identity import refuse_other_server
 from tuchanka.node.postgres.psql import AS_POSTGRES, command
 from tuchanka.node.postgres.replicator import tablespaces
-from tuchanka.stacks.pacemaker.observe.crm import CrmView, parse, read_quorum
-from tuchanka.stacks.pacemaker.restore.copy_facts import (
+from tuchanka.node.restore.copy_facts import (
     has_other_log,
     look_at_copy,
     look_at_room,
     look_at_tail,
     with_expected_wal,
 )
-from tuchanka.stacks.pacemaker.restore.plan import NO_PRIMARY, Method, Mode, PrimarySeen, Seen
+from tuchanka.node.restore.plan import NO_PRIMARY, Method, Mode, PrimarySeen, Seen
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,8 +26,8 @@ from tuchanka.node.postgres.wal import (
     segments,
 )
 from tuchanka.node.postgres.written import NO_TAIL, STOPPED_BYTES, Tail, written_after
-from tuchanka.stacks.pacemaker.restore.pair_marks import KEEPER, parse_marks
-from tuchanka.stacks.pacemaker.restore.plan import CopySeen, PrimarySeen, Room, Seen, choose
+from tuchanka.node.restore.pair_marks import KEEPER, parse_marks
+from tuchanka.node.restore.plan import CopySeen, PrimarySeen, Room, Seen, choose
 
 # Where a folder isn't there yet, its disk is that of the nearest one above that is.
 NEAREST = 'nearest() { there=$1; while [ ! -e "$there" ]; do there=${there%/*}; there=${there:-/}; done; }'

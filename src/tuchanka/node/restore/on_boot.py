@@ -24,17 +24,17 @@ from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.controldata import lsn, position_text
 from tuchanka.node.postgres.long_work import wait_for_servers
-from tuchanka.stacks.pacemaker.restore.copy_facts import has_other_log, look_at_copy
-from tuchanka.stacks.pacemaker.restore.node_state import (
+from tuchanka.node.restore.copy_facts import has_other_log, look_at_copy
+from tuchanka.node.restore.node_state import (
     KeptInstance,
     NodeSettings,
     ask,
     find_primary,
     look_at_primary,
 )
-from tuchanka.stacks.pacemaker.restore.pair_marks import read_marks
-from tuchanka.stacks.pacemaker.restore.plan import CopySeen
-from tuchanka.stacks.pacemaker.restore.scores import keep_scores
+from tuchanka.node.restore.pair_marks import read_marks
+from tuchanka.node.restore.plan import CopySeen
+from tuchanka.node.restore.scores import keep_scores
 
 ON_BOOT = "tuchanka-on-boot.service"
 """The unit that runs this."""

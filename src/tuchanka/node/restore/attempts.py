@@ -21,7 +21,7 @@ from tuchanka.node.postgres.recover import recover
 from tuchanka.node.postgres.trial_start import NOT_THE_DATA
 from tuchanka.node.postgres.work_state import Note, ignore_note
 from tuchanka.node.postgres.work_unit import Command, find_work, wait_for_work
-from tuchanka.stacks.pacemaker.restore.plan import Method, RestoreStep
+from tuchanka.node.restore.plan import Method, RestoreStep
 
 # Of what the server itself can't read a base backup can't be made. Its user is asked, as the server would be; what is
 # gone when it is asked again was a temporary file. Of a tablespace's disk only PostgreSQL's own folder matters.

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from html import unescape
 from xml.etree import ElementTree
 
-from tuchanka.cluster.state import QuorumState
+from tuchanka.base.quorum import QuorumState
 
 CIB = "/var/lib/pacemaker/cib/cib.xml"
 """Where a Debian node keeps the configuration."""

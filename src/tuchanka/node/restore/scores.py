@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from tuchanka.base.runner import Runner
-from tuchanka.stacks.pacemaker.observe.crm import CIB
+from tuchanka.node.crm import CIB
 
 # PAF gives the best standby of a running primary this much.
 BEST_SCORE = 1000

@@ -22,9 +22,9 @@ from tuchanka.node.postgres.recover import recover
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.work_state import thin_out
 from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
-from tuchanka.stacks.pacemaker.restore import attempts as able
-from tuchanka.stacks.pacemaker.restore import on_boot
-from tuchanka.stacks.pacemaker.restore.attempts import (
+from tuchanka.node.restore import attempts as able
+from tuchanka.node.restore import on_boot
+from tuchanka.node.restore.attempts import (
     METHODS,
     Standby,
     StreamingWatch,
@@ -33,8 +33,8 @@ from tuchanka.stacks.pacemaker.restore.attempts import (
     change_data,
     copy_data,
 )
-from tuchanka.stacks.pacemaker.restore.copy_facts import look_at_copy
-from tuchanka.stacks.pacemaker.restore.node_state import (
+from tuchanka.node.restore.copy_facts import look_at_copy
+from tuchanka.node.restore.node_state import (
     NO_SERVER,
     Here,
     KeptInstance,
@@ -44,7 +44,7 @@ from tuchanka.stacks.pacemaker.restore.node_state import (
     look_here,
     read_settings,
 )
-from tuchanka.stacks.pacemaker.restore.plan import Action, RestoreStep, Seen, make_plan
+from tuchanka.node.restore.plan import Action, RestoreStep, Seen, make_plan
 
 SETTINGS = "/etc/tuchanka/restore.json"
 START_S = 90.0
