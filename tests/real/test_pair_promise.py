@@ -1,5 +1,6 @@
 """A synchronous pair keeps its commits and its service despite what administrators do to it."""
 
+import asyncio
 from collections.abc import Iterator
 
 import pytest
@@ -8,6 +9,9 @@ from tests.real.conftest import Watched
 from tests.real.lab import AS_POSTGRES, CLUSTER, DATA, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
 from tests.real.runbooks import read_commands
 from tests.real.test_pair import PAIR, START, lose_standby, read_pair
+from tuchanka.api.call import Call
+from tuchanka.api.opening import lock_lab
+from tuchanka.machines.base import Machine
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -96,6 +100,26 @@ def test_a_reverted_sole_copy_is_promoted_neither_by_up_nor_by_pacemaker(pair: R
     assert [pair.execute(node, "perl", "-e", ask) for node in NODES] == ["no", "no"]
     pair.run("restore", CLUSTER, "--force", "--yes", seconds=UP_S)
     assert (pair.primary, pair.sql(standby, "select count(*) from alone")) == (standby, "2")
+
+
+@pytest.mark.parametrize(("role", "pause_s"), [("primary", 3.7), ("primary", 4.4), ("standby", 4.2)])
+def test_the_peer_goes_on_if_a_node_is_reset_just_after_a_pause(pair: RealLab, role: str, pause_s: float) -> None:
+    victim = getattr(pair, role)
+    (survivor,) = set(NODES) - {victim}
+
+    async def pause_and_power_off(machine: Machine) -> None:
+        await machine.disable_watchdog()
+        await machine.pause()
+        await asyncio.sleep(pause_s)
+        await machine.resume()
+        await asyncio.sleep(0.5)
+        await machine.power_off()
+        await machine.enable_watchdog()
+
+    with lock_lab(Call(lab=pair.folder)) as lab:
+        asyncio.run(pause_and_power_off(lab.machine(victim)))
+    wait_for_words(pair, "running alone")
+    assert "WARNING" not in pair.sql(survivor, COMMIT)
 
 
 def test_the_loss_of_a_site_can_be_practised(pair: RealLab) -> None:

@@ -1,7 +1,7 @@
 """What the keeper uses of Corosync's libraries: membership events, the witness's vote, and messages to the peer.
 
 A call blocks while Corosync hangs; the watchdog of the keeper's unit ends that wait.
-Sources: quorum_overview(3), votequorum_getinfo(3), cpg_overview(3), cmap_keys(7).
+Sources: quorum_overview(3), votequorum_getinfo(3), cpg_overview(3).
 """
 
 import ctypes
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from tuchanka.node.pair.host import Host
 
 U32, U64, POINTER = ctypes.c_uint32, ctypes.c_uint64, ctypes.c_void_p
-OK, DISPATCH_ALL, AGREED, CURRENT_AND_CHANGES, STATISTICS = 1, 2, 2, 3, 1
+OK, DISPATCH_ALL, AGREED, CURRENT_AND_CHANGES = 1, 2, 2, 3
 FLAGS, VOTE_IS_CAST = 7, 128 | 256
 QNETD_PORT = 5403
 
@@ -22,11 +22,11 @@ class CorosyncUnavailable(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """What a ticket is bound to: the socket to corosync-qnetd, and the counts of quorum losses and of memberships."""
+    """What a ticket is bound to: the socket to corosync-qnetd, the quorum losses, and the lone memberships."""
 
     session: str
     losses: int
-    rings: int
+    lone_rings: int
 
 
 class RingId(ctypes.Structure):
@@ -44,16 +44,16 @@ class Corosync:
         Raises:
             CorosyncUnavailable: that failed.
         """
-        self.members, self.quorate, self.losses = 0, False, 0
+        self.members, self.quorate, self.losses, self.lone_rings = 0, False, 0, 0
         self.coming_members = 0
         """Known sooner than ``members``: while Corosync waits for the quorum device's vote in the new membership."""
         self._ring = RingId()
         self._mail: list[str] = []
         self._host, self._session = Host(), ""
-        self._quorum, self._votes, self._cpg, self._cmap = (
-            ctypes.CDLL(f"lib{name}") for name in ("quorum.so.5", "votequorum.so.8", "cpg.so.4", "cmap.so.4")
+        self._quorum, self._votes, self._cpg = (
+            ctypes.CDLL(f"lib{name}") for name in ("quorum.so.5", "votequorum.so.8", "cpg.so.4")
         )
-        self._of_quorum, self._of_votes, self._of_cpg, self._of_cmap, self._node = U64(), U64(), U64(), U64(), U32()
+        self._of_quorum, self._of_votes, self._of_cpg, self._node = U64(), U64(), U64(), U32()
         self._callbacks = (
             ctypes.CFUNCTYPE(None, U64, U32, U64, U32, POINTER)(self._note_quorum),
             ctypes.CFUNCTYPE(None, U64, POINTER, U32, U32, POINTER, ctypes.c_size_t)(self._note_message),
@@ -73,7 +73,6 @@ class Corosync:
         _require(self._votes.votequorum_initialize(ctypes.byref(self._of_votes), of_votes))
         _require(self._votes.votequorum_trackstart(self._of_votes, U64(), CURRENT_AND_CHANGES))
         _require(self._votes.votequorum_fd_get(self._of_votes, ctypes.byref(descriptors[2])))
-        _require(self._cmap.cmap_initialize_map(ctypes.byref(self._of_cmap), STATISTICS))
         _require(self._cpg.cpg_initialize(ctypes.byref(self._of_cpg), of_cpg))
         _require(self._cpg.cpg_local_get(self._of_cpg, ctypes.byref(self._node)))
         _require(self._cpg.cpg_join(self._of_cpg, name))
@@ -114,12 +113,10 @@ class Corosync:
 
     def read_standing(self) -> Standing | None:
         """Return what a ticket is bound to now; ``None`` without a connection to the witness."""
-        rings, session = U64(), self.find_session()
-        key = b"stats.srp.operational_entered"
-        if not session or self._cmap.cmap_get_uint64(self._of_cmap, key, ctypes.byref(rings)) != OK:
+        if not (session := self.find_session()):
             return None
         self.follow_quorum()
-        return Standing(session, self.losses, rings.value)
+        return Standing(session, self.losses, self.lone_rings)
 
     def find_session(self) -> str:
         """Return corosync-qdevice's socket to the witness. The long list of all sockets is read rarely."""
@@ -133,6 +130,7 @@ class Corosync:
 
     def _note_ring(self, _handle: int, _context: int, ring: RingId, members: int, _list: int) -> None:
         self._ring, self.coming_members = RingId(ring.node, ring.sequence), members
+        self.lone_rings += members == 1  # corosync-qdevice learns of a membership from the same event
 
     def _note_message(self, _handle: int, _group: int, node: int, _pid: int, text: int, length: int) -> None:
         if node != self._node.value:

@@ -7,8 +7,8 @@ A copy becomes sole in one of two ways:
 
 A *ticket* is the peer's word that it was not sole, given in a membership of both nodes and the witness. The ticket is
 kept in memory, and is void after any event that could have let the peer claim: a new connection to the witness, a
-loss of quorum, or any membership except the next one. corosync-qnetd's algorithm ffsplit gives its vote to a lone
-node only after such an event on the other node.
+loss of quorum, or a second membership without the peer, since the witness's refusal for the first can go unnoticed.
+corosync-qnetd's algorithm ffsplit gives its vote to a lone node only after such an event on the other node.
 
 A snapshot can bring back the mark of a copy that is no longer sole. The *epoch* exposes such a mark; see ``Marks``.
 """
@@ -60,11 +60,18 @@ class Role:
 class Election:
     """One node's side of the protocol. While it asks, it gives no consent, and while it asks for consent, no ticket.
 
-    ``has_received`` says whether the local standby has the WAL of a timeline up to a position.
+    ``has_received`` says whether the local standby has the WAL of a timeline up to a position. ``wait`` waits
+    for input.
     """
 
-    def __init__(self, corosync: Corosync, copy: LocalCopy, has_received: Callable[[int, int], bool]) -> None:
-        self.corosync, self.copy, self._has_received = corosync, copy, has_received
+    def __init__(
+        self,
+        corosync: Corosync,
+        copy: LocalCopy,
+        has_received: Callable[[int, int], bool],
+        wait: Callable[[list[int], float], object],
+    ) -> None:
+        self.corosync, self.copy, self._has_received, self._wait = corosync, copy, has_received, wait
         self.host, self.receiver_port = copy.host, 0
         self.ticket: Standing | None = None
         self.reserved = False
@@ -120,7 +127,7 @@ class Election:
             if self.host.read_clock() >= end:
                 return False
             self.mark_preference()
-            self.host.wait_for_input(self.corosync.descriptors, every_s)
+            self._wait(self.corosync.descriptors, every_s)
             self.listen()
         return True
 
@@ -178,24 +185,24 @@ class Election:
             return
         if (peer := self.peer) and peer.sole:
             return
-        before = self._read_voted_standing()
+        before = self._read_voted_standing(members=2)
         if before is not None and before != self.ticket:
             self._renew_at = self.host.read_clock() + self.host.draw_delay(*RETRY_S)
-            if self.ask_peer("ticket") and self._read_voted_standing() == before:
+            if self.ask_peer("ticket") and self._read_voted_standing(members=2) == before:
                 self.ticket = before
 
     def has_ticket(self) -> bool:
         """Say whether a claim would succeed if the peer were lost now."""
-        return self.ticket is not None and self.ticket == self._read_voted_standing()
+        return self.ticket is not None and self.ticket == self._read_voted_standing(members=2)
 
     def claim(self, why: str) -> bool:
         """Become sole without the peer, if that is allowed; say whether this node is alone, quorate and sole."""
         self.listen()
         if self.corosync.members != 1 or not self.corosync.quorate or not self.copy.is_complete():
             return False
-        if self.ticket and (now := self._read_voted_standing()):
+        if self.ticket and (now := self._read_voted_standing(members=1)):
             ticket, self.ticket = self.ticket, None
-            if now == replace(ticket, rings=ticket.rings + 1):
+            if now == replace(ticket, lone_rings=ticket.lone_rings + 1):
                 self._take_sole(why)
             else:
                 LOG.warning("this copy cannot take over: the other node may have gone on alone (%s, %s)", ticket, now)
@@ -274,6 +281,7 @@ class Election:
         self.copy.set_sole(sole=True)
         LOG.warning("running alone: %s", why)
 
-    def _read_voted_standing(self) -> Standing | None:
-        """Return the standing if the witness's vote is cast. No question is answered meanwhile."""
-        return self.corosync.read_standing() if self.corosync.has_vote() else None
+    def _read_voted_standing(self, *, members: int) -> Standing | None:
+        """Return the standing if the vote is cast in such a membership. No question is answered meanwhile."""
+        standing = self.corosync.read_standing() if self.corosync.has_vote() else None
+        return standing if self.corosync.members == self.corosync.coming_members == members else None

@@ -19,6 +19,7 @@ from pathlib import Path
 from tuchanka.node.corosync import Corosync, CorosyncUnavailable
 from tuchanka.node.pair.commits import Commits
 from tuchanka.node.pair.election import Election, Role
+from tuchanka.node.pair.firewall import Firewall
 from tuchanka.node.pair.local_copy import LocalCopy
 from tuchanka.node.pair.local_server import LocalServer
 from tuchanka.node.pair.marks import Marks
@@ -32,22 +33,9 @@ CANCEL_TICK_S = 0.02
 """The tick while every commit waits until the keeper cancels its wait."""
 REQUEST_S = 1.0
 PROMOTE_S = 4.0
-NFT_S = 2.0
 RESTART_S = 30.0
 FOLLOWS_S = 30.0
 """A primary that was to be fenced has been reset by then, and a promotion that was allowed has begun."""
-SHUT_OUT = """\
-table inet tuchanka-pair {{
-    set fenced {{ type ipv4_addr; flags timeout; }}
-    chain in {{ type filter hook input priority 0; }}
-    chain out {{ type filter hook output priority 0; }}
-}}
-flush table inet tuchanka-pair
-flush set inet tuchanka-pair fenced
-add rule inet tuchanka-pair in ip saddr @fenced udp dport 5405 drop
-add rule inet tuchanka-pair out ip daddr @fenced udp dport 5405 drop
-add element inet tuchanka-pair fenced {{ {address} timeout {seconds}s }}
-"""
 
 
 class Keeper:
@@ -56,7 +44,8 @@ class Keeper:
     def __init__(self, settings: Settings, copy: LocalCopy, corosync: Corosync, server: LocalServer) -> None:
         self.settings, self.copy, self.corosync = settings, copy, corosync
         self.server, self.host = server, copy.host
-        self.election = Election(corosync, copy, self.has_received)
+        self.firewall = Firewall(settings, corosync, copy.host)
+        self.election = Election(corosync, copy, self.has_received, self.firewall.wait_for_input)
         self.commits = Commits(settings, self.election, server)
         self.own_vote = OwnVote(settings, corosync, copy.files, copy.host)
         self._unused_timeline = 0
@@ -79,7 +68,7 @@ class Keeper:
             notify_systemd(b"WATCHDOG=1")
             # A membership that the turn has taken in no longer wakes the keeper.
             wait_s = self.tick_s if members == self.corosync.members else 0.0
-            if requests.fileno() in self.host.wait_for_input(descriptors, wait_s):
+            if requests.fileno() in self.firewall.wait_for_input(descriptors, wait_s):
                 self._serve(requests)
 
     def take_turn(self) -> None:
@@ -140,16 +129,11 @@ class Keeper:
         return True
 
     def fence_commits(self) -> bool:
-        """Say whether the peer can no longer acknowledge a commit; keep it out of Corosync until its reset then.
-
-        A peer that came back alive after its fencing would be taken for a second primary.
-        """
+        """Say whether the peer can no longer acknowledge a commit, and shut the peer out in that case."""
         if not self.election.claim(f"{self.settings.peer} has left the cluster"):
             return False
         self.election.reserved = False
-        rules = SHUT_OUT.format(address=self.settings.peer_address, seconds=self.settings.reset_s)
-        if error := self.host.run_command(["nft", "-f", "-"], NFT_S, rules):
-            LOG.warning("cannot keep %s out of the cluster until its reset: %s", self.settings.peer, error)
+        self.firewall.shut_out_peer()
         return True
 
     def hand_over(self, timeline: int, checkpoint: int) -> bool:

@@ -75,8 +75,11 @@ def list_faults(n: Voter, o: Voter, shortcut: str) -> Iterator[Move]:
         join_ring(n, full=False, keeps_ticket=n.full or shortcut == "ticket-outlives-second-ring"),
         o,
     )
-    yield "forms a ring with the other", join_ring(n, full=True), join_ring(o, full=True)
-    yield "installs a ring with the other, which does not", join_ring(n, full=True), o
+    mine, theirs = (
+        join_ring(v, full=True, keeps_ticket=v.full or shortcut == "ticket-outlives-rejoin") for v in (n, o)
+    )
+    yield "forms a ring with the other", mine, theirs
+    yield "installs a ring with the other, which does not", mine, o
 
 
 def list_votes(n: Voter, o: Voter, shortcut: str) -> Iterator[Move]:
@@ -292,7 +295,7 @@ ELECTION = Layer(
     (
         *("quorum-is-enough", "ticket-on-disk", "ticket-outlives-session", "ticket-outlives-lost-quorum"),
         *("ticket-outlives-second-ring", "ticket-without-asking", "ticket-without-vote", "tells-without-answer"),
-        *("answers-while-asking", "sole-not-fsynced", "own-vote-without-sole"),
+        *("answers-while-asking", "sole-not-fsynced", "own-vote-without-sole", "ticket-outlives-rejoin"),
     ),
 )
 DATA = Layer(

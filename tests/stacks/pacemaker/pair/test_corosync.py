@@ -10,7 +10,7 @@ import pytest
 from tuchanka.node.corosync import POINTER, U32, U64, Corosync, CorosyncUnavailable, RingId, Standing
 from tuchanka.node.pair.host import Host
 
-OUTPUTS = {"quorum_fd_get": 11, "cpg_fd_get": 12, "votequorum_fd_get": 13, "cpg_local_get": 1, "cmap_get_uint64": 9}
+OUTPUTS = {"quorum_fd_get": 11, "cpg_fd_get": 12, "votequorum_fd_get": 13, "cpg_local_get": 1}
 CALLBACKS = {
     "quorum": (0, ctypes.CFUNCTYPE(None, U64, U32, U64, U32, POINTER)),
     "cpg": (0, ctypes.CFUNCTYPE(None, U64, POINTER, U32, U32, POINTER, ctypes.c_size_t)),
@@ -62,11 +62,7 @@ def test_a_new_connection_joins_the_group_and_knows_nothing_yet(libraries: Libra
     assert (corosync.members, corosync.coming_members, corosync.quorate) == (0, 0, False)
     assert corosync.descriptors == [11, 12, 13]
     assert calls["cpg_join"][1].raw == (4).to_bytes(4, sys.byteorder) + b"pair".ljust(128, b"\0")
-    assert [calls[name][-1] for name in ("quorum_trackstart", "votequorum_trackstart", "cmap_initialize_map")] == [
-        3,
-        3,
-        1,
-    ]
+    assert [calls[name][-1] for name in ("quorum_trackstart", "votequorum_trackstart")] == [3, 3]
 
 
 def test_each_failed_call_ends_the_keeper(libraries: Libraries):
@@ -77,17 +73,16 @@ def test_each_failed_call_ends_the_keeper(libraries: Libraries):
             Corosync("pair").receive()
 
 
-def test_the_standing_counts_a_short_loss_of_quorum(libraries: Libraries):
+def test_the_standing_counts_a_short_loss_of_quorum_and_each_lone_membership(libraries: Libraries):
     corosync = Corosync("pair")
     libraries.events["quorum"] += [(1, 0, 2, None), (0, 0, 1, None), (1, 0, 1, None)]
-    assert corosync.read_standing() == Standing("first", 1, 9)
+    libraries.events["votequorum"] += [(0, RingId(), members, None) for members in (2, 1, 2, 2, 1)]
+    assert corosync.read_standing() == Standing("first", 1, 2)
     assert (corosync.members, corosync.quorate) == (1, True)
-    libraries.failing = "cmap_get_uint64"
-    assert corosync.read_standing() is None
 
 
 @pytest.mark.parametrize(
-    ("sockets", "standing"), [({"second"}, Standing("second", 0, 9)), ({"log"}, None), (set(), None)]
+    ("sockets", "standing"), [({"second"}, Standing("second", 0, 0)), ({"log"}, None), (set(), None)]
 )
 def test_the_standing_follows_the_socket_to_the_witness(
     libraries: Libraries, sockets: set[str], standing: Standing | None

@@ -21,7 +21,7 @@ class Ring:
 
     def __init__(self) -> None:
         self.members, self.quorate, self.losses, self.rings, self.session, self.vote = 2, True, 0, 1, "first", True
-        self.mail, self.peer = [], None
+        self.mail, self.peer, self.coming_members = [], None, 2
 
     def receive(self):
         mail, self.mail = self.mail, []
@@ -43,7 +43,7 @@ class Ring:
         return Standing(self.session, self.losses, self.rings) if self.session else None
 
     def form(self, members: int):
-        self.members, self.rings = members, self.rings + 1
+        self.members, self.coming_members, self.rings = members, members, self.rings + (members == 1)
 
 
 def make_node(folder: Path) -> Election:
@@ -51,7 +51,7 @@ def make_node(folder: Path) -> Election:
     (folder / "data/global/pg_control").write_bytes(struct.pack("=Q8xi28xI", SYSTEM, 5, 1))
     copy = LocalCopy(str(folder / "data"), PairFiles("shop", str(folder / "run"), str(folder / "kept")))
     copy.record_complete()
-    return Election(Ring(), copy, lambda _timeline, position: position <= 100)
+    return Election(Ring(), copy, lambda _timeline, position: position <= 100, copy.host.wait_for_input)
 
 
 @pytest.fixture
@@ -82,8 +82,10 @@ def test_a_ticket_lets_the_survivor_claim(pair: tuple[Election, Election]):
         lambda ring: setattr(ring, "vote", False),
         lambda ring: setattr(ring, "quorate", False),
         lambda ring: ring.form(1),
+        lambda ring: (ring.form(2), ring.form(1)),
+        lambda ring: setattr(ring, "coming_members", 2),
     ],
-    ids=["new session", "no session", "lost quorum", "no vote", "no quorum", "second ring"],
+    ids=["new session", "no session", "lost quorum", "no vote", "no quorum", "second ring", "rejoined", "rejoining"],
 )
 def test_no_claim_after_an_event_that_could_have_let_the_peer_claim(
     pair: tuple[Election, Election], event: Callable[[Ring], None]
@@ -93,6 +95,21 @@ def test_no_claim_after_an_event_that_could_have_let_the_peer_claim(
     event(a.corosync)
     assert not a.become_sole("test")
     assert not a.copy.is_sole()
+
+
+def test_a_ticket_outlives_new_memberships_of_both_nodes(pair: tuple[Election, Election]):
+    a, _ = pair
+    a.corosync.form(2)
+    assert a.has_ticket()
+    a.corosync.form(1)
+    assert a.claim("test")
+
+
+def test_no_ticket_is_taken_while_a_lone_membership_awaits_its_vote(pair: tuple[Election, Election]):
+    a, _ = pair
+    a.ticket, a._renew_at, a.corosync.coming_members = None, 0, 1
+    a.renew_ticket()
+    assert a.ticket is None
 
 
 def test_consent_costs_the_ticket_and_a_sole_copy_gives_none(pair: tuple[Election, Election]):

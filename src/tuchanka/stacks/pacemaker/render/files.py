@@ -133,6 +133,7 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
         files[f"{UNITS}/pacemaker.service.d/around-postgres.conf"] = File(AROUND_POSTGRESQL)
     if witness:
         bounds = {"least_ms": qdevice.HEARTBEAT_LEAST_MS, "most_ms": qdevice.longest_heartbeat_ms(timing)}
+        bounds["has_heuristics"] = bool(preferred)
         files[QDEVICE_OPTIONS] = File(fill("tuchanka.stacks.pacemaker.render", "qdevice.j2", **bounds))
         files[QDEVICE_PRIORITY] = File(fill("tuchanka.stacks.pacemaker.render", "realtime.j2"))
     if cluster.fencing.watchdog:

@@ -4,7 +4,6 @@ from collections.abc import Callable
 from functools import partial
 
 from tests.stacks.pacemaker.pair.simulation.administrator import replace_data, restore_node, start_cold
-from tests.stacks.pacemaker.pair.simulation.clock import Timers
 from tests.stacks.pacemaker.pair.simulation.node import Node
 from tuchanka.node.pair.settings import KEPT
 from tuchanka.stacks.pacemaker.timing.predict import SBD_LOOP_S
@@ -53,19 +52,24 @@ def cut_power(node: Node, seconds: float) -> None:
 
 
 def pause(node: Node, seconds: float) -> None:
-    world = node.world
-    watchdog_s = world.setup.timing.watchdog_s - SBD_LOOP_S
-    is_reset = seconds > watchdog_s and not world.is_adversarial
+    """sbd fed the watchdog up to a loop before the pause. After a long pause, it first waits for its servants."""
+    world, timers, timing = node.world, node.timers, node.world.setup.timing
+    watchdog_s = timing.watchdog_s - SBD_LOOP_S * world.random.random()
+    unfed_s = seconds + (seconds > timing.sbd_servant_s + SBD_LOOP_S) * SBD_LOOP_S * world.random.random()
 
-    def end_pause(timers: Timers) -> None:
+    def resume() -> None:
         timers.resume()
-        if is_reset and timers is node.timers:
-            node.reset("by its watchdog")
         world.follow_network()
 
-    node.timers.is_paused = True
+    def reset() -> None:
+        if timers is node.timers:
+            node.reset("by its watchdog")
+
+    timers.is_paused = True
     world.follow_network()
-    world.timers.call_later(watchdog_s if is_reset else seconds, end_pause, node.timers)
+    world.timers.call_later(seconds, resume)
+    if unfed_s > watchdog_s and not world.is_adversarial:
+        world.timers.call_later(watchdog_s, reset)
 
 
 def lose_witness(node: Node, seconds: float) -> None:

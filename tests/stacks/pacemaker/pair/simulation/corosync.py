@@ -29,7 +29,7 @@ class Daemon:
     def __init__(self, node: Node) -> None:
         self.node, self.world, self.timers = node, node.world, node.timers
         self.ring = Ring(next(self.world.serials), (node.name,))
-        self.rings = self.members = 1
+        self.lone_rings = self.members = 1
         self.quorate = self.vote = self.is_syncing = self._awaits_poll = self._is_device_alive = False
         self.client: Client | None = None
         self.qdevice: Qdevice | None = Qdevice(self)
@@ -104,7 +104,8 @@ class Daemon:
             self._outbox.clear()
 
     def _begin_sync(self, ring: Ring) -> None:
-        self.ring, self.rings, self.is_syncing, self._silent_since = ring, self.rings + 1, True, None
+        self.ring, self.is_syncing, self._silent_since = ring, True, None
+        self.lone_rings += len(ring.members) == 1
         self._outbox.clear()
         self._awaits_poll = self._is_device_alive
         self._expire_later(self.world.setup.sync_timeout_s)
@@ -176,7 +177,7 @@ class Client:
         if not (session := self.find_session()):
             return None
         self.follow_quorum()
-        return Standing(session, self.losses, self.daemon.rings)
+        return Standing(session, self.losses, self.daemon.lone_rings)
 
     def find_session(self) -> str:
         qdevice = self.daemon.qdevice

@@ -71,7 +71,7 @@ class Node:
         self.requests: deque[Request] = deque()
         self.snapshot: tuple[Data, dict[str, str]] | None = None
         self.altered_names: str | None = None
-        self.has_vip = False
+        self.has_vip = self.shuts_out_witness = False
         self.witness_latency_s, self.shuts_out_until = 0.001, 0.0
 
     @property
@@ -163,7 +163,8 @@ class Node:
         self.world.injected.add("revert")
         self.data, self.disk = replace(self.snapshot[0]), Disk(self.snapshot[1])
 
-    def shut_out_peer(self, seconds: int) -> None:
+    def shut_out_peer(self, seconds: float, *, with_witness: bool) -> None:
+        self.shuts_out_witness = with_witness
         self.shuts_out_until = self.world.clock.now + seconds
         self.world.timers.call_later(seconds, self.world.follow_network)
         self.world.follow_network()

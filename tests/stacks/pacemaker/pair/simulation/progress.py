@@ -17,6 +17,10 @@ HARMLESS = (
 )
 LATENT = ("typo", "no login", "busy checkpointer", "delete state", "failing commands")
 """Faults that no client notices. On the primary, they must not prevent the fallback after the standby's loss."""
+PASSING = ("pause", "isolated", "cut link", "no corosync", "deaf")
+"""Faults that are also tried with an end at about the time when the nodes decide."""
+VOTE_S = 0.36
+"""From a membership to the witness's vote, with corosync-qdevice's heuristics; measured in a lab."""
 
 
 def list_limits(setup: Setup) -> dict[tuple[str, int], float]:

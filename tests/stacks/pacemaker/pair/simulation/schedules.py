@@ -9,7 +9,16 @@ from typing import Literal, NamedTuple
 from tests.stacks.pacemaker.pair.simulation.actions import ACTIONS, FOREVER, inject
 from tests.stacks.pacemaker.pair.simulation.administrator import REASONS_TO_ASK, heal, plan_cold_start
 from tests.stacks.pacemaker.pair.simulation.judge import Violation
-from tests.stacks.pacemaker.pair.simulation.progress import CANCEL_S, LATENT, PRIMARY, STANDBY, TICK_S, list_limits
+from tests.stacks.pacemaker.pair.simulation.progress import (
+    CANCEL_S,
+    LATENT,
+    PASSING,
+    PRIMARY,
+    STANDBY,
+    TICK_S,
+    VOTE_S,
+    list_limits,
+)
 from tests.stacks.pacemaker.pair.simulation.world import World, load_setup
 
 ACTOR = 2
@@ -32,7 +41,7 @@ class Schedule(NamedTuple):
     """``seed`` decides the delays, and what a power cut keeps. With ``heals``, the pair must recover at the end."""
 
     seed: int
-    mode: Literal["progress", "cooperative", "adversarial"]
+    mode: Literal["progress", "passing", "cooperative", "adversarial"]
     steps: tuple[Step, ...]
     profile: str = "fast"
     commit_fence: bool = True
@@ -51,7 +60,7 @@ class Failure(NamedTuple):
 def draw_schedule(seed: int) -> Schedule:
     """Each schedule draws from a few kinds of action, so that rare kinds meet each other repeatedly."""
     random = Random(f"schedule {seed}")
-    (mode,) = random.choices(("progress", "cooperative", "adversarial"), (1, 2, 3))
+    (mode,) = random.choices(("progress", "passing", "cooperative", "adversarial"), (2, 1, 4, 6))
     commit_fence = random.random() < 0.8
     if mode == "progress":
         (profile,) = random.choices(("fast", "steady", "cautious"), (4, 5, 1))
@@ -60,6 +69,11 @@ def draw_schedule(seed: int) -> Schedule:
             faults.append(("power cut", STANDBY))
         steps = [Step(*fault, wait_s=round(random.uniform(0.5, 1), 3)) for fault in faults]
         return Schedule(seed, mode, tuple(steps), profile, commit_fence)
+    if mode == "passing":
+        (profile,) = random.choices(("fast", "steady", "cautious"), (4, 5, 1))
+        seconds = round(load_setup(profile, commit_fence=commit_fence).membership_s + random.uniform(-0.8, 1.2), 3)
+        step = Step(random.choice(PASSING), random.randrange(2), seconds, round(random.uniform(0.5, 1), 3))
+        return Schedule(seed, mode, (step,), profile, commit_fence)
     kinds = [*random.sample(COMMON, 2), *random.sample(RARE, 4), *["promote"] * 2 * (mode == "adversarial")]
     steps = [_draw_step(random, random.choice(kinds)) for _ in range(random.randint(3, 10))]
     if random.random() < 0.3:
@@ -95,7 +109,10 @@ def run_schedule(schedule: Schedule) -> Failure | None:
 
 def _play(world: World, schedule: Schedule) -> None:
     world.start()
-    if schedule.mode != "progress":
+    if schedule.mode == "passing":
+        for node in world.nodes:
+            node.witness_latency_s = VOTE_S / 2
+    elif schedule.mode != "progress":
         _draw_delays(world)
     world.is_adversarial = schedule.mode == "adversarial"
     for step in schedule.steps:
@@ -103,6 +120,8 @@ def _play(world: World, schedule: Schedule) -> None:
         inject(step.action, (*world.nodes, world.last_actor)[step.node], step.seconds)
     if schedule.mode == "progress":
         _check_progress(world, schedule.steps)
+    elif schedule.mode == "passing":
+        _check_service(world, schedule.steps[0])
     elif schedule.heals:
         heal(world)
     else:
@@ -128,6 +147,13 @@ def _check_progress(world: World, steps: tuple[Step, ...]) -> None:
         raise Violation("commits do not resume within the predicted time")
 
 
+def _check_service(world: World, step: Step) -> None:
+    """A fault can reset a node after it has ended. The failover must then be over in the predicted time."""
+    world.run(step.seconds + world.setup.timing.reset_ms / 1000 + list_limits(world.setup)["power cut", PRIMARY])
+    if world.judge.times[-1] < world.clock.now - 1:
+        raise Violation("a passing fault leaves no primary")
+
+
 def shrink(failure: Failure) -> Failure:
     """Simplify the schedule for as long as it breaks the same invariant."""
     for schedule in _simplify(failure.schedule):
@@ -138,7 +164,7 @@ def shrink(failure: Failure) -> Failure:
 
 def _simplify(schedule: Schedule) -> Iterator[Schedule]:
     steps = schedule.steps
-    if schedule.mode == "progress":
+    if schedule.mode in {"progress", "passing"}:
         return
     if schedule.heals:
         yield schedule._replace(heals=False)

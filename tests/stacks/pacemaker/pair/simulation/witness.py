@@ -144,11 +144,14 @@ class Qdevice:
         cancel(self._retry)
         if connection := self.connection:
             connection.send(connection.qnetd.drop, connection)
+            if self.node.can_reach_witness():  # the packet arrives even if the node is lost meanwhile
+                connection.qnetd.timers.call_later(self.node.witness_latency_s, connection.qnetd.drop, connection)
         self.connection = None
 
     def _connect(self) -> None:
         clients = self.node.world.qnetd.clients
-        if self.node.can_reach_witness() and self.node.name not in clients:
+        stays_away = self.node.shuts_out_witness and self.node.world.clock.now < self.node.shuts_out_until
+        if self.node.can_reach_witness() and self.node.name not in clients and not stays_away:
             self.connection = clients[self.node.name] = Connection(self)
         else:
             self._retry = self.timers.call_later(RECONNECT_S, self._connect)

@@ -1,0 +1,75 @@
+"""The two reasons for which a keeper drops Corosync's packets for a while. The kernel ends each block by itself."""
+
+import logging
+import signal
+from collections.abc import Sequence
+
+from tuchanka.node.corosync import QNETD_PORT, Corosync
+from tuchanka.node.pair.host import Host
+from tuchanka.node.pair.settings import Settings
+
+LOG = logging.getLogger(__name__)
+NFT_S = 2.0
+REJOIN_S = 0.4
+"""How long Corosync needs after a pause until the link to the peer is up."""
+ABSENCE_S = 1.5
+"""Enough for the peer's claim, and for sbd to feed the watchdog again."""
+TOLERANT_S = 4.0
+"""From this token + consensus on, an absence after a stall of the keeper alone changes no membership."""
+RULES = """\
+table inet tuchanka-pair {{
+    set fenced {{ type ipv4_addr; flags timeout; }}
+    set witness {{ type inet_service; flags timeout; }}
+    chain in {{ type filter hook input priority 0; }}
+    chain out {{ type filter hook output priority 0; }}
+}}
+flush table inet tuchanka-pair
+flush set inet tuchanka-pair fenced
+flush set inet tuchanka-pair witness
+add rule inet tuchanka-pair in ip saddr @fenced udp dport 5405 drop
+add rule inet tuchanka-pair out ip daddr @fenced udp dport 5405 drop
+add rule inet tuchanka-pair out tcp dport @witness tcp flags syn drop
+add element inet tuchanka-pair fenced {{ {address} timeout {ms}ms }}
+"""
+NO_NEW_SESSION = "add element inet tuchanka-pair witness {{ {port} timeout {ms}ms }}\n"
+
+
+class Firewall:
+    """The keeper's nftables table. No guarantee about commits depends on that table."""
+
+    def __init__(self, settings: Settings, corosync: Corosync, host: Host) -> None:
+        self.settings, self.corosync, self.host = settings, corosync, host
+
+    def shut_out_peer(self) -> None:
+        """Keep a fenced peer out until its reset. A peer that came back would be taken for a second primary."""
+        self._block(RULES, self.settings.reset_s)
+
+    def wait_for_input(self, descriptors: Sequence[int], seconds: float) -> list[int]:
+        """Wait like the host. A wait that takes almost token + consensus shows that the node was paused."""
+        began, membership_s = self.host.read_clock(), self.settings.patience_s
+        ready = self.host.wait_for_input(descriptors, seconds)
+        spare_s = began + membership_s - self.host.read_clock()
+        if spare_s < 2 * REJOIN_S and membership_s >= TOLERANT_S:
+            self._prepare_for_reset(can_rejoin=spare_s >= REJOIN_S)
+        return ready
+
+    def _prepare_for_reset(self, *, can_rejoin: bool) -> None:
+        """Leave the peer able to claim, because the watchdog can still reset a node that has resumed.
+
+        Joining the peer's lone membership would void the peer's ticket. A connection to the witness that has survived
+        the pause would delay the peer's vote beyond ``sync_timeout``; systemd restarts corosync-qdevice.
+        """
+        self.corosync.follow_quorum()
+        if self.corosync.coming_members != 2:
+            return
+        if not can_rejoin:
+            self._block(RULES + NO_NEW_SESSION, ABSENCE_S)
+            LOG.warning("this node was paused for too long, and stays out of the cluster for %g s", ABSENCE_S)
+        if self.corosync.find_session() and (qdevice := self.host.find_qdevice()):
+            self.host.send_signal(qdevice, signal.SIGKILL)
+            LOG.warning("this node was paused, and restarts corosync-qdevice")
+
+    def _block(self, rules: str, seconds: float) -> None:
+        script = rules.format(address=self.settings.peer_address, port=QNETD_PORT, ms=round(1000 * seconds))
+        if error := self.host.run_command(["nft", "-f", "-"], NFT_S, script):
+            LOG.warning("cannot keep %s out of the cluster: %s", self.settings.peer, error)
