@@ -65,4 +65,4 @@ def test_a_stand_in_has_only_methods_of_the_real_class(simulated: type, real: ty
     for name, method in inspect.getmembers(simulated, inspect.isfunction):
         if not name.startswith("_"):
             parameters = [parameter.lstrip("_") for parameter in inspect.signature(method).parameters]
-            assert parameters == [*inspect.signature(getattr(real, name)).parameters]
+            assert parameters[1:] == [*inspect.signature(getattr(object.__new__(real), name)).parameters]

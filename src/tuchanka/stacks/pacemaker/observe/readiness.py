@@ -268,10 +268,12 @@ def _of_logins(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[
             if not here.gone:
                 yield Reason(known[1], f"could not stream from {other}: {said}", known[2])
         elif inspected.get(other, Inspected()).facts:
+            # A firewall that drops packets and a busy node look alike.
+            first = "repeat the command; if there is still no answer, " if "timeout" in said else ""
             yield Reason(
                 "network",
                 f"could not stream from {other}, although a server is running there: {said}",
-                "check the firewall between the two nodes, and listen_addresses",
+                f"{first}check the firewall between the two nodes, and listen_addresses",
             )
 
 
