@@ -22,9 +22,10 @@ SAMPLE = """\
 import glob, json, subprocess, sys, time
 
 def read_cpu():
-    files = ["/sys/fs/cgroup/init.scope/cpu.stat", *glob.glob("/sys/fs/cgroup/system.slice/*/cpu.stat")]
+    (root,) = {line.split()[1] for line in open("/proc/mounts") if " cgroup2 " in line}
+    files = [f"{root}/init.scope/cpu.stat", *glob.glob(f"{root}/system.slice/*/cpu.stat")]
     used = {file.split("/")[-2]: int(open(file).read().split()[1]) for file in files}
-    return {**used, "all": used["init.scope"] + int(open("/sys/fs/cgroup/system.slice/cpu.stat").read().split()[1])}
+    return {**used, "all": used["init.scope"] + int(open(f"{root}/system.slice/cpu.stat").read().split()[1])}
 
 def count_sessions():
     query = "select sum(sessions) from pg_stat_database"
