@@ -39,39 +39,27 @@ MARKS = (
 
 def printable(text: str) -> str:
     """Return the text as it can be shown in one line: letters of any language as they are, the rest escaped. Pure."""
-    return "".join(one if one.isprintable() else repr(one)[1:-1] for one in text)
+    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
 
 
 def encoding_of(begin: bytes) -> tuple[str, int]:
-    """Return in what a text is that begins like this, and how many bytes its mark has: UTF-8 where none says else."""
+    """Return the encoding of a text with this beginning, and the length of its byte-order mark."""
     return next(((name, len(mark)) for mark, name in MARKS if begin.startswith(mark)), ("utf-8", 0))
 
 
 def decoded(content: bytes) -> str:
-    """Return the text without its mark, each line ended by a newline alone. Pure.
-
-    Raises:
-        UnicodeDecodeError: it isn't in what it is marked as, or isn't UTF-8.
-    """
+    """Decode a text by its byte-order mark, or else strictly as UTF-8, and normalize its line endings. Pure."""
     encoding, mark = encoding_of(content)
     return content[mark:].decode(encoding).replace("\r\n", "\n").replace("\r", "\n")
 
 
 def read_text(path: Path, *, hint: str) -> str:
-    """Return the text in the file, or what comes through the pipe; ``hint`` says what to do where there is none.
-
-    Raises:
-        InputError: it can't be read, is not text, or exceeds ``LARGEST_BYTES``.
-    """
+    """Return the text of a file or pipe, or raise ``InputError`` with the remedy ``hint``."""
     return as_text(read_bytes(path, hint=hint), path)
 
 
 def as_text(content: bytes, path: Path) -> str:
-    """Return the text that was read from the file.
-
-    Raises:
-        InputError: it is none.
-    """
+    """Decode the content of a file, or raise ``InputError`` with the first invalid line."""
     try:
         return decoded(content)
     except UnicodeDecodeError as error:
@@ -81,14 +69,10 @@ def as_text(content: bytes, path: Path) -> str:
 
 
 def read_bytes(path: Path, *, hint: str) -> bytes:
-    """Return what is in the file or comes through the pipe; see ``read_text``.
-
-    Raises:
-        InputError: it can't be read, or exceeds ``LARGEST_BYTES``.
-    """
+    """Return the content of a file or pipe; raise ``InputError`` if it is unreadable or too large."""
     name = printable(str(path))
     try:
-        content = _content(path)
+        content = _read_limited(path)
     except IsADirectoryError as error:
         raise InputError("is a directory, not a file", where=name, hint=hint) from error
     except OSError as error:
@@ -102,8 +86,8 @@ def read_bytes(path: Path, *, hint: str) -> bytes:
     return content
 
 
-def _content(path: Path) -> bytes | None:
-    """Return what is there, at least a byte more than fits; ``None`` where it is no file, nor a pipe that speaks."""
+def _read_limited(path: Path) -> bytes | None:
+    """Read a file or pipe until it exceeds the limit; ``None`` for a device, or a pipe without a writer."""
     # Opening a pipe without a writer would block indefinitely.
     with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
         kind = os.fstat(file.fileno()).st_mode
@@ -111,15 +95,11 @@ def _content(path: Path) -> bytes | None:
             raise IsADirectoryError
         if stat.S_ISREG(kind):
             return file.read(LARGEST_BYTES + 1)
-        return _through_pipe(file.fileno()) if stat.S_ISFIFO(kind) else None
+        return _read_pipe(file.fileno()) if stat.S_ISFIFO(kind) else None
 
 
-def _through_pipe(pipe: int) -> bytes | None:
-    """Return what is written until the last writer has closed the pipe; ``None`` if there is no writer.
-
-    Raises:
-        TimeoutError: who writes says nothing for ``PIPE_S``.
-    """
+def _read_pipe(pipe: int) -> bytes | None:
+    """Read a pipe to its end; ``None`` if it has no writer. A silence of ``PIPE_S`` raises ``TimeoutError``."""
     content, waited = b"", 0
     ready = select.poll()
     ready.register(pipe, select.POLLIN)
@@ -145,11 +125,7 @@ def _through_pipe(pipe: int) -> bytes | None:
 
 
 def write_atomically(path: Path, content: str | bytes, *, mode: int = 0o644) -> None:
-    """Write the file (text as UTF-8) so that a reader, or a crash, sees what was there or what is new.
-
-    Raises:
-        HostError: it can't be written.
-    """
+    """Replace a file so that a reader or a crash sees the old or the new content, or raise ``HostError``."""
     try:
         handle, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
         try:

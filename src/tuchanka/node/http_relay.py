@@ -1,8 +1,7 @@
 """Accepts HTTPS and plain HTTP on the port of Patroni's REST API; Patroni itself speaks only one of them.
 
 Patroni listens with TLS on 127.0.0.1. A connection that begins with a TLS handshake is passed on unchanged, so it
-stays encrypted up to Patroni. Any other is wrapped in TLS.
-It is installed as a file of its own, so that a new package does not restart it: that would fail health checks.
+stays encrypted up to Patroni. Any other is wrapped in TLS. This file runs on the nodes, with the standard library.
 
 Arguments: the node's address, the port, and the authority of Patroni's certificate.
 """

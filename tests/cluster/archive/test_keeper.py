@@ -15,11 +15,12 @@ from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed
 from tuchanka.node.archive import contents, keeper, pgbackrest
-from tuchanka.node.archive.contents import expected_files, missing_files, whole_until
-from tuchanka.node.archive.keeper import ClockError, due
-from tuchanka.node.archive.paths import KeptInstance, keeper_json, read_kept
+from tuchanka.node.archive.contents import find_last_contiguous, list_expected_segments, list_missing_segments
+from tuchanka.node.archive.keeper import find_due_backup
+from tuchanka.node.archive.paths import KeptInstance, keeper_json
 from tuchanka.node.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
+from tuchanka.node.timers import read_entry
 
 DAY, HOUR = 86400, 3600
 FULL = Backup("F1", "full", 900, 1000, "000000010000000000000002", "000000010000000000000002", "", "", 1, 1, False)
@@ -28,7 +29,7 @@ BACKED_UP = replace(NOTHING, exists=True, backups=(FULL,))
 
 
 def kind(info: Info, now: float, gap: str = "") -> str | None:
-    found = due(info, now, full_s=DAY, differential_s=6 * HOUR, gap=gap)
+    found = find_due_backup(info, now, full_s=DAY, differential_s=6 * HOUR, gap=gap)
     return found.kind if found else None
 
 
@@ -47,31 +48,30 @@ def test_backups_become_due():
 
 
 def test_a_gap_makes_one_due_at_once():
-    found = due(BACKED_UP, 1001, full_s=DAY, differential_s=6 * HOUR, gap="000000010000000000000009")
+    found = find_due_backup(BACKED_UP, 1001, full_s=DAY, differential_s=6 * HOUR, gap="000000010000000000000009")
     assert found is not None
     assert found.kind == "diff"
     assert "lacks 000000010000000000000009" in found.why
 
 
 def test_a_clock_that_went_back_is_no_reason_for_a_backup():
-    with pytest.raises(ClockError) as error:
+    with pytest.raises(DeploymentError, match="is 500 s behind"):
         kind(BACKED_UP, 500)
-    assert error.value.seconds == 500
     assert kind(BACKED_UP, 990) is None
 
 
 def test_log_across_timelines():
-    wanted = expected_files(Segment(1, 2), Segment(3, 8), {1: "0/4000100", 2: "0/6000000"}, SEGMENT_BYTES)
+    wanted = list_expected_segments(Segment(1, 2), Segment(3, 8), {1: "0/4000100", 2: "0/6000000"}, SEGMENT_BYTES)
     assert wanted == (Segment(1, 2), Segment(1, 3), Segment(2, 4), Segment(2, 5), Segment(3, 6), Segment(3, 7))
 
 
 @given(st.integers(0, 40), st.integers(0, 40), st.sets(st.integers(0, 40)), st.sets(st.integers(0, 40)))
 def test_what_is_missing_is_neither_archived_nor_waiting(first: int, length: int, there: set[int], ready: set[int]):
-    wanted = expected_files(Segment(1, first), Segment(1, first + length), {}, SEGMENT_BYTES)
+    wanted = list_expected_segments(Segment(1, first), Segment(1, first + length), {}, SEGMENT_BYTES)
     archived, waiting = [{Segment(1, number) for number in numbers} for numbers in (there, ready)]
-    lost = missing_files(wanted, archived, waiting)
+    lost = list_missing_segments(wanted, archived, waiting)
     assert {one.number for one in lost} == set(range(first, first + length)) - there - ready
-    whole = whole_until(wanted, archived)
+    whole = find_last_contiguous(wanted, archived)
     if whole is None:
         assert not wanted or wanted[0] not in archived
     else:
@@ -128,7 +128,7 @@ class Node:
 
     def keep(self) -> list[str]:
         self.asked.clear()
-        asyncio.run(keeper.keep(self.machine, KEPT))
+        asyncio.run(keeper.maintain_archive(self.machine, KEPT))
         return self.asked
 
 
@@ -265,5 +265,6 @@ def test_a_server_that_starts_is_no_problem_of_the_archive(
     assert capsys.readouterr().err == said
 
 
-def test_its_settings_are_read_as_they_were_written():
-    assert read_kept(keeper_json([KEPT]), "k") == KEPT
+def test_its_settings_are_read_as_they_were_written(tmp_path: Path):
+    (file := tmp_path / "settings").write_text(keeper_json([KEPT]))
+    assert read_entry(str(file), "k", KeptInstance) == KEPT

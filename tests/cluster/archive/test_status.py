@@ -4,7 +4,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tuchanka.cluster.archive.backup import damaged
-from tuchanka.node.archive.contents import ArchiveStatus, Gap, as_gaps
+from tuchanka.node.archive.contents import ArchiveStatus, Gap, group_gaps
 from tuchanka.node.archive.pgbackrest import parse_info
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 
@@ -22,12 +22,12 @@ status: ok
 
 def test_what_is_missing_is_told_in_ranges():
     missing = tuple(Segment(1, number) for number in (3, 4, 5, 9, 10))
-    assert as_gaps(missing, Segment(1, 7), SEGMENT_BYTES) == (
+    assert group_gaps(missing, Segment(1, 7), SEGMENT_BYTES) == (
         Gap("000000010000000000000003", "000000010000000000000005", 3, known=True),
         Gap("000000010000000000000009", "00000001000000000000000A", 2, known=False),
     )
-    assert as_gaps(missing[:1], None, SEGMENT_BYTES)[0].known is False
-    assert as_gaps((), None, SEGMENT_BYTES) == ()
+    assert group_gaps(missing[:1], None, SEGMENT_BYTES)[0].known is False
+    assert group_gaps((), None, SEGMENT_BYTES) == ()
 
 
 def test_a_whole_archive_has_no_findings():
@@ -67,6 +67,6 @@ def test_a_check_that_says_something_else():
 
 def test_a_gap_that_the_last_backup_needs_is_not_made_up_for():
     before, first = Segment(1, 4), Segment(1, 5)
-    (known,) = as_gaps((before,), first, SEGMENT_BYTES)
-    (needed,) = as_gaps((before, first), first, SEGMENT_BYTES)
+    (known,) = group_gaps((before,), first, SEGMENT_BYTES)
+    (needed,) = group_gaps((before, first), first, SEGMENT_BYTES)
     assert (known.known, needed.known) == (True, False)

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import re
+from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
@@ -12,8 +13,9 @@ from hypothesis import strategies as st
 from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.base.runner import Completed
 from tuchanka.node.roles.directory import Entry, Membership, Name, ask_directory, read_ldif, read_name
-from tuchanka.node.roles.settings import PEOPLE, Synced, read_synced, synced_json
+from tuchanka.node.roles.settings import PEOPLE, Synced, synced_json
 from tuchanka.node.roles.sync import sync
+from tuchanka.node.timers import read_entry
 
 SYNCED = Synced(
     "krogan2", 17, 5432, "ldaps://depot.tuchanka", "dc=tuchanka", "cn=reader,dc=tuchanka", {"dba": ["pg_monitor"]}
@@ -275,7 +277,8 @@ def test_the_password_is_read_from_its_file():
     assert all("-y /etc/tuchanka/directory.password" in one for one in machine.searches)
 
 
-def test_what_it_is_told_is_what_it_reads():
-    assert read_synced(synced_json([SYNCED]), "krogan2") == SYNCED
-    with pytest.raises(KeyError):
-        read_synced(synced_json([SYNCED]), "krogan4")
+def test_what_it_is_told_is_what_it_reads(tmp_path: Path):
+    (file := tmp_path / "settings").write_text(synced_json([SYNCED]))
+    assert read_entry(str(file), "krogan2", Synced) == SYNCED
+    with pytest.raises(SystemExit, match="2"):
+        read_entry(str(file), "krogan4", Synced)

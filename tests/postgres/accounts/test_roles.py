@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tuchanka.node.roles.directory import Membership
-from tuchanka.node.roles.roles import MOST_OUT, Change, Role, changes, without_asking
+from tuchanka.node.roles.roles import MOST_OUT, Change, Role, plan_changes, select_safe_changes
 from tuchanka.node.roles.settings import PEOPLE
 
 GROUPS = {"dba": ["pg_monitor", "owners"], "readers": ["pg_read_all_data"]}
@@ -55,7 +55,7 @@ def test_afterwards_everybody_has_what_the_directory_says(
         name: of(name, *member_of, *([PEOPLE] if ours else []), may_log_in=login)
         for name, (login, ours, member_of) in there.items()
     }
-    after = done(before, changes(people, GROUPS, before.values()))
+    after = done(before, plan_changes(people, GROUPS, before.values()))
     for name, role in after.items():
         if PEOPLE not in role.member_of:
             assert role == before[name]  # not of the directory: nothing is changed
@@ -64,11 +64,11 @@ def test_afterwards_everybody_has_what_the_directory_says(
         assert role.may_log_in == bool(groups)
         assert role.member_of & set(GIVEN) == {one for group in groups for one in GROUPS[group]}
         assert ("sales" in role.member_of) == ("sales" in before.get(name, role).member_of)
-    assert not [change for change in changes(people, GROUPS, after.values()) if change.statements]
+    assert not [change for change in plan_changes(people, GROUPS, after.values()) if change.statements]
 
 
 def test_connections_end_once_the_way_in_is_closed():
-    (out, *_) = changes({}, GROUPS, [*OTHERS, of("o'neil", PEOPLE, "owners")])
+    (out, *_) = plan_changes({}, GROUPS, [*OTHERS, of("o'neil", PEOPLE, "owners")])
     nologin, end = out.statements.splitlines()
     assert nologin == 'alter role "o\'neil" nologin;'
     assert "pg_terminate_backend" in end
@@ -76,7 +76,7 @@ def test_connections_end_once_the_way_in_is_closed():
 
 
 def test_a_role_that_is_missing_is_told_and_keeps_nobody_out():
-    found = changes({"bob": {"readers"}}, GROUPS, [OTHERS[0]])
+    found = plan_changes({"bob": {"readers"}}, GROUPS, [OTHERS[0]])
     assert [(one.who, one.does) for one in found] == [
         *((name, "is not an existing role, so it can't be granted") for name in sorted(GIVEN)),
         ("bob", "may log in"),
@@ -84,7 +84,7 @@ def test_a_role_that_is_missing_is_told_and_keeps_nobody_out():
 
 
 def test_a_persons_name_that_a_role_has_already_is_told():
-    (only,) = changes({"postgres": {"readers"}}, GROUPS, [*OTHERS, of("postgres")])
+    (only,) = plan_changes({"postgres": {"readers"}}, GROUPS, [*OTHERS, of("postgres")])
     assert only == Change("postgres", "is an existing role that tuchanka does not manage, and is left unchanged")
 
 
@@ -94,14 +94,14 @@ def test_a_persons_name_that_a_role_has_already_is_told():
 def test_many_people_lose_their_login_at_once_only_if_somebody_says_so(leave: int, stay: int, kept: bool):
     there = [of(f"p{number}", PEOPLE, "owners") for number in range(leave + stay)]
     told = Membership({f"p{number}": frozenset({"dba"}) for number in range(leave, leave + stay)})
-    found = changes(told.people, GROUPS, [*OTHERS, *there])
-    made, why = without_asking(found, told, there)
+    found = plan_changes(told.people, GROUPS, [*OTHERS, *there])
+    made, why = select_safe_changes(found, told, there)
     assert bool(why) == kept
     assert ({"p0"} <= {one.who for one in made}) != kept
 
 
 @pytest.mark.parametrize("name", ["pg_alice", "public", "none", "a" * 64, "ж" * 32])
 def test_a_name_that_no_role_can_have_keeps_nobody_else_out(name: str):
-    found = changes({name: {"readers"}, "bob": {"readers"}}, GROUPS, OTHERS)
+    found = plan_changes({name: {"readers"}, "bob": {"readers"}}, GROUPS, OTHERS)
     assert [one.does for one in found if one.who == name] == ["is not a valid role name, and is skipped"]
     assert "bob" in {one.who for one in found if one.statements}

@@ -33,9 +33,9 @@ from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import (
     MOST_FOLDERS,
     cannot_ask,
-    expected_files,
     info,
-    log_files,
+    list_expected_segments,
+    list_segments,
     must_answer,
     push_histories,
     way_to,
@@ -170,7 +170,7 @@ def way_through(start: Start, target: Target, backups: Sequence[Backup]) -> tupl
         if target.at and later and one.begun > target.at.timestamp() and start.way.has(one):
             end = min(end, later, key=lambda one: one.number)
     return (
-        expected_files(begin, replace(end, timeline=start.way.timeline), start.way.left, SEGMENT_BYTES)
+        list_expected_segments(begin, replace(end, timeline=start.way.timeline), start.way.left, SEGMENT_BYTES)
         if begin
         else ()
     )
@@ -202,7 +202,7 @@ async def find_start(
             )
         wanted = way_through(start, target, found.backups)
         folders = pgbackrest.folders(segment_name(one) for one in wanted)[:MOST_FOLDERS]
-        there = await log_files(machine, instance, found.archive_id, folders, SEGMENT_BYTES)
+        there = await list_segments(machine, instance, found.archive_id, folders, SEGMENT_BYTES)
     except Unavailable as error:
         raise cannot_ask(node, instance, error) from error
     for one in wanted:

@@ -220,9 +220,6 @@ commit;
 
 # Rows that came past a foreign key, as with triggers off, keep it from being validated there, and nothing else.
 IN_VAIN = " in vain"
-NOT_VALID = f"""
-select regexp_replace(what, ', validated.*$', '') from {NAME}.step where what ~ '{IN_VAIN}$' order by 1;
-"""
 
 # A lock that isn't there at once is asked for again later. An autovacuum makes way after deadlock_timeout.
 DO = f"""

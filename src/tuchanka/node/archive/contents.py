@@ -1,4 +1,7 @@
-"""What an archive has, what a primary has written, and so what the archive lacks."""
+"""Compares the contents of an archive with the WAL that the primary has written.
+
+A function that reads the archive raises ``Unavailable`` if that fails, unless its docstring says otherwise.
+"""
 
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -20,7 +23,7 @@ NOWHERE = Segment(0, 0)
 
 @dataclass(frozen=True, slots=True)
 class ArchiveSeen:
-    """Files of the log, and the newest backup: its label (empty: there is none), and the first file that it needs.
+    """WAL segments, and the newest backup: its label (empty: there is none), and the first file that it needs.
 
     ``problem``: why the archive could not be asked.
     """
@@ -35,15 +38,11 @@ class ArchiveSeen:
 
 ASK_S = 15.0
 MOST_FOLDERS = 64
-"""Of 256 files each, so 256 GiB of log: more isn't looked for."""
+"""Of 256 files each, so 256 GiB of WAL: more isn't looked for."""
 
 
 async def info(machine: Runner, instance: str) -> Info:
-    """Return what the archive has of the instance.
-
-    Raises:
-        Unavailable: it can't be asked, or its file system is not mounted; why.
-    """
+    """Return the instance's backups and newest WAL. An unmounted file system counts as unavailable."""
     answer = await ask(machine, pgbackrest.info_command(instance))
     try:
         found = pgbackrest.parse_info(answer)
@@ -60,11 +59,7 @@ def probe_command(instance: str) -> list[str]:
 
 
 async def must_answer(machine: Runner, node: str, instance: str) -> Info:
-    """Return what the archive has, as a node is told.
-
-    Raises:
-        DeploymentError: the store doesn't answer, or refuses to.
-    """
+    """Return ``info``, or raise a ``DeploymentError`` that names the node."""
     try:
         return await info(machine, instance)
     except Unavailable as error:
@@ -80,14 +75,10 @@ def cannot_ask(node: str, instance: str, error: Unavailable) -> DeploymentError:
     )
 
 
-async def log_files(
+async def list_segments(
     machine: Runner, instance: str, archive_id: str, folders: Iterable[str], size: int
 ) -> frozenset[Segment]:
-    """Return the files of the log that the archive has in these folders; ``size``: of a file, in bytes.
-
-    Raises:
-        Unavailable: it can't be asked; why.
-    """
+    """Return the archived WAL segments in these directories; ``size`` is the segment size in bytes."""
     found: frozenset[Segment] = frozenset()
     for folder in folders:
         answer = await ask(machine, pgbackrest.list_command(instance, archive_id, folder))
@@ -96,28 +87,26 @@ async def log_files(
 
 
 async def way_to(machine: Runner, instance: str, found: Info, *, at: float | None, timeline: int | None) -> Lineage:
-    """Return the way to a timeline; without one, to what the instance had at a time, or else to the newest.
-
-    Raises:
-        Unavailable: the archive can't be asked; why.
-    """
+    """Return the lineage of ``timeline``, or of the timeline in use ``at`` a time, or of the newest timeline."""
     if not found.archive_id:
         return Lineage(timeline or 1)
     listed = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
     begun = {int(name[:8], 16) for name in listed}
 
-    async def way(one: int) -> Lineage:
-        if one not in begun:
-            return Lineage(one)
-        return read_lineage(one, await ask(machine, pgbackrest.history_command(instance, found.archive_id, one)))
+    async def way(number: int) -> Lineage:
+        if number not in begun:
+            return Lineage(number)
+        return read_lineage(
+            number, await ask(machine, pgbackrest.history_command(instance, found.archive_id, number))
+        )
 
     written = parse_segment(found.newest)
     newest = await way(timeline or max([*begun, written.timeline if written else 1]))
     if timeline or at is None or all(at <= since for since in newest.set_back.values()):
         return newest
     earlier = sorted({1, *begun} - {newest.timeline})
-    ways = {one: await way(one) for one in earlier} | {newest.timeline: newest}
-    ends = {one: (await last_file(machine, instance, found.archive_id, one))[1] for one in earlier}
+    ways = {number: await way(number) for number in earlier} | {newest.timeline: newest}
+    ends = {number: (await last_file(machine, instance, found.archive_id, number))[1] for number in earlier}
     return way_at(ways, ends, at)
 
 
@@ -125,12 +114,9 @@ HISTORIES = 'ls "$1/pg_wal" | grep -xE "[0-9A-F]{8}[.]history"'
 
 
 async def push_histories(machine: Runner, instance: str, data: str) -> None:
-    """Give the archive the histories of timelines that it lacks, from a data directory.
+    """Push the missing timeline histories from a data directory; a failure raises ``DeploymentError``.
 
-    With a hole among them the next restore would end on an old timeline, or give a new one a number that is taken.
-
-    Raises:
-        DeploymentError: the store doesn't answer, or refuses one.
+    Without them the next restore would end on an old timeline, or reuse a timeline's number.
     """
     found = await must_answer(machine, machine.name, instance)
     if not found.archive_id:
@@ -150,11 +136,7 @@ async def push_histories(machine: Runner, instance: str, data: str) -> None:
 
 
 async def last_file(machine: Runner, instance: str, archive_id: str, timeline: int) -> tuple[Segment | None, float]:
-    """Return the last file of the log that the archive has of a timeline, and when it came, in seconds since 1970.
-
-    Raises:
-        Unavailable: the archive can't be asked; why.
-    """
+    """Return a timeline's last archived segment, and when it was archived, in seconds since 1970."""
     folders = await list_folder(machine, pgbackrest.folders_command(instance, archive_id, timeline))
     for folder in sorted(folders, reverse=True):  # in a file system, the last folder may have no complete file
         listed = await list_folder(machine, pgbackrest.list_command(instance, archive_id, folder))
@@ -165,11 +147,7 @@ async def last_file(machine: Runner, instance: str, archive_id: str, timeline: i
 
 
 async def list_folder(machine: Runner, command: Sequence[str]) -> dict[str, Any]:
-    """Return name → what is known of it, of a folder in the archive.
-
-    Raises:
-        Unavailable: it can't be asked; why.
-    """
+    """Return name → attributes for a directory of the archive."""
     answer = await ask(machine, command)
     try:
         return dict(json.loads(answer))
@@ -178,11 +156,7 @@ async def list_folder(machine: Runner, command: Sequence[str]) -> dict[str, Any]
 
 
 async def ask(machine: Runner, command: Sequence[str]) -> str:
-    """Return what pgBackRest answers.
-
-    Raises:
-        Unavailable: it doesn't; why.
-    """
+    """Return the output of a pgBackRest command, within ``ASK_S``."""
     try:
         return (await machine.run(command, user="postgres", timeout=ASK_S)).stdout
     except DeadlineExceeded as error:
@@ -196,10 +170,9 @@ async def ask(machine: Runner, command: Sequence[str]) -> str:
 async def look_at_archive(
     machine: Runner, instance: str, way: Lineage, reached: int | None, last: int, *, size: int
 ) -> ArchiveSeen:
-    """Return what the archive has for a copy of which the log is there up to the file number ``reached``.
+    """Return what the archive has for a copy whose WAL ends at segment number ``reached``, or the ``problem``.
 
-    ``way``: to the primary's timeline; ``last``: the number of the file that the primary writes to; ``size``: of a
-    file, in bytes.
+    ``way`` is the primary's lineage, ``last`` its current segment number, and ``size`` the segment size in bytes.
     """
     try:
         found = await info(machine, instance)
@@ -211,8 +184,8 @@ async def look_at_archive(
         files = [
             Segment(timeline, at) for timeline in (*way.left, way.timeline) for at in range(min(numbers), last + 1)
         ]
-        folders = pgbackrest.folders(segment_name(one, size) for one in files)[:MOST_FOLDERS]
-        there = await log_files(machine, instance, found.archive_id, folders, size)
+        folders = pgbackrest.folders(segment_name(segment, size) for segment in files)[:MOST_FOLDERS]
+        there = await list_segments(machine, instance, found.archive_id, folders, size)
     except Unavailable as error:
         return ArchiveSeen(problem=str(error))
     if backup is None or begins is None:
@@ -220,13 +193,13 @@ async def look_at_archive(
     return ArchiveSeen(there, backup.label, begins)
 
 
-# --- Which files of the log an archive lacks. Pure
+# --- Which WAL segments an archive lacks. Pure
 
 
-def expected_files(
+def list_expected_segments(
     begin: Segment, current: Segment, history: Mapping[int, str], segment_bytes: int
 ) -> tuple[Segment, ...]:
-    """Return every file of the log from ``begin`` up to the one that is written now, which isn't among them.
+    """Return every WAL segment from ``begin`` up to the one that is written now, which isn't among them.
 
     ``history`` maps each earlier timeline of the primary to the position where it was left. The file in which a
     timeline was left belongs to the next one: of the old one the archive has it as ``.partial``.
@@ -238,21 +211,21 @@ def expected_files(
     )
 
 
-def missing_files(
+def list_missing_segments(
     wanted: Collection[Segment], archived: Collection[Segment], waiting: Collection[Segment]
 ) -> tuple[Segment, ...]:
     """Return what the archive lacks, in order; what waits to be archived isn't missing."""
     there = {*archived, *waiting}
-    return tuple(one for one in wanted if one not in there)
+    return tuple(segment for segment in wanted if segment not in there)
 
 
-def whole_until(wanted: Collection[Segment], archived: Collection[Segment]) -> Segment | None:
+def find_last_contiguous(wanted: Collection[Segment], archived: Collection[Segment]) -> Segment | None:
     """Return the last file up to which nothing is missing."""
     last = None
-    for one in wanted:
-        if one not in archived:
+    for segment in wanted:
+        if segment not in archived:
             break
-        last = one
+        last = segment
     return last
 
 
@@ -275,7 +248,7 @@ from pg_stat_archiver, pg_walfile_name(pg_current_wal_insert_lsn()) as file
 
 @dataclass(frozen=True, slots=True)
 class WrittenLog:
-    """The log of a primary: the file that it writes now, and the bytes of one.
+    """The WAL of a primary: the file that it writes now, and the bytes of one.
 
     ``history`` maps each earlier timeline to the position where it was left. ``waiting`` are the files that are still
     to be archived; ``archived`` was the last one that was, ``age_s`` ago. ``failing``: the last push has failed.
@@ -290,13 +263,8 @@ class WrittenLog:
     failing: bool
 
 
-async def written_log(machine: Runner, port: int) -> WrittenLog:
-    """Ask the primary that runs on the machine.
-
-    Raises:
-        CommandFailed, DeadlineExceeded: it doesn't answer.
-        DeploymentError: it lacks the history of its timeline.
-    """
+async def read_written_wal(machine: Runner, port: int) -> WrittenLog:
+    """Query the machine's primary; raise ``DeploymentError`` if its timeline history is missing."""
     found = json.loads((await psql(machine, port, WRITTEN)).stdout)
     size = int(found["segment"])
     current = parse_segment(found["current"], size)
@@ -315,18 +283,14 @@ async def written_log(machine: Runner, port: int) -> WrittenLog:
     )
 
 
-async def lacking(
+async def find_missing_wal(
     machine: Runner, instance: str, archive_id: str, log: WrittenLog, begin: Segment
 ) -> tuple[tuple[Segment, ...], Segment | None]:
-    """Return the files since ``begin`` that the archive lacks, and the last one up to which it is whole.
-
-    Raises:
-        Unavailable: the archive can't be asked; why.
-    """
-    wanted = expected_files(begin, log.current, log.history, log.segment_bytes)
-    folders = pgbackrest.folders(segment_name(one, log.segment_bytes) for one in wanted)
-    archived = await log_files(machine, instance, archive_id, folders, log.segment_bytes)
-    return missing_files(wanted, archived, log.waiting), whole_until(wanted, archived)
+    """Return the missing segments since ``begin``, and the segment up to which the archive is complete."""
+    wanted = list_expected_segments(begin, log.current, log.history, log.segment_bytes)
+    folders = pgbackrest.folders(segment_name(segment, log.segment_bytes) for segment in wanted)
+    archived = await list_segments(machine, instance, archive_id, folders, log.segment_bytes)
+    return list_missing_segments(wanted, archived, log.waiting), find_last_contiguous(wanted, archived)
 
 
 # --- What an archive has of an instance, and whether it is whole: asked of the node where the primary is
@@ -334,7 +298,7 @@ async def lacking(
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Files of the log that the archive lacks, from first to last; ``known``: a later backup makes up for it."""
+    """WAL segments that the archive lacks, from first to last; ``known``: a later backup makes up for it."""
 
     first: str
     last: str
@@ -346,7 +310,7 @@ class Gap:
 class ArchiveStatus:
     """The archive of one instance.
 
-    ``archived``: the last file of the log that it got, ``age_s`` ago. ``waiting``: how many wait, of
+    ``archived``: the last WAL segment that it got, ``age_s`` ago. ``waiting``: how many wait, of
     ``waiting_bytes`` together. ``failing``: the last push has failed. ``problem``: why the store could not be asked.
     ``timeline`` is the primary's, and ``given_up`` are the labels of backups with which no restore comes to it.
     ``window`` says what can be restored where the newest is one of them.
@@ -369,7 +333,7 @@ class ArchiveStatus:
     @property
     def serving(self) -> tuple[Backup, ...]:
         """The backups with which a restore can come to the primary's timeline."""
-        return tuple(one for one in self.backups if one.label not in self.given_up)
+        return tuple(backup for backup in self.backups if backup.label not in self.given_up)
 
     @property
     def findings(self) -> tuple[str, ...]:
@@ -381,26 +345,26 @@ class ArchiveStatus:
             *([self.window] if self.window else ()),
             *(f"the WAL from {gap.first} on is missing, and no backup has been made since" for gap in open_gaps),
             *(["the last attempt to archive a WAL segment has failed"] if self.failing else ()),
-            *(f"the backup {one.label} has pages with wrong checksums" for one in self.backups if one.failed),
+            *(
+                f"the backup {backup.label} has pages with wrong checksums"
+                for backup in self.backups
+                if backup.failed
+            ),
         )
 
 
 async def archive_status(
     machine: Runner, node: str, instance: str, port: int, *, whole: bool = False
 ) -> ArchiveStatus:
-    """Ask the primary and the store. ``whole``: look for gaps since the first backup, not only since the last one.
-
-    Raises:
-        CommandFailed, DeadlineExceeded: the primary doesn't answer.
-    """
-    log = await written_log(machine, port)
+    """Return the status, even of an unavailable archive. ``whole`` looks for gaps since the first backup."""
+    log = await read_written_wal(machine, port)
     found, problem = NOTHING, ""
     missing: tuple[Gap, ...] = ()
     way = Lineage(log.current.timeline, log.history)
     try:
         found = await info(machine, instance)
         served = replace(found, backups=tuple(filter(way.has, found.backups)))
-        missing = await _gaps(machine, instance, served, log, whole=whole)
+        missing = await _find_gaps(machine, instance, served, log, whole=whole)
     except Unavailable as error:
         problem = str(error)
     return ArchiveStatus(
@@ -415,30 +379,30 @@ async def archive_status(
         gaps=missing,
         problem=problem,
         timeline=way.timeline,
-        given_up=tuple(one.label for one in found.backups if not way.has(one)),
+        given_up=tuple(backup.label for backup in found.backups if not way.has(backup)),
         window=since_set_back(found, way),
     )
 
 
-async def _gaps(machine: Runner, instance: str, found: Info, log: WrittenLog, *, whole: bool) -> tuple[Gap, ...]:
+async def _find_gaps(machine: Runner, instance: str, found: Info, log: WrittenLog, *, whole: bool) -> tuple[Gap, ...]:
     size = log.segment_bytes
     if not found.backups:
         return ()
     begin = parse_segment((found.backups[0] if whole else found.backups[-1]).first, size)
     if begin is None:
         return ()
-    missing, _ = await lacking(machine, instance, found.archive_id, log, begin)
-    return as_gaps(missing, parse_segment(found.backups[-1].first, size), size)
+    missing, _ = await find_missing_wal(machine, instance, found.archive_id, log, begin)
+    return group_gaps(missing, parse_segment(found.backups[-1].first, size), size)
 
 
-def as_gaps(missing: tuple[Segment, ...], last_backup: Segment | None, size: int) -> tuple[Gap, ...]:
+def group_gaps(missing: tuple[Segment, ...], last_backup: Segment | None, size: int) -> tuple[Gap, ...]:
     """Return what is missing as ranges; one before the first file that the last backup needs is known."""
     found: list[list[Segment]] = []
-    for one in missing:
-        if found and one.number == found[-1][-1].number + 1:
-            found[-1].append(one)
+    for segment in missing:
+        if found and segment.number == found[-1][-1].number + 1:
+            found[-1].append(segment)
         else:
-            found.append([one])
+            found.append([segment])
     return tuple(
         Gap(
             segment_name(part[0], size),

@@ -1,12 +1,11 @@
 """The keeper of an instance's archive, a program of the nodes: ``archive-keeper INSTANCE``.
 
-It runs where the primary is, every quarter of a minute. What it does follows from what is there, not from what it
-did before, so it may be killed at any moment, and the next primary's goes on: it begins the archive, gives it the log
-that it lacks and that this node still has (an old primary may have been lost before it had archived it), and makes a
-backup when one is due. Only Python's standard library is there besides these modules.
+A timer starts it on the primary every 15 s. It creates the archive, pushes the WAL that a lost primary did not
+archive, and takes a backup when one is due. It decides from the archive's contents, so it is safe to kill.
 """
 
 import asyncio
+import json
 import sys
 import time
 from collections.abc import Iterable, Sequence
@@ -17,14 +16,15 @@ from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.base.instance_paths import PG_SOCKETS as SOCKETS
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import WrittenLog, info, lacking, written_log
+from tuchanka.node.archive.contents import WrittenLog, find_missing_wal, info, read_written_wal
 from tuchanka.node.archive.lineage import Lineage, since_set_back
-from tuchanka.node.archive.paths import KEPT, KeptInstance, read_kept
+from tuchanka.node.archive.paths import KEPT, KeptInstance
 from tuchanka.node.archive.pgbackrest import Backup, Info, Kind, Unavailable
 from tuchanka.node.postgres.long_work import psql_long, run_long
 from tuchanka.node.postgres.psql import NOT_CONNECTED, psql
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.wal import Segment, parse_segment, segment_name
+from tuchanka.node.timers import MISUSED, read_entry, report_exit
 
 CLOCKS_S = 60
 """A backup that ended so much later than now was made by a clock that this one doesn't agree with."""
@@ -38,43 +38,32 @@ class Due:
     why: str
 
 
-class ClockError(Exception):
-    """The clock is behind the newest backup: by how many seconds."""
-
-    def __init__(self, seconds: float) -> None:
-        super().__init__(seconds)
-        self.seconds = seconds
-
-
-def due(
+def find_due_backup(
     info: Info, now: float, *, full_s: int, differential_s: int, gap: str = "", way: Lineage | None = None
 ) -> Due | None:
-    """Return the backup that is due at ``now`` (seconds since 1970).
+    """Return the backup that is due at ``now`` (seconds since 1970); refuse a clock that is behind the last backup.
 
-    ``gap`` names a WAL file that the archive lacks and that no node has any more: then a restore can't get from
-    the last backup to now, and a new one is due at once. So it is where the last one isn't on the ``way`` to the
-    primary's timeline.
-
-    Raises:
-        ClockError: the newest backup is in the future.
+    A backup is due at once if recovery cannot get from the last backup to the present: ``gap`` names a lost WAL
+    segment, or that backup is not on the ``way`` to the primary's timeline.
     """
     full, last = info.last_full, info.last
     if full is None or last is None:
         return Due("full", "there is none yet")
     if last.ended > now + CLOCKS_S:
-        raise ClockError(last.ended - now)
+        what = f"the clock is {last.ended - now:.0f} s behind the newest backup: correct the node's clock"
+        raise DeploymentError(what)
     if now - full.ended >= full_s:
-        return Due("full", f"the last full backup, {full.label}, is {_hours(now - full.ended)} old")
+        return Due("full", f"the last full backup, {full.label}, is {_format_age(now - full.ended)} old")
     if way is not None and not way.has(last):
         return Due("diff", f"the last backup, {last.label}, is on an abandoned timeline")
     if gap:
         return Due("diff", f"the archive lacks {gap}, and recovery can't cross that gap")
     if now - last.ended >= differential_s:
-        return Due("diff", f"the last backup, {last.label}, is {_hours(now - last.ended)} old")
+        return Due("diff", f"the last backup, {last.label}, is {_format_age(now - last.ended)} old")
     return None
 
 
-def _hours(seconds: float) -> str:
+def _format_age(seconds: float) -> str:
     return f"{seconds / 3600:.1f} h" if seconds >= 3600 else f"{seconds / 60:.0f} min"
 
 
@@ -87,108 +76,87 @@ MOST_PUSHED = 64
 def main() -> int:
     """Run once for the instance that the argument names; return the exit status."""
     if len(sys.argv) != 2:
-        return _say("usage: archive-keeper INSTANCE", 2)
-    try:
-        kept = read_kept(Path(KEPT).read_text(encoding="utf-8"), sys.argv[1])
-    except (OSError, ValueError, KeyError, TypeError):
-        return _say(f"{KEPT} has no entry for {sys.argv[1]}: run 'tuchanka apply'", 2)
-    return run(ThisMachine(""), kept)
+        return report_exit("usage: archive-keeper INSTANCE", MISUSED)
+    return run(ThisMachine(""), read_entry(KEPT, sys.argv[1], KeptInstance))
 
 
 def run(machine: Runner, kept: KeptInstance) -> int:
-    """Do what is to be done now, and say what keeps it from that; return the exit status."""
+    """Maintain the archive once, report a failure, and return the exit status."""
     try:
-        asyncio.run(keep(machine, kept))
+        asyncio.run(maintain_archive(machine, kept))
     except Unavailable as error:
-        return _say(f"{kept.instance}: the archive's storage can't be read: {error}", 1)
-    except CommandFailed as error:
-        # A server that is starting or stopping is the cluster's business, and no problem of the archive.
-        if error.status == NOT_CONNECTED:
-            return _say(f"{kept.instance}: PostgreSQL does not accept connections now", 0)
-        return _say(f"{kept.instance}: {error}", 1)
+        return report_exit(f"{kept.instance}: the archive's storage can't be read: {error}", 1)
     except TuchankaError as error:
-        return _say(f"{kept.instance}: {error}", 1)
+        # A server that is starting or stopping is no problem of the archive.
+        if isinstance(error, CommandFailed) and error.status == NOT_CONNECTED:
+            return report_exit(f"{kept.instance}: PostgreSQL does not accept connections now", 0)
+        return report_exit(f"{kept.instance}: {error}", 1)
     return 0
 
 
-async def keep(machine: Runner, kept: KeptInstance) -> None:
-    """Do what is to be done now.
-
-    Raises:
-        Unavailable: the store can't be asked; why.
-        TuchankaError: what failed, and why.
-    """
+async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
+    """Create or upgrade the archive, push missing WAL, and take the backup that is due."""
     found = await info(machine, kept.instance)
     if not found.exists:
-        await _do(machine, pgbackrest.create_command(kept.instance), ASK_S)
+        await _run_pgbackrest(machine, pgbackrest.create_command(kept.instance), ASK_S)
         _note(f"{kept.instance}: began the archive")
         found = await info(machine, kept.instance)
     elif found.version != str(kept.postgresql):
-        await _do(machine, pgbackrest.upgrade_command(kept.instance), ASK_S)
+        await _run_pgbackrest(machine, pgbackrest.upgrade_command(kept.instance), ASK_S)
         _note(f"{kept.instance}: the archive is for PostgreSQL {kept.postgresql} from now on")
         found = await info(machine, kept.instance)
-    await wake(machine, kept)
-    log = await written_log(machine, kept.port)
+    await wake_archiver(machine, kept)
+    log = await read_written_wal(machine, kept.port)
     way = Lineage(log.current.timeline, log.history)
-    gap = await complete(machine, kept, found, log, way)
-    try:
-        wanted = due(found, time.time(), full_s=kept.full_s, differential_s=kept.differential_s, gap=gap, way=way)
-    except ClockError as error:
-        raise DeploymentError(
-            f"the clock is {error.seconds:.0f} s behind the newest backup: correct the node's clock"
-        ) from error
+    gap = await push_missing_wal(machine, kept, found, log, way)
+    wanted = find_due_backup(
+        found, time.time(), full_s=kept.full_s, differential_s=kept.differential_s, gap=gap, way=way
+    )
     window = since_set_back(found, way)
-    _tell(kept.instance, window)
+    _record_window(kept.instance, window)
     if wanted is not None:
         _note(f"{kept.instance}: a {wanted.kind} backup is due: {wanted.why}")
         await psql_long(machine, kept.port, pgbackrest.BEFORE, what="the checkpoint")
         await _back_up(machine, kept.instance, wanted.kind)
-        _tell(kept.instance, "")
+        _record_window(kept.instance, "")
 
 
-async def wake(machine: Runner, kept: KeptInstance) -> None:
-    """Have the archiver try at once what waits since the store failed; by itself it would wait for up to a minute.
-
-    A new reading of the configuration wakes it. It happens only while the last push has failed.
-    """
+async def wake_archiver(machine: Runner, kept: KeptInstance) -> None:
+    """Reload the server after a failed push, so that its archiver retries now instead of within a minute."""
     failed = Path(SOCKETS, f"{kept.instance}.push-failed")
     if failed.exists():
         failed.unlink(missing_ok=True)
         await psql(machine, kept.port, "SELECT pg_reload_conf();")
 
 
-async def complete(machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage) -> str:
-    """Give the archive what it lacks since its last backup; return the name of the first file that no node has."""
+async def push_missing_wal(machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage) -> str:
+    """Push the WAL that the archive lacks since its last backup, and return the first segment that is lost."""
     last = way.last(found)
     if last is None or not found.archive_id:
         return ""
     wal = Path(kept.paths.data, "pg_wal")
-    begin, known = _begin(kept.instance, last, log)
+    begin, known = _find_first_unchecked(kept.instance, last, log)
     if not known:
         await complete_histories(machine, kept.instance, found.archive_id, wal, (*log.history, log.current.timeline))
-    missing, whole = await lacking(machine, kept.instance, found.archive_id, log, begin)
+    missing, whole = await find_missing_wal(machine, kept.instance, found.archive_id, log, begin)
     lost = ""
-    for pushed, one in enumerate(missing):
-        name = segment_name(one, log.segment_bytes)
+    for pushed, segment in enumerate(missing):
+        name = segment_name(segment, log.segment_bytes)
         if not (wal / name).exists():
             lost = lost or name
         elif pushed < MOST_PUSHED:
             await _push(machine, kept.instance, wal / name)
     if whole is not None:
-        _remember(kept.instance, last, segment_name(whole, log.segment_bytes))
+        _record_checked(kept.instance, last, segment_name(whole, log.segment_bytes))
     return lost
 
 
 async def complete_histories(
     machine: Runner, instance: str, archive_id: str, wal: Path, timelines: Iterable[int]
 ) -> None:
-    """Give the archive the histories of timelines that it lacks.
-
-    A recovery looks for the newest timeline one after another, and stops at the first that isn't there: with a hole
-    among them it would end on an old one. A server that was promoted while it archived nothing has left one.
-    """
-    answer = await _do(machine, pgbackrest.histories_command(instance, archive_id), ASK_S)
-    there = pgbackrest.parse_names(answer)
+    """Push the missing timeline histories. Recovery stops at the first missing history, on an old timeline."""
+    answer = await _run_pgbackrest(machine, pgbackrest.histories_command(instance, archive_id), ASK_S)
+    there = json.loads(answer)
     for timeline in timelines:
         name = f"{timeline:08X}.history"
         if timeline > 1 and name not in there and (wal / name).exists():
@@ -204,17 +172,12 @@ async def _back_up(machine: Runner, instance: str, kind: Kind) -> None:
 
 
 async def _push(machine: Runner, instance: str, file: Path) -> None:
-    await _do(machine, pgbackrest.push_command(instance, str(file)), PUSH_S)
+    await _run_pgbackrest(machine, pgbackrest.push_command(instance, str(file)), PUSH_S)
     _note(f"{instance}: the archive lacked {file.name}, which has now been archived")
 
 
-async def _do(machine: Runner, argv: Sequence[str], timeout: float) -> str:
-    """Run a command to its end and return what it wrote.
-
-    Raises:
-        DeploymentError: it failed; pgBackRest's own reason.
-        DeadlineExceeded, MachineError: see ``Runner.run``.
-    """
+async def _run_pgbackrest(machine: Runner, argv: Sequence[str], timeout: float) -> str:
+    """Return a command's output, or raise ``DeploymentError`` with pgBackRest's reason."""
     try:
         return (await machine.run(argv, timeout=timeout)).stdout
     except CommandFailed as error:
@@ -222,32 +185,29 @@ async def _do(machine: Runner, argv: Sequence[str], timeout: float) -> str:
         raise DeploymentError(f"'{what}' failed: {pgbackrest.reason(error.output)}") from error
 
 
-def _begin(instance: str, last: Backup, log: WrittenLog) -> tuple[Segment, bool]:
-    """Return from where on the archive has to be looked at, and whether it was whole up to there.
-
-    Otherwise it is since the last backup. What was whole on another timeline may have been left by this one since.
-    """
+def _find_first_unchecked(instance: str, last: Backup, log: WrittenLog) -> tuple[Segment, bool]:
+    """Return the first segment to check, and whether an earlier run on this timeline has checked those before it."""
     first = parse_segment(last.first, log.segment_bytes)
     if first is None:
         raise DeploymentError(f"the backup {last.label} begins with a file that isn't a WAL segment: {last.first!r}")
     try:
-        label, name = _memory(instance).read_text(encoding="utf-8").split()
+        label, name = _find_checked_file(instance).read_text(encoding="utf-8").split()
     except (OSError, ValueError):
         return first, False
     known = parse_segment(name, log.segment_bytes)
     if known is None or label != last.label or known.timeline != log.current.timeline:
         return first, False
-    return max(known, first, key=lambda one: one.number), True
+    return max(known, first, key=lambda segment: segment.number), True
 
 
-def _remember(instance: str, last: Backup, name: str) -> None:
-    """Keep what is whole until the next boot, so that not everything is listed each time."""
-    new = _memory(instance).with_suffix(".new")
+def _record_checked(instance: str, last: Backup, name: str) -> None:
+    """Record until the next boot up to which segment the archive is complete."""
+    new = _find_checked_file(instance).with_suffix(".new")
     new.write_text(f"{last.label} {name}\n", encoding="utf-8")
-    new.replace(_memory(instance))
+    new.replace(_find_checked_file(instance))
 
 
-def _tell(instance: str, window: str) -> None:
+def _record_window(instance: str, window: str) -> None:
     """Leave what ``status`` says of the archive until a backup is made (templates/check.sh.j2)."""
     file = Path(SOCKETS, f"{instance}.archive-window")
     if window:
@@ -256,15 +216,10 @@ def _tell(instance: str, window: str) -> None:
         file.unlink(missing_ok=True)
 
 
-def _memory(instance: str) -> Path:
+def _find_checked_file(instance: str) -> Path:
     return Path(SOCKETS, f"{instance}.archive-whole")
 
 
 def _note(text: str) -> None:
     sys.stdout.write(f"{text}\n")
     sys.stdout.flush()
-
-
-def _say(text: str, status: int) -> int:
-    sys.stderr.write(f"{text}\n")
-    return status

@@ -39,7 +39,7 @@ class Lineage:
 
     def last(self, found: Info) -> Backup | None:
         """Return the newest backup with which a recovery can come to the timeline."""
-        return next((one for one in reversed(found.backups) if self.has(one)), None)
+        return next((backup for backup in reversed(found.backups) if self.has(backup)), None)
 
     def keeps(self, at: float, ends: Mapping[int, float]) -> bool:
         """Say whether this way has what the instance had at a time: no restore has given that up.
@@ -49,7 +49,7 @@ class Lineage:
         ways = sorted([*self.left, self.timeline])
         for timeline, since in self.set_back.items():
             following = ways[ways.index(timeline) + 1]
-            until = max((end for one, end in ends.items() if one < following), default=0.0)
+            until = max((end for number, end in ends.items() if number < following), default=0.0)
             if since < at <= until:
                 return False
         return True
@@ -66,7 +66,7 @@ def since_set_back(found: Info, way: Lineage) -> str:
 
 def read_lineage(timeline: int, history: str) -> Lineage:
     """Read the history of a timeline."""
-    back = {int(one): _time(words) for one, words in SET_BACK.findall(history)}
+    back = {int(number): _time(words) for number, words in SET_BACK.findall(history)}
     return Lineage(timeline, parse_history(history), back)
 
 

@@ -40,9 +40,6 @@ def keeper_unit(instance: str) -> str:
     return f"archive-keeper-{instance}"
 
 
-# --- What the keeper of an archive is told of an instance, in a file of the node. Pure
-
-
 @dataclass(frozen=True, slots=True)
 class KeptInstance:
     """What the keeper of an instance has to know of it; times are in seconds."""
@@ -67,12 +64,3 @@ def keeper_json(kept: Sequence[KeptInstance]) -> str:
     # The keeper of an earlier version takes no key that it doesn't know.
     told = {one.instance: {key: value for key, value in asdict(one).items() if value != ""} for one in kept}
     return json.dumps(told, indent=2) + "\n"
-
-
-def read_kept(text: str, instance: str) -> KeptInstance:
-    """Read what ``keeper_json`` wrote of one instance.
-
-    Raises:
-        KeyError: there is no such instance.
-    """
-    return KeptInstance(**json.loads(text)[instance])

@@ -24,9 +24,9 @@ OTHER = 99
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """One backup; ``begun`` and ``ended`` are seconds since 1970, positions are those of the log.
+    """One backup; ``begun`` and ``ended`` are seconds since 1970, positions are LSNs.
 
-    ``first`` and ``last`` are the names of the first and last file of the log that it needs. ``failed``: pages with
+    ``first`` and ``last`` are the names of the first and last WAL segment that it needs. ``failed``: pages with
     wrong checksums were found. Sizes are in bytes: of the database, and of what the backup added to the store.
     """
 
@@ -45,7 +45,7 @@ class Backup:
 
 @dataclass(frozen=True, slots=True)
 class Info:
-    """What the archive has of an instance; ``archive_id`` is the folder of its log, like ``17-1``.
+    """What the archive has of an instance; ``archive_id`` is the folder of its WAL, like ``17-1``.
 
     ``exists``: there is a stanza. ``version`` is the major version of PostgreSQL that it is for. What was archived of
     an older version is left out: it can't be restored to the instance any more.
@@ -65,7 +65,7 @@ class Info:
     @property
     def last_full(self) -> Backup | None:
         """The newest full backup."""
-        return next((one for one in reversed(self.backups) if one.kind == "full"), None)
+        return next((backup for backup in reversed(self.backups) if backup.kind == "full"), None)
 
 
 NOTHING = Info(exists=False, archive_id="", newest="", backups=())
@@ -78,7 +78,7 @@ def histories_command(stanza: str, archive_id: str) -> list[str]:
 
 
 def folders_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
-    """Return the command that lists the folders with a timeline's files of the log."""
+    """Return the command that lists the folders with a timeline's WAL segments."""
     only = f"--filter=^{timeline:08X}[0-9A-F]{{8}}$"
     return command(stanza, "--output=json", "repo-ls", only, f"archive/{stanza}/{archive_id}")
 
@@ -127,7 +127,7 @@ def create_command(stanza: str) -> list[str]:
 
 
 def upgrade_command(stanza: str) -> list[str]:
-    """Return the command that makes the archive take the log of a newer major version."""
+    """Return the command that makes the archive take the WAL of a newer major version."""
     return command(stanza, "stanza-upgrade")
 
 
@@ -140,7 +140,7 @@ def push_command(stanza: str, path: str) -> list[str]:
 
 
 def list_command(stanza: str, archive_id: str, folder: str) -> list[str]:
-    """Return the command that lists the files of the log whose names begin with the 16 digits ``folder``."""
+    """Return the command that lists the WAL segments whose names begin with the 16 digits ``folder``."""
     return command(stanza, "--output=json", "repo-ls", f"archive/{stanza}/{archive_id}/{folder}")
 
 
@@ -155,19 +155,19 @@ def parse_info(text: str) -> Info:
     found = json.loads(text, strict=False)
     if not found:
         return NOTHING
-    one = found[0]
-    if one["status"]["code"] == OTHER:
-        raise Unavailable(reason(one["repo"][0]["status"]["message"]))
-    if one["status"]["code"] in NO_STANZA:
+    stanza = found[0]
+    if stanza["status"]["code"] == OTHER:
+        raise Unavailable(reason(stanza["repo"][0]["status"]["message"]))
+    if stanza["status"]["code"] in NO_STANZA:
         return NOTHING
     # The newest database comes last: an upgrade begins a new one.
-    database = one["db"][-1] if one["db"] else {}
-    archives = [entry for entry in one["archive"] if entry["database"]["id"] == database.get("id")]
+    database = stanza["db"][-1] if stanza["db"] else {}
+    archives = [entry for entry in stanza["archive"] if entry["database"]["id"] == database.get("id")]
     return Info(
         exists=bool(database),
         archive_id=archives[-1]["id"] if archives else "",
         newest=(archives[-1]["max"] or "") if archives else "",
-        backups=tuple(_backup(entry) for entry in one["backup"] if entry["database"]["id"] == database.get("id")),
+        backups=tuple(_backup(entry) for entry in stanza["backup"] if entry["database"]["id"] == database.get("id")),
         version=str(database.get("version", "")),
     )
 
@@ -220,11 +220,6 @@ def complete_files(listed: Mapping[str, Any], segment_bytes: int = SEGMENT_BYTES
     """
     named = ((name.partition("-")[0], entry) for name, entry in listed.items() if not name.endswith(TEMPORARY))
     return {segment: entry for name, entry in named if (segment := parse_segment(name, segment_bytes))}
-
-
-def parse_names(text: str) -> frozenset[str]:
-    """Read the names in the answer of a command that lists."""
-    return frozenset(json.loads(text))
 
 
 def folders(segments: Iterable[str]) -> tuple[str, ...]:

@@ -1,7 +1,4 @@
-"""The program on a proxy: ``INSTANCE PORT VERB``. It pauses PgBouncer, watches HAProxy and reports problems.
-
-This module and all that it imports are installed on the machine, and run there with the standard library alone.
-"""
+"""The program on a proxy: ``INSTANCE PORT VERB``. It pauses PgBouncer, watches HAProxy and reports problems."""
 
 import subprocess
 import sys

@@ -27,18 +27,15 @@ Name = tuple[tuple[str, str], ...]
 
 
 async def search(machine: Runner, synced: Synced, filters: Sequence[str], attributes: Sequence[str]) -> list[Entry]:
-    """Return what fits any of the filters: they are asked one after the other, in one connection.
-
-    Raises:
-        DeploymentError: the directory can't be asked, or its answer isn't whole.
-        DeadlineExceeded, MachineError: see ``Runner.run``.
-    """
+    """Return the entries that match any filter; a failed or truncated search raises ``DeploymentError``."""
     argv = [
         *("ldapsearch", "-o", "ldif_wrap=no", "-x", "-H", synced.uri, "-D", synced.reader, "-y", DIRECTORY_PASSWORD),
         *("-b", synced.base, "-f", "-", "(&(objectClass=*)%s)", *attributes),
     ]
     try:
-        text = (await machine.run(argv, stdin="".join(f"{one}\n" for one in filters).encode(), timeout=ASK_S)).stdout
+        text = (
+            await machine.run(argv, stdin="".join(f"{term}\n" for term in filters).encode(), timeout=ASK_S)
+        ).stdout
     except CommandFailed as error:
         why = error.output.strip().rpartition("\n")[2] or f"status {error.status}"
         raise DeploymentError(f"the LDAP directory can't be queried: {why}", where=synced.instance) from error
@@ -63,7 +60,7 @@ def read_ldif(text: str) -> Iterator[Entry]:
             yield entry
 
 
-def any_of(terms: Iterable[str]) -> Iterator[str]:
+def combine_terms(terms: Iterable[str]) -> Iterator[str]:
     """Yield the filters that together find what fits any of the terms. Pure."""
     found: list[str] = []
     for term in terms:
@@ -75,36 +72,30 @@ def any_of(terms: Iterable[str]) -> Iterator[str]:
         yield f"(|{''.join(found)})"
 
 
-def filter_value(value: str) -> str:
+def escape_value(value: str) -> str:
     """Return a value as it stands in a filter. Pure."""
-    return re.sub(r"[\\*()\0]", lambda one: f"\\{ord(one[0]):02x}", value)
+    return re.sub(r"[\\*()\0]", lambda match: f"\\{ord(match[0]):02x}", value)
 
 
-def plain(text: str) -> str:
-    """Return a text so that two are equal that a directory takes for the same. Pure."""
+def normalize(text: str) -> str:
+    """Normalize a text as an LDAP directory does when it compares values. Pure."""
     return " ".join(unicodedata.normalize("NFKC", text).casefold().split())
 
 
 def read_name(text: str) -> Name:
     """Read a distinguished name. Pure."""
     parts = (part.partition("=") for part in re.findall(r"(?:\\.|[^\\,])+", text))
-    return tuple((plain(attribute), plain(_unescaped(value))) for attribute, _, value in parts)
+    return tuple((normalize(attribute), normalize(_unescaped(value))) for attribute, _, value in parts)
 
 
 def _unescaped(value: str) -> str:
     r"""Return a value in a distinguished name without its escapes: ``\,`` and ``\2C`` are both a comma."""
 
-    def one(found: re.Match[bytes]) -> bytes:
+    def unescape(found: re.Match[bytes]) -> bytes:
         return bytes.fromhex(found[1].decode()) if found[1] else found[2]
 
-    return re.sub(rb"\\(?:([0-9A-Fa-f]{2})|(.))", one, value.encode()).decode(errors="replace")
+    return re.sub(rb"\\(?:([0-9A-Fa-f]{2})|(.))", unescape, value.encode()).decode(errors="replace")
 
-
-# --- Who is in which group, as an LDAP directory says: the groups that count here are asked for, and then their
-# members
-#
-# No size limit is met so, however many others there are: OpenLDAP's counts a whole search, in pages or not. Source:
-# slapo-ppolicy(5); Microsoft, "Searching Using Range Retrieval" and "User-Account-Control attribute".
 
 GROUP = ("objectClass", "cn", "sAMAccountName", "distinguishedName", "member", "pwdLockoutDuration")
 PERSON = (
@@ -132,26 +123,21 @@ class Membership:
 
 
 async def ask_directory(machine: Runner, synced: Synced) -> Membership:
-    """Ask who is in the groups.
-
-    Raises:
-        DeploymentError: the directory can't be asked, its answer isn't whole, or it doesn't show who the members are.
-        DeadlineExceeded, MachineError: see ``Runner.run``.
-    """
-    found = await search(machine, synced, [*map(_group, synced.groups), POLICIES], GROUP)
+    """Return the groups' members; raise ``DeploymentError`` if the directory does not reveal all of them."""
+    found = await search(machine, synced, [*map(_match_group, synced.groups), POLICIES], GROUP)
     groups: dict[str, set[Name]] = {}
     terms: dict[Name, str] = {}
     for entry in found:
-        names = {plain(one) for key in ("cn", "samaccountname") for one in entry.get(key, ())}
-        ours = [group for group in synced.groups if plain(group) in names and not _is(entry, "pwdPolicy")]
-        members = await _members(machine, synced, entry) if ours else ()
-        terms |= {read_name(one): _term(entry, one) for one in members}
+        names = {normalize(name) for key in ("cn", "samaccountname") for name in entry.get(key, ())}
+        ours = [group for group in synced.groups if normalize(group) in names and not _has_class(entry, "pwdPolicy")]
+        members = await _list_members(machine, synced, entry) if ours else ()
+        terms |= {read_name(name): _match_entry(entry, name) for name in members}
         for group in ours:
             groups.setdefault(group, set()).update(map(read_name, members))
-    people = await search(machine, synced, [*any_of(terms.values())], PERSON) if terms else []
+    people = await search(machine, synced, [*combine_terms(terms.values())], PERSON) if terms else []
     if terms and not people:
         raise DeploymentError("the LDAP directory does not reveal the members of its groups", where=synced.instance)
-    told = membership(groups, people, [entry for entry in found if _is(entry, "pwdPolicy")])
+    told = membership(groups, people, [entry for entry in found if _has_class(entry, "pwdPolicy")])
     return Membership(told.people, told.locked, tuple(group for group in synced.groups if group not in groups))
 
 
@@ -159,23 +145,23 @@ def membership(
     groups: Mapping[str, Collection[Name]], people: Iterable[Entry], policies: Iterable[Entry]
 ) -> Membership:
     """Return who is in which groups, and who of them is locked. Pure."""
-    for_good = {read_name(one["dn"][0]): _number(one, "pwdlockoutduration") == 0 for one in policies}
+    for_good = {read_name(policy["dn"][0]): _read_number(policy, "pwdlockoutduration") == 0 for policy in policies}
     found: dict[str, frozenset[str]] = {}
     locked: set[str] = set()
     for entry in people:
         who = entry.get("uid", entry.get("samaccountname", ("",)))[0].lower()
         mine = frozenset(group for group, members in groups.items() if read_name(entry["dn"][0]) in members)
         # With a "$" at its end it is the account of a computer.
-        if not who or who.endswith("$") or _is(entry, "group") or _is(entry, "groupOfNames"):
+        if not who or who.endswith("$") or _has_class(entry, "group") or _has_class(entry, "groupOfNames"):
             continue
-        if _locked(entry, for_good):
+        if _is_locked(entry, for_good):
             locked.add(who)
         else:
             found[who] = found.get(who, frozenset()) | mine
     return Membership(found, frozenset(locked - found.keys()))
 
 
-def _locked(person: Entry, for_good: Mapping[Name, bool]) -> bool:
+def _is_locked(person: Entry, for_good: Mapping[Name, bool]) -> bool:
     """Say whether an account is locked, as OpenLDAP, FreeIPA and Active Directory put it.
 
     ``for_good`` maps password policies to whether a lock lasts until it is lifted by hand. One that ends by itself is
@@ -188,21 +174,17 @@ def _locked(person: Entry, for_good: Mapping[Name, bool]) -> bool:
         since == BY_HAND
         or bool(since and policies and all(policies))
         or person.get("nsaccountlock", ("",))[0].upper() == "TRUE"
-        or bool(_number(person, "useraccountcontrol") & DISABLED)
+        or bool(_read_number(person, "useraccountcontrol") & DISABLED)
     )
 
 
-async def _members(machine: Runner, synced: Synced, group: Entry) -> tuple[str, ...]:
-    """Return all members of a group: of a large one, Active Directory has to be asked for part after part.
-
-    Raises:
-        DeploymentError: it doesn't show all.
-    """
-    found, rest = _part(group, 0)
+async def _list_members(machine: Runner, synced: Synced, group: Entry) -> tuple[str, ...]:
+    """Return all members of a group, or raise ``DeploymentError``. Active Directory returns them in ranges."""
+    found, rest = _read_range(group, 0)
     while rest:
         dn = group["dn"][0]
-        answer = await search(machine, synced, [_term(group, dn)], [f"member;range={rest}-*"])
-        part, following = _part(answer[0], rest) if answer else ((), 0)
+        answer = await search(machine, synced, [_match_entry(group, dn)], [f"member;range={rest}-*"])
+        part, following = _read_range(answer[0], rest) if answer else ((), 0)
         if not part:
             what = f"the LDAP directory returned only {rest} members of {dn}, so no role was changed"
             raise DeploymentError(what, where=synced.instance)
@@ -210,7 +192,7 @@ async def _members(machine: Runner, synced: Synced, group: Entry) -> tuple[str, 
     return found
 
 
-def _part(group: Entry, first: int) -> tuple[tuple[str, ...], int]:
+def _read_range(group: Entry, first: int) -> tuple[tuple[str, ...], int]:
     """Return the members that an entry shows from the ``first`` on, and the number of the next; 0 if that is all."""
     for attribute, values in group.items():
         if shown := re.fullmatch(rf"member;range={first}-(\d+|\*)", attribute):
@@ -218,22 +200,22 @@ def _part(group: Entry, first: int) -> tuple[tuple[str, ...], int]:
     return (() if first else group.get("member", ())), 0
 
 
-def _group(group: str) -> str:
+def _match_group(group: str) -> str:
     """Return the filter that finds a group by its name."""
-    value = filter_value(group)
+    value = escape_value(group)
     return f"(&(|(objectClass=groupOfNames)(objectClass=group))(|(cn={value})(sAMAccountName={value})))"
 
 
-def _term(group: Entry, dn: str) -> str:
+def _match_entry(group: Entry, dn: str) -> str:
     """Return the term that finds an entry by its name, in the directory that has the group."""
-    return f"({'distinguishedName' if 'distinguishedname' in group else 'entryDN'}={filter_value(dn)})"
+    return f"({'distinguishedName' if 'distinguishedname' in group else 'entryDN'}={escape_value(dn)})"
 
 
-def _is(entry: Entry, kind: str) -> bool:
+def _has_class(entry: Entry, kind: str) -> bool:
     return kind.lower() in map(str.lower, entry.get("objectclass", ()))
 
 
-def _number(entry: Entry, attribute: str) -> int:
+def _read_number(entry: Entry, attribute: str) -> int:
     """Return the number that an attribute has; 0 where it has none."""
     value = entry.get(attribute, ("",))[0]
     return int(value) if re.fullmatch(r"-?\d+", value) else 0

@@ -42,7 +42,7 @@ class Change:
     takes: Literal["", "login", "role"] = ""
 
 
-def changes(
+def plan_changes(
     people: Mapping[str, Iterable[str]], groups: Mapping[str, Sequence[str]], roles: Iterable[Role]
 ) -> tuple[Change, ...]:
     """Return what makes the roles as the directory wants them.
@@ -58,12 +58,12 @@ def changes(
         wanted = {role for group in ours[person] for role in groups[group] if role in known}
         found += _let_in(person, wanted, known.get(person), given)
     out = [role for role in known.values() if PEOPLE in role.member_of and role.name not in ours]
-    for role in sorted(out, key=lambda one: one.name):
+    for role in sorted(out, key=lambda role: role.name):
         found += _lock_out(role, given)
     return tuple(found)
 
 
-def without_asking(
+def select_safe_changes(
     found: Sequence[Change], told: Membership, roles: Iterable[Role]
 ) -> tuple[tuple[Change, ...], tuple[str, ...]]:
     """Return the changes that need no confirmation, and why the others do: a line for each reason.
@@ -73,18 +73,18 @@ def without_asking(
     """
     made, why = tuple(found), []
     if told.missing:
-        kept = tuple(one for one in made if not one.takes or one.who in told.locked)
+        kept = tuple(change for change in made if not change.takes or change.who in told.locked)
         if kept != made:
             why.append(
                 f"nothing is revoked while a group is missing from the LDAP directory ({', '.join(told.missing)})"
             )
         made = kept
     able = sum(role.may_log_in and PEOPLE in role.member_of for role in roles)
-    out = sorted({one.who for one in made if one.takes == "login"})
+    out = sorted({change.who for change in made if change.takes == "login"})
     if len(out) > MOST_OUT or len(out) == able > 1:
         names = ", ".join(out[:MOST_OUT]) + (" …" if len(out) > MOST_OUT else "")
         why.append(f"{len(out)} of {able} users would lose their login at once ({names}), so nothing is revoked yet")
-        made = tuple(one for one in made if one.who not in out)
+        made = tuple(change for change in made if change.who not in out)
     return made, tuple(why)
 
 
@@ -100,9 +100,9 @@ def _let_in(person: str, wanted: set[str], role: Role | None, given: set[str]) -
     elif not role.may_log_in:
         yield Change(person, "may log in again", f"alter role {identifier(person)} login;\n")
     has = role.member_of & given if role else frozenset()
-    for one in sorted(wanted - has):
-        yield Change(person, f"gets {one}", f"grant {identifier(one)} to {identifier(person)};\n")
-    yield from _take(person, has - wanted)
+    for granted in sorted(wanted - has):
+        yield Change(person, f"gets {granted}", f"grant {identifier(granted)} to {identifier(person)};\n")
+    yield from _revoke(person, has - wanted)
 
 
 def _lock_out(role: Role, given: set[str]) -> Iterator[Change]:
@@ -110,9 +110,9 @@ def _lock_out(role: Role, given: set[str]) -> Iterator[Change]:
         # In this order: a client that connects again at once must not be let in.
         statements = f"alter role {identifier(role.name)} nologin;\n" + END.format(literal(role.name))
         yield Change(role.name, "can no longer log in", statements, takes="login")
-    yield from _take(role.name, role.member_of & given)
+    yield from _revoke(role.name, role.member_of & given)
 
 
-def _take(person: str, roles: Iterable[str]) -> Iterator[Change]:
-    for one in sorted(roles):
-        yield Change(person, f"loses {one}", f"revoke {identifier(one)} from {identifier(person)};\n", takes="role")
+def _revoke(person: str, roles: Iterable[str]) -> Iterator[Change]:
+    for role in sorted(roles):
+        yield Change(person, f"loses {role}", f"revoke {identifier(role)} from {identifier(person)};\n", takes="role")

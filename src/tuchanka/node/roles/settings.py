@@ -35,12 +35,3 @@ def roles_unit(instance: str) -> str:
 def synced_json(synced: Sequence[Synced]) -> str:
     """Return what the program reads: instance → what it has to know."""
     return json.dumps({one.instance: asdict(one) for one in synced}, indent=2) + "\n"
-
-
-def read_synced(text: str, instance: str) -> Synced:
-    """Read what ``synced_json`` wrote of one instance.
-
-    Raises:
-        KeyError: there is no such instance.
-    """
-    return Synced(**json.loads(text)[instance])

@@ -1,23 +1,22 @@
 """The program of the nodes that makes roles for people: ``roles-sync INSTANCE [--dry-run] [--yes]``.
 
-It runs where the primary is, every 20 s. A directory that can't be asked, or answers in part, changes nothing. What
-looks like a mistake there waits for ``--yes``, and the program fails until then. Only Python's standard library is
-there besides these modules.
+A timer starts it on the primary every 20 s. A failed or truncated LDAP query changes nothing. Changes that look like
+a mistake in the directory need ``--yes``, and the program fails until then.
 """
 
 import asyncio
 import json
 import re
 import sys
-from pathlib import Path
 
 from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres.psql import NOT_CONNECTED, psql
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.roles.directory import ask_directory
-from tuchanka.node.roles.roles import Change, Role, changes, without_asking
-from tuchanka.node.roles.settings import SYNCED, Synced, read_synced
+from tuchanka.node.roles.roles import Change, Role, plan_changes, select_safe_changes
+from tuchanka.node.roles.settings import SYNCED, Synced
+from tuchanka.node.timers import MISUSED, read_entry, report_exit
 
 DRY_RUN, YES = "--dry-run", "--yes"
 ROLES = """\
@@ -31,24 +30,21 @@ def main() -> int:
     """Run once for the instance that the first argument names; return the exit status."""
     instance, *options = sys.argv[1:] or [""]
     if not instance or not {DRY_RUN, YES}.issuperset(options):
-        return _say(f"usage: roles-sync INSTANCE [{DRY_RUN}] [{YES}]", 2)
-    try:
-        synced = read_synced(Path(SYNCED).read_text(encoding="utf-8"), instance)
-    except (OSError, ValueError, KeyError, TypeError):
-        return _say(f"{SYNCED} has no entry for {instance}: run 'tuchanka apply'", 2)
+        return report_exit(f"usage: roles-sync INSTANCE [{DRY_RUN}] [{YES}]", MISUSED)
+    synced = read_entry(SYNCED, instance, Synced)
     try:
         found, why = asyncio.run(sync(ThisMachine(""), synced, dry_run=DRY_RUN in options, agreed=YES in options))
     except TuchankaError as error:
         # A server that is starting or stopping is the cluster's business.
         away = isinstance(error, CommandFailed) and error.status == NOT_CONNECTED
-        return _say(str(error), 0 if away else 1)
+        return report_exit(str(error), 0 if away else 1)
     for change in found:
         print(f"{change.who}: {change.does}")  # noqa: T201 - it is its output
     if not why:
         return 0
     text = f"{instance}: {'; '.join(why)}; run 'tuchanka roles sync {instance} {YES}' to revoke anyway"
     if DRY_RUN not in options:
-        return _say(text, 1)
+        return report_exit(text, 1)
     print(text)  # noqa: T201
     return 0
 
@@ -56,20 +52,15 @@ def main() -> int:
 async def sync(
     machine: Runner, synced: Synced, *, dry_run: bool, agreed: bool = False
 ) -> tuple[tuple[Change, ...], tuple[str, ...]]:
-    """Make the roles as the directory wants them, or with ``dry_run`` only say what that takes.
+    """Make the roles match the directory. Return the changes, and why others wait until the user has ``agreed``.
 
-    Returns the changes, and why some are not among them that would take something from people; none of those is left
-    out if the user has ``agreed``.
-
-    Raises:
-        TuchankaError: the directory or the server can't be asked, and nothing is changed; or a statement failed, and
-            the others are done.
+    A statement that fails raises ``DeploymentError`` after the other statements have run.
     """
     told = await ask_directory(machine, synced)
     answer = json.loads((await psql(machine, synced.port, ROLES)).stdout)
-    roles = [Role(one["name"], one["may_log_in"], frozenset(one["member_of"])) for one in answer]
-    found = changes(told.people, synced.groups, roles)
-    made, why = (found, ()) if agreed else without_asking(found, told, roles)
+    roles = [Role(role["name"], role["may_log_in"], frozenset(role["member_of"])) for role in answer]
+    found = plan_changes(told.people, synced.groups, roles)
+    made, why = (found, ()) if agreed else select_safe_changes(found, told, roles)
     statements = "".join(change.statements for change in made)
     if statements and not dry_run:
         # One that fails, for whatever a person is called, is no reason to leave out the others.
@@ -78,8 +69,3 @@ async def sync(
             raise DeploymentError(f"not all roles could be changed: {failed[1]}", where=synced.instance)
     missing = (Change(group, "is not a group in the LDAP directory") for group in told.missing)
     return (*missing, *made), why
-
-
-def _say(text: str, status: int) -> int:
-    print(text, file=sys.stderr)  # noqa: T201
-    return status

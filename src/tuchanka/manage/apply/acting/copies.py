@@ -30,11 +30,7 @@ async def read_system_identifier(machine: Node, paths: InstancePaths) -> str:
 
 
 async def refuse_foreign_data(deployment: Deployment, instance: Instance, node: str, others: tuple[str, ...]) -> None:
-    """Refuse to copy an instance onto a node that has other data than the instance on the nodes ``others``.
-
-    Raises:
-        DeploymentError: it has something else.
-    """
+    """Refuse to copy an instance onto a node that has other data than the instance on the nodes ``others``."""
     machine, paths = deployment.machine(node), instance.paths
     await storage.check_layout(machine, paths)
     there = await read_system_identifier(machine, paths)
@@ -48,11 +44,7 @@ async def refuse_foreign_data(deployment: Deployment, instance: Instance, node: 
 
 
 async def refuse_occupied_directories(deployment: Deployment, instance: Instance, nodes: Iterable[str]) -> None:
-    """Refuse to create an instance in directories that are not empty, unless an earlier ``apply`` filled them.
-
-    Raises:
-        DeploymentError: one has something else.
-    """
+    """Refuse to create an instance in directories that are not empty, unless an earlier ``apply`` filled them."""
     if instance.data_from:
         what = "data_from is valid only while its cluster is created"
         raise DeploymentError(what, where=instance.name, hint="put the instance into a new cluster")
@@ -87,11 +79,7 @@ async def copy_instance(
 
 
 async def set_data_aside(machine: Node, paths: InstancePaths, change: int) -> None:
-    """Rename a copy's data directory, if it exists.
-
-    Raises:
-        DeploymentError: a server has it.
-    """
+    """Rename a copy's data directory, if it exists; refuse that while a server runs in the directory."""
     if await pg_ctl.port(machine, paths) is not None:
         raise DeploymentError(
             f"a server still runs on {paths.data}", where=machine.name, hint="stop that server, and run apply again"

@@ -106,11 +106,7 @@ async def create_cluster(deployment: Deployment, cluster: Cluster, change: int, 
 
 
 async def ask_devices(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-    """Check that every other node can query each node's fencing device, and is told that the node is on.
-
-    Raises:
-        DeploymentError: one doesn't.
-    """
+    """Raise ``DeploymentError`` unless each fencing device tells every other node that its node is on."""
     for device in cluster.fencing.devices:
         with progress.step("device", device.node):
             for answer in await require_part(stack_of(cluster).fencer, cluster).ask_device(

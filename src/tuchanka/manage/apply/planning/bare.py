@@ -179,11 +179,7 @@ def list_ports_to_try(topology: Topology, machines: Collection[str], bare: Colle
 
 
 async def try_ports(deployment: Deployment, machines: Collection[str], bare: Collection[str]) -> None:
-    """Listen on every port that these machines need of each other, and connect to it.
-
-    Raises:
-        DeploymentError: a firewall is in between.
-    """
+    """Raise ``DeploymentError`` if a firewall blocks a port that these machines need of each other."""
     ports = list_ports_to_try(deployment.topology, machines, bare)
     address = {name: str(deployment.topology.machine(name).address) for name in machines}
     ways = {f"{port.protocol}:{address[to]}:{port.number}": (to, port) for to in ports for port in ports[to]}

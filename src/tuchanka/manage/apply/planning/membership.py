@@ -94,11 +94,7 @@ def find_member_changes(now: Cluster, earlier: Sequence[Topology]) -> Reshape:
 
 
 def refuse_unsafe_members(now: Topology, cluster: Cluster, earlier: Sequence[Topology], *, prune: bool) -> None:
-    """Refuse a change of members that would interrupt the service, or remove something without ``prune``.
-
-    Raises:
-        DeploymentError: it wouldn't; the message says what to do instead.
-    """
+    """Refuse a change of members that would interrupt the service, or remove something without ``prune``."""
     for what, hint in _list_refusals(now, cluster, earlier, prune=prune):
         raise DeploymentError(what, where=cluster.name, hint=hint)
 

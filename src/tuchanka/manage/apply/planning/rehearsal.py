@@ -95,11 +95,7 @@ async def _refuse_unusable_files(transition: Transition, step: Step) -> None:
 
 
 async def check_preconditions(deployment: Deployment, name: str, paths: Collection[str] | None = None) -> None:
-    """Run the preconditions of these files of a machine, or of all its files. A file that is removed has none.
-
-    Raises:
-        DeploymentError: a precondition has failed.
-    """
+    """Raise ``DeploymentError`` if a machine fails the precondition of a wanted file, among ``paths`` if given."""
     for path, impact in render_wanted(name, deployment.topology, (), {}).usages.items():
         if impact.precondition and (paths is None or path in paths):
             done = await deployment.machine(name).run(["sh"], stdin=impact.precondition.encode(), check=False)

@@ -114,11 +114,7 @@ def decide_steps(
     prune: bool = False,
     renew: Sequence[Renewable] = (),
 ) -> Work:
-    """Return the steps that ``apply`` takes for a plan; ``begun`` are the topologies of unfinished changes.
-
-    Raises:
-        DeploymentError: it does nothing; the message says what to do instead.
-    """
+    """Return the steps for a plan, or refuse the plan; ``begun`` are the topologies of unfinished changes."""
     for machine, stamp in plan.stamps.items():
         refuse_newer(stamp, machine)
     earlier = (was, *begun)
@@ -514,11 +510,7 @@ def _plan_instance(
 
 
 def _must_primary_go_first(instance: Instance, differences: Sequence[Difference], primary: str) -> bool:
-    """Say whether the primary must be changed before the standbys.
-
-    Raises:
-        DeploymentError: the standbys have to, too.
-    """
+    """Say whether the primary must be changed before the standbys; refuse a change that needs both orders."""
     bound = [difference for difference in differences if difference.subject in AT_LEAST]
     down = [difference.subject for difference in bound if difference.where == primary and difference.direction < 0]
     up = [difference.subject for difference in bound if difference.where != primary and difference.direction > 0]
