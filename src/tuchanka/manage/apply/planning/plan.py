@@ -104,7 +104,8 @@ async def _find_alone(deployment: Deployment, primaries: Collection[str]) -> tup
         has_pairs = any(instance.is_pair for instance in cluster.instances)
         if has_pairs and all(instance.name in primaries for instance in cluster.instances):
             state = await stack_of(cluster).observe(deployment, cluster)
-            if any(instance.pair and instance.primary in instance.pair.sole for instance in state.instances):
+            pairs = [(instance.primary, instance.pair) for instance in state.instances if instance.pair]
+            if any(primary in pair.sole and pair.mode != "synchronous" for primary, pair in pairs):
                 alone.append(cluster.name)
     return tuple(alone)
 
