@@ -1,4 +1,4 @@
-"""What the keeper uses of Corosync's libraries: membership events, the witness's vote, and messages to the peer.
+"""The binding of Corosync's libraries: the quorum, memberships, the witness's vote, and messages to the peer.
 
 A call blocks while Corosync hangs; the watchdog of the keeper's unit ends that wait.
 Sources: quorum_overview(3), votequorum_getinfo(3), cpg_overview(3).
@@ -14,6 +14,7 @@ U32, U64, POINTER = ctypes.c_uint32, ctypes.c_uint64, ctypes.c_void_p
 OK, DISPATCH_ALL, AGREED, CURRENT_AND_CHANGES = 1, 2, 2, 3
 FLAGS, VOTE_IS_CAST = 7, 128 | 256
 QNETD_PORT = 5403
+LIBQUORUM = "libquorum.so.5"
 
 
 class CorosyncUnavailable(Exception):
@@ -35,24 +36,39 @@ class RingId(ctypes.Structure):
     _fields_ = (("node", U32), ("sequence", U64))
 
 
+class Quorum:
+    """Asks for the quorum without joining a group, and connects again after Corosync has restarted."""
+
+    def __init__(self) -> None:
+        self._library = ctypes.CDLL(LIBQUORUM)
+        self._handle: ctypes.c_uint64 | None = None
+
+    def is_quorate(self) -> bool:
+        """Say whether Corosync runs, and this node is in the partition with quorum."""
+        answer = ctypes.c_int()
+        if self._handle is None:
+            handle = U64()
+            if self._library.quorum_initialize(ctypes.byref(handle), None, ctypes.byref(answer)) != OK:
+                return False
+            self._handle = handle
+        if self._library.quorum_getquorate(self._handle, ctypes.byref(answer)) == OK:
+            return bool(answer.value)
+        self._library.quorum_finalize(self._handle)
+        self._handle = None
+        return False
+
+
 class Corosync:
-    """A connection to the local Corosync, as a member of one process group."""
+    """A member of one process group. Connecting, and taking in events, can raise ``CorosyncUnavailable``."""
 
     def __init__(self, group: str) -> None:
-        """Connect.
-
-        Raises:
-            CorosyncUnavailable: that failed.
-        """
         self.members, self.quorate, self.losses, self.lone_rings = 0, False, 0, 0
         self.coming_members = 0
         """Known sooner than ``members``: while Corosync waits for the quorum device's vote in the new membership."""
         self._ring = RingId()
         self._mail: list[str] = []
         self._host, self._session = Host(), ""
-        self._quorum, self._votes, self._cpg = (
-            ctypes.CDLL(f"lib{name}") for name in ("quorum.so.5", "votequorum.so.8", "cpg.so.4")
-        )
+        self._quorum, self._votes, self._cpg = map(ctypes.CDLL, (LIBQUORUM, "libvotequorum.so.8", "libcpg.so.4"))
         self._of_quorum, self._of_votes, self._of_cpg, self._node = U64(), U64(), U64(), U32()
         self._callbacks = (
             ctypes.CFUNCTYPE(None, U64, U32, U64, U32, POINTER)(self._note_quorum),
@@ -80,11 +96,7 @@ class Corosync:
         self.descriptors = [descriptor.value for descriptor in descriptors]
 
     def follow_quorum(self) -> None:
-        """Take in every event of the quorum, since a loss may last only a few milliseconds.
-
-        Raises:
-            CorosyncUnavailable: Corosync has ended.
-        """
+        """Take in every event of the quorum, since a loss may last only a few milliseconds."""
         _require(self._quorum.quorum_dispatch(self._of_quorum, DISPATCH_ALL))
         _require(self._votes.votequorum_dispatch(self._of_votes, DISPATCH_ALL))
 
@@ -120,6 +132,8 @@ class Corosync:
 
     def find_session(self) -> str:
         """Return corosync-qdevice's socket to the witness. The long list of all sockets is read rarely."""
+        if self._host.is_still_open(self._session):
+            return self._session
         held = self._host.list_sockets(self._host.find_qdevice())
         if held and self._session not in held:
             self._session = min(held.intersection(self._host.list_connections(QNETD_PORT)), default="")

@@ -1,8 +1,8 @@
 """Reads a data directory without its server or PostgreSQL's programs. Sources: pg_control.h, pidfile.h."""
 
+import os
 import struct
 from contextlib import suppress
-from pathlib import Path
 from typing import NamedTuple
 
 from tuchanka.node.session import as_postgres
@@ -32,15 +32,24 @@ def parse_postmaster_pid(head: bytes) -> int:
     return int(pid) if pid.isdigit() else 0
 
 
+def read_head(path: str, size: int) -> bytes:
+    """Return the first bytes of a file. The keeper reads hundreds a second, and pathlib is too slow for that."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        return os.read(descriptor, size)
+    finally:
+        os.close(descriptor)
+
+
 def read_data_file(path: str, size: int) -> bytes:
     """Return the first bytes of a file in a data directory; none if the file cannot be read."""
-    with suppress(FileNotFoundError, PermissionError), as_postgres(), Path(path).open("rb") as file:
-        return file.read(size)
+    with suppress(FileNotFoundError, PermissionError), as_postgres():
+        return read_head(path, size)
     return b""
 
 
 def is_working_in(pid: int, directory: str) -> bool:
     """Say whether a process of the user postgres has this working directory."""
     with suppress(FileNotFoundError, ProcessLookupError, PermissionError), as_postgres():
-        return Path(directory).samefile(f"/proc/{pid}/cwd")
+        return os.path.samestat(os.stat(directory), os.stat(f"/proc/{pid}/cwd"))  # noqa: PTH116 - see read_head
     return False

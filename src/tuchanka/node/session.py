@@ -21,6 +21,7 @@ OPTIONS = (
     "-c statement_timeout=0 -c log_statement=none -c log_min_duration_statement=-1 -c log_duration=off"
 )
 SUPERUSER = f"user=postgres dbname=postgres options='{OPTIONS}'"
+_find_user = cache(pwd.getpwnam)
 
 
 @contextmanager
@@ -29,7 +30,7 @@ def as_postgres() -> Iterator[None]:
     if os.geteuid() != 0:
         yield
         return
-    user = pwd.getpwnam("postgres")
+    user = _find_user("postgres")
     os.setegid(user.pw_gid)
     os.seteuid(user.pw_uid)
     try:
@@ -55,9 +56,17 @@ class Session:
         self._target = f"host={sockets} port={port} application_name={name} {login}"
         self._connection: ctypes.c_void_p | None = None
         self._state, self._began = FAILED, 0.0
+        self._prepared = ""
 
-    def ask(self, query: str) -> list[str] | None:
-        """Return the first row of the result, an empty list for no row, or ``None`` if the server gave no answer."""
+    def ask(self, query: str, *, prepare: bool = False) -> list[str] | None:
+        """Return the first row of the result, an empty list for no row, or ``None`` if the server gave no answer.
+
+        ``prepare`` is for the one query that a program repeats: planning that query costs more than running it.
+        """
+        if prepare:
+            if self._prepared != query and self.ask(f"deallocate all; prepare repeated as {query}") is None:
+                return None
+            self._prepared, query = query, "execute repeated"
         return self.receive(ASK_S, abandon=True) if self.send(query) else None
 
     def send(self, query: str) -> bool:
@@ -83,6 +92,7 @@ class Session:
             result = ctypes.c_void_p(libpq.PQgetResult(self._connection))
             if result.value is None:
                 return row
+            row = None
             if libpq.PQresultStatus(result) in SUCCEEDED:
                 fields = libpq.PQnfields(result) if libpq.PQntuples(result) else 0
                 row = [libpq.PQgetvalue(result, 0, field).decode(errors="replace") for field in range(fields)]
@@ -94,7 +104,7 @@ class Session:
         """Close the connection. A query that runs is not cancelled."""
         if self._connection is not None:
             self._libpq.PQfinish(self._connection)
-        self._connection, self._state = None, FAILED
+        self._connection, self._state, self._prepared = None, FAILED, ""
 
     def _connect(self, end: float) -> bool:
         if self._connection is None:

@@ -1,5 +1,6 @@
 """What the keeper uses of the operating system: the clock, files, processes and commands. Nothing here decides."""
 
+# ruff: noqa: PTH115, PTH116, PTH208 - see read_head
 import os
 import random
 import select
@@ -9,10 +10,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from tuchanka.node.data_directory import is_working_in, read_data_file
+from tuchanka.node.data_directory import is_working_in, read_data_file, read_head
 from tuchanka.node.session import as_postgres
 
 ESTABLISHED = "01"
+LARGEST_BYTES = 4096
 QDEVICE_PID = "/run/corosync-qdevice/corosync-qdevice.pid"
 GONE = (FileNotFoundError, ProcessLookupError)
 
@@ -22,6 +24,9 @@ class Host:
 
     read_data_file = staticmethod(read_data_file)
     is_working_in = staticmethod(is_working_in)
+
+    def __init__(self) -> None:
+        self._links: dict[str, str] = {}
 
     def read_clock(self) -> float:
         """Return the monotonic time in seconds."""
@@ -37,12 +42,15 @@ class Host:
 
     def exists(self, path: str) -> bool:
         """Say whether a file exists."""
-        return Path(path).exists()
+        try:
+            return bool(os.stat(path))
+        except (FileNotFoundError, NotADirectoryError):
+            return False
 
     def read_file(self, path: str) -> str | None:
         """Return the text of one of the keeper's own files, or ``None`` if the file does not exist."""
         try:
-            return Path(path).read_text(encoding="utf-8")
+            return read_head(path, LARGEST_BYTES).decode()
         except FileNotFoundError:
             return None
 
@@ -76,7 +84,7 @@ class Host:
     def read_modification_time(self, path: str) -> int:
         """Return when a file in a data directory was last written, in seconds since 1970, or 0."""
         with suppress(FileNotFoundError, PermissionError), as_postgres():
-            return int(Path(path).stat().st_mtime)
+            return int(os.stat(path).st_mtime)
         return 0
 
     def list_children(self, pid: int) -> dict[int, str]:
@@ -89,12 +97,18 @@ class Host:
 
     def list_sockets(self, pid: int) -> set[str]:
         """Return the sockets of a process, each as ``socket:[INODE]``."""
-        held = set[str]()
+        self._links = {}
         with suppress(*GONE, PermissionError):
-            for link in Path(f"/proc/{pid}/fd").iterdir():
+            for link in (f"/proc/{pid}/fd/{number}" for number in os.listdir(f"/proc/{pid}/fd")):
                 with suppress(FileNotFoundError):
-                    held.add(str(link.readlink()))
-        return {name for name in held if name.startswith("socket:")}
+                    self._links[os.readlink(link)] = link
+        return {name for name in self._links if name.startswith("socket:")}
+
+    def is_still_open(self, socket: str) -> bool:
+        """Say whether a socket that ``list_sockets`` has last returned still has its descriptor in that process."""
+        with suppress(*GONE, PermissionError):
+            return socket in self._links and os.readlink(self._links[socket]) == socket
+        return False
 
     def list_connections(self, remote_port: int) -> dict[str, int]:
         """Return socket → local port for the TCP connections to a port. This is slow on a busy server."""

@@ -64,7 +64,7 @@ class LocalServer:
 
     def look(self) -> Look | None:
         """Return the primary's state; ``None`` if the server does not answer, or is a standby."""
-        row = self._session.ask(LOOK.format(peer=self._settings.peer))
+        row = self._session.ask(LOOK.format(peer=self._settings.peer), prepare=True)
         if not row:
             return None
         replicas = tuple(Replica(*fields) for fields in json.loads(row[1] or "[]"))

@@ -1,12 +1,12 @@
 """Finds out the role of the node's server, from PostgreSQL, Corosync and Pacemaker."""
 
-import ctypes
 import json
 import re
 import subprocess
 import time
 from typing import NoReturn
 
+from tuchanka.node.corosync import Quorum
 from tuchanka.node.role_check.answers import Role
 from tuchanka.node.session import Session
 
@@ -16,35 +16,12 @@ SOON_S, SOON_FOR_S = 0.02, 10.0
 FRESH_S = 1.0
 """A node that has not heard from its server and from Corosync for so long is not sure."""
 LOCATE_S = 5.0
-CS_OK = 1
 ROLE = """\
 select pg_is_in_recovery(),
   case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end - '0/0',
   (select coalesce(json_object_agg(application_name, sync_state), '{}') from pg_stat_replication
     where state = 'streaming'),
   exists (select from pg_stat_wal_receiver where status = 'streaming')"""
-
-
-class Quorum:
-    """Corosync's quorum. A call blocks while Corosync hangs. Source: quorum_getquorate(3)."""
-
-    def __init__(self) -> None:
-        self._library = ctypes.CDLL("libquorum.so.5")
-        self._handle: ctypes.c_uint64 | None = None
-
-    def is_quorate(self) -> bool:
-        """Say whether Corosync runs, and this node is in the partition with quorum."""
-        answer = ctypes.c_int()
-        if self._handle is None:
-            handle = ctypes.c_uint64()
-            if self._library.quorum_initialize(ctypes.byref(handle), None, ctypes.byref(answer)) != CS_OK:
-                return False
-            self._handle = handle
-        if self._library.quorum_getquorate(self._handle, ctypes.byref(answer)) == CS_OK:
-            return bool(answer.value)
-        self._library.quorum_finalize(self._handle)
-        self._handle = None
-        return False
 
 
 class Observer:
@@ -75,7 +52,7 @@ class Observer:
             time.sleep(SOON_S if is_awaited else EVERY_S)
 
     def _find_role(self) -> Role:
-        row = self._session.ask(ROLE)
+        row = self._session.ask(ROLE, prepare=True)
         is_quorate = self._quorum.is_quorate()
         is_primary = bool(row and row[0] == "f")
         # Pacemaker is asked once for each time as a primary: a server that was promoted by hand is never confirmed.

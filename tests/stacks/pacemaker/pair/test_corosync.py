@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from tuchanka.node.corosync import POINTER, U32, U64, Corosync, CorosyncUnavailable, RingId, Standing
+from tuchanka.node.corosync import POINTER, U32, U64, Corosync, CorosyncUnavailable, Quorum, RingId, Standing
 from tuchanka.node.pair.host import Host
 
-OUTPUTS = {"quorum_fd_get": 11, "cpg_fd_get": 12, "votequorum_fd_get": 13, "cpg_local_get": 1}
+OUTPUTS = {"quorum_fd_get": 11, "cpg_fd_get": 12, "votequorum_fd_get": 13, "cpg_local_get": 1, "quorum_getquorate": 1}
 CALLBACKS = {
     "quorum": (0, ctypes.CFUNCTYPE(None, U64, U32, U64, U32, POINTER)),
     "cpg": (0, ctypes.CFUNCTYPE(None, U64, POINTER, U32, U32, POINTER, ctypes.c_size_t)),
@@ -127,3 +127,22 @@ def test_the_list_of_all_connections_is_read_only_for_a_new_socket(monkeypatch: 
     corosync.find_session()
     monkeypatch.delattr(Host, "list_connections")
     assert corosync.find_session() == "first"
+
+
+@pytest.mark.usefixtures("libraries")
+def test_no_sockets_are_listed_while_the_session_is_open(monkeypatch: pytest.MonkeyPatch):
+    corosync = Corosync("pair")
+    corosync.find_session()
+    monkeypatch.delattr(Host, "list_sockets")
+    monkeypatch.setattr(Host, "is_still_open", lambda _, name: name == "first")
+    assert corosync.find_session() == "first"
+
+
+@pytest.mark.parametrize("failing", ["quorum_initialize", "quorum_getquorate"])
+def test_the_role_check_has_no_quorum_after_a_failed_call_and_connects_again(libraries: Libraries, failing: str):
+    quorum, libraries.failing = Quorum(), failing
+    assert not quorum.is_quorate()
+    for connects in (True, False):
+        libraries.failing, libraries.calls = "", {}
+        assert quorum.is_quorate()
+        assert ("quorum_initialize" in libraries.calls) == connects

@@ -176,3 +176,14 @@ def test_only_a_stopped_primary_that_started_unwatched_begins_an_epoch(copy: Loc
         Path(name).write_text("text")
     copy.note_unwatched_run()
     assert copy.read_epoch() == (0 if excuse else 1000)
+
+
+def test_a_socket_is_no_longer_open_when_another_takes_its_descriptor(copy: LocalCopy):
+    with socket.socket() as first, socket.socket() as second:
+        name = f"socket:[{os.fstat(first.fileno()).st_ino}]"
+        assert not copy.host.is_still_open(name)
+        assert name in copy.host.list_sockets(os.getpid())
+        assert copy.host.is_still_open(name)
+        os.dup2(second.fileno(), first.fileno())
+        assert not copy.host.is_still_open(name)
+    assert not copy.host.is_still_open(name)
