@@ -4,26 +4,30 @@ import subprocess
 from dataclasses import replace
 from itertools import product
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from tests import clock
-from tests.fake_machines import FakeProvider
+from tests.fake_machines import FakeProvider, use_stack
 from tests.stacks.pacemaker.test_bring_up import world
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen, view
 from tests.stacks.patroni import test_reports as patroni
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT
 from tuchanka.cluster.alarms import figures_of, judged
+from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.health import against, problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.cluster.unknowns import find_node_unknowns, find_start_unknowns
+from tuchanka.manage.operations import archive
 from tuchanka.node.restore import node_state
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
+from tuchanka.stacks.pacemaker.operate import switchover
 from tuchanka.stacks.pacemaker.render.files import node_settings
 from tuchanka.stacks.pacemaker.restore import bring_up, offers, repair
 from tuchanka.stacks.pacemaker.restore.needs import may_serve, to_restore
@@ -161,3 +165,24 @@ def test_a_node_does_not_restore_itself_after_a_timeout(probe: str):
     here = node_state.read_here(settings, f"@@crm\n{seen('healthy.xml')}\n@@{probe}\n{TIMED_OUT}")
     with pytest.raises(DeploymentError, match="the state of krogan2 is unknown"):
         clock.run(node_state.look_at_instance(FakeProvider().machine(B), settings, settings.instances[0], here, {}))
+
+
+def test_planned_work_does_not_take_silent_nodes_for_a_stopped_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    silent, (instance,) = join_reports(CLUSTER, {A: SILENT, B: SILENT}), CLUSTER.instances
+    lab, states = world(tmp_path, monkeypatch, silent).lab, [silent]
+
+    async def observe(*_: object, **__: object) -> ClusterState:
+        return states.pop(0) if states[1:] else states[0]
+
+    monkeypatch.setattr(switchover, "observe", observe)
+    use_stack(SimpleNamespace(observe=observe))
+    assert "in time" in switchover.standby_refusal(silent, A, CLUSTER.instances)
+    with pytest.raises(DeploymentError, match="unknown"):
+        clock.run(find_primary_node(lab, CLUSTER, instance))
+    for command in (switchover.plan(lab, CLUSTER, instance, None), archive._push_wal(lab, CLUSTER, instance)):
+        with pytest.raises(DeadlineExceeded, match="answer"):
+            clock.run(command)
+    states.append(join_reports(CLUSTER, healthy()))
+    assert clock.run(switchover.plan(lab, CLUSTER, instance, None)).target == B

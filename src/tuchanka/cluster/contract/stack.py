@@ -16,6 +16,8 @@ from tuchanka.cluster.contract.operate import Operator
 from tuchanka.cluster.contract.restore import Restorer
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.system import system_files
+from tuchanka.cluster.state import ClusterState
+from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.services import registry
 from tuchanka.topology.traits import NAMES, StackName
@@ -71,6 +73,9 @@ async def find_primary_node(deployment: Deployment, cluster: Cluster, instance: 
         DeploymentError: there is none.
     """
     seen = (await stack_of(cluster).observe(deployment, cluster)).instance(instance.name)
+    if seen.primary is None and seen.is_primary_unknown:
+        what = f"the primary of {instance.name} is unknown, because a node gave no answer"
+        raise DeploymentError(what, where=cluster.name, hint="run 'tuchanka status', then repeat the command")
     copy = seen.copy(seen.primary or "")
     if copy is None:
         raise DeploymentError(
@@ -110,3 +115,12 @@ def _stack(name: StackName, module: str = "stack") -> Stack:
     # Imported only now: a command that needs no stack starts sooner without.
     found: Stack = import_module(f"tuchanka.stacks.{name}.{module}").STACK
     return found
+
+
+async def observe_for_decision(deployment: Deployment, cluster: Cluster) -> ClusterState:
+    """Return a state that shows whether the cluster runs, and where its primaries are.
+
+    Raises:
+        DeadlineExceeded: the nodes leave that open.
+    """
+    return await observe_until_known(lambda: stack_of(cluster).observe(deployment, cluster), find_start_unknowns)

@@ -82,7 +82,8 @@ async def catch_up(
     state = await stack_of(cluster).observe(deployment, cluster)
     primaries = {instance.name: primary for instance in state.instances if (primary := instance.primary)}
     if len(primaries) < len(cluster.instances):
-        return [DeploymentError("has no primary", where=cluster.name)]
+        what = "gave no answer about its primary" if state.is_undetermined else "has no primary"
+        return [DeploymentError(what, where=cluster.name)]
     await together(*(make_ready(deployment.machine(name)) for name in {*nodes, *certified} if name in wake))
     _, failed = await apart(*(_certify(deployment, name, progress) for name in certified))
     # A running node that keeps the old key while the others load the new key is cut off from them.

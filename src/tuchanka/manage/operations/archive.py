@@ -10,7 +10,7 @@ from tuchanka.cluster.archive.backup import make_backup, must_be_archived, must_
 from tuchanka.cluster.archive.refill import stays_behind
 from tuchanka.cluster.archive.restore import Aside, Target
 from tuchanka.cluster.contract.restore import PlannedStep, Refill
-from tuchanka.cluster.contract.stack import find_primary_node, stack_of
+from tuchanka.cluster.contract.stack import find_primary_node, observe_for_decision, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.manage.moves import record
@@ -207,6 +207,6 @@ async def _find_left_behind(deployment: Deployment, cluster: Cluster, instance: 
 
 async def _push_wal(deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
     """Archive the primary's current WAL, if there is a primary, since the recovery target may be in it."""
-    primary = (await stack_of(cluster).observe(deployment, cluster)).instance(instance.name).primary
+    primary = (await observe_for_decision(deployment, cluster)).instance(instance.name).primary
     if primary is not None:
         await push_all(deployment.machine(primary), primary, instance.name, instance.port)

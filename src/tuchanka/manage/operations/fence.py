@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.fence import DeviceAnswer, FencingPlan
-from tuchanka.cluster.contract.stack import require_part, stack_of
+from tuchanka.cluster.contract.stack import observe_for_decision, require_part, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import Power, PowerLog
@@ -47,7 +47,7 @@ async def plan_fencing(deployment: Deployment, cluster: Cluster, node: str) -> F
         DeploymentError, SwitchoverRefused: the stack can't, or the cluster would not serve on.
     """
     stack = stack_of(cluster)
-    return require_part(stack.fencer, cluster).plan(await stack.observe(deployment, cluster), cluster, node)
+    return require_part(stack.fencer, cluster).plan(await observe_for_decision(deployment, cluster), cluster, node)
 
 
 async def fence_node(

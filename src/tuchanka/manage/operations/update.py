@@ -13,7 +13,7 @@ from pathlib import Path
 from tuchanka.base.files import write_atomically
 from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.contract.operate import Absence
-from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
@@ -54,7 +54,7 @@ async def plan_update(
         with progress.step("packages", name):
             return await _upgrades(deployment, name).find_changes(deployment.machine(name))
 
-    names = order_nodes(await stack_of(cluster).observe(deployment, cluster), begun)
+    names = order_nodes(await observe_for_decision(deployment, cluster), begun)
     found = dict(zip(names, await together(*map(ask_mirror, names)), strict=True))
     due = await find_reboots_due(deployment, names) if reboot else []
     return {name: changes for name, changes in found.items() if changes or name in {begun, *due}}
@@ -79,7 +79,7 @@ async def update_cluster(
         SwitchoverRefused: no standby could take over what a node has.
         CommandFailed: the installation failed; its node is in standby, and the next run goes on there.
     """
-    names = order_nodes(await stack_of(cluster).observe(deployment, cluster)) if planned is None else planned
+    names = order_nodes(await observe_for_decision(deployment, cluster)) if planned is None else planned
     gaps: dict[str, Gap] = {}
 
     async def update_nodes(leave: Callable[[Absence], Awaitable[object]]) -> None:

@@ -16,6 +16,7 @@ from tuchanka.base.sections import limited
 from tuchanka.base.system_paths import PATHS
 from tuchanka.base.waiting import UNLIMITED_S
 from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Part
+from tuchanka.cluster.contract.stack import observe_for_decision
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
@@ -29,7 +30,6 @@ from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.common.server_progress import watch_servers
 from tuchanka.stacks.pacemaker import cib
-from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate import members as membership
 from tuchanka.stacks.pacemaker.operate.members import RELOAD
@@ -131,7 +131,7 @@ class PacemakerConfiguration:
 
     async def take_secrets(self, deployment: Deployment, cluster: Cluster) -> None:
         """In a reload all nodes take the new key beside the old one, and then drop that. Source: corosync.conf(5)."""
-        running = [node.name for node in (await observe(deployment, cluster)).nodes if node.online]
+        running = [node.name for node in (await observe_for_decision(deployment, cluster)).nodes if node.online]
         for name in running[:1]:
             await deployment.machine(name).run(RELOAD.split())
 

@@ -11,6 +11,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
 from tuchanka.cluster.proxies import pause_clients
+from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.checkpoint import checkpoint
@@ -41,7 +42,11 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
     seen = state.instance(instance.name)
     source = seen.copy(seen.primary or "")
     if source is None or source.lsn is None:
-        what = "etcd or a server answered too late" if state.late else "there is no primary to switch over from"
+        what = (
+            "etcd or a server answered too late"
+            if state.late or state.unseen
+            else "there is no primary to switch over from"
+        )
         raise SwitchoverRefused(what, where=instance.name, hint="run 'tuchanka status' for details")
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)
@@ -219,7 +224,7 @@ async def set_maintenance(
 
 async def start_anew(deployment: Deployment, cluster: Cluster) -> None:
     """Restart each Patroni that runs, so that it reads its passwords; the servers keep running."""
-    state = await observe(deployment, cluster)
+    state = await observe_until_known(lambda: observe(deployment, cluster), find_start_unknowns)
     for instance in cluster.instances:
         on = (state.node(name) for name in instance.nodes)
         nodes = [

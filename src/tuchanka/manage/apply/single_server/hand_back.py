@@ -12,7 +12,7 @@ from tuchanka.base.quoting import literal
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.single_server import handover_of
-from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.inherited import read_inheritance, record_inheritance
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
@@ -148,7 +148,7 @@ async def _stop_stack(servers: Servers, planned: HandBack, progress: Progress) -
     cluster, instance = planned.cluster, planned.instance
     stack = stack_of(cluster)
     with progress.step("stop", cluster.name) as note:
-        state = await stack.observe(servers, cluster)
+        state = await observe_for_decision(servers, cluster)
         if any(node.online for node in state.nodes):
             if not state.maintenance or all(node.online for node in state.nodes):
                 await (await stack.set_maintenance(servers, cluster, "on"))(note)

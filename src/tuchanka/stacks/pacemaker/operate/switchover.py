@@ -131,6 +131,8 @@ def caught_up(state: PacemakerState, switch: Switch) -> str:
 
 def standby_refusal(state: ClusterState, node: str, instances: tuple[Instance, ...]) -> str:
     """Return why a node may not go into standby: whose commits would be lost, or would wait; empty if it may."""
+    if state.is_undetermined:
+        return "no node reported the cluster's state in time"
     if state.running and not state.quorum.quorate:
         return "the cluster has no quorum"
     for instance in instances:
@@ -201,9 +203,19 @@ async def plan(
         nonlocal state
         state = await observe(deployment, cluster, thorough=True)
         # Without the cluster or its quorum no primary will come: what is to be said is said at once.
-        return state.instance(instance.name).primary is not None or not state.running or not state.quorum.quorate
+        is_hopeless = not (state.is_undetermined or (state.running and state.quorum.quorate))
+        return state.instance(instance.name).primary is not None or is_hopeless
 
-    await wait_until(has_primary, deadline_s=PRIMARY_S, interval_s=0.5, what=f"a primary of {instance.name}")
+    def describe_silence() -> str:
+        return "the nodes gave no answer" if state is None or state.is_undetermined else "there is none"
+
+    await wait_until(
+        has_primary,
+        deadline_s=PRIMARY_S,
+        interval_s=0.5,
+        what=f"a primary of {instance.name}",
+        why_not=describe_silence,
+    )
     if state is None:
         raise DeploymentError(
             "no node reported its state", where=cluster.name, hint="run 'tuchanka status' for details"
