@@ -60,7 +60,7 @@ class Failure(NamedTuple):
 def draw_schedule(seed: int) -> Schedule:
     """Each schedule draws from a few kinds of action, so that rare kinds meet each other repeatedly."""
     random = Random(f"schedule {seed}")
-    (mode,) = random.choices(("progress", "passing", "cooperative", "adversarial"), (2, 1, 4, 6))
+    (mode,) = random.choices(("progress", "passing", "cooperative", "adversarial"), (4, 1, 8, 12))
     commit_fence = random.random() < 0.8
     if mode == "progress":
         (profile,) = random.choices(("fast", "steady", "cautious"), (4, 5, 1))
