@@ -15,6 +15,7 @@ import pytest
 from tests.api.examples import PAGE
 from tests.fake_machines import FakeProvider
 from tests.patience import HANGS_S
+from tests.refusals import raises_code
 from tests.ui.cli.conftest import fake, nobody  # noqa: F401 - fixtures
 from tuchanka import api
 from tuchanka.api import injecting, operating
@@ -111,7 +112,7 @@ def test_bad_input_is_an_input_error(lab: api.Deployment, tmp_path: Path):
 def test_servers_are_neither_broken_nor_destroyed(tmp_path: Path, folder: str | None):
     servers = api.open_deployment(SERVERS, lab=folder and tmp_path / folder)
     for call in (lambda: servers.inject("power-off", "pg1"), servers.heal, servers.destroy):
-        with pytest.raises(api.TuchankaError, match="needs a lab"):
+        with raises_code(api.TuchankaError, "needs-lab"):
             call()
 
 
@@ -152,7 +153,7 @@ def test_a_cancelled_call_cleans_up_and_releases_the_lock(lab: api.Deployment, h
     async def cancel() -> None:
         task = asyncio.create_task(api.run_async(lab.inject, "power-off", NODE))
         await asyncio.to_thread(hang.started.wait, HANGS_S)
-        with pytest.raises(api.DeploymentBusy, match="tuchanka inject"):
+        with raises_code(api.DeploymentBusy, "busy", "tuchanka inject"):
             await api.run_async(lab.heal)
         task.cancel()
         with pytest.raises(asyncio.CancelledError):

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 
 from tests.fake_machines import FakeProvider
 from tests.patience import HANGS_S
+from tests.refusals import raises_code
 from tuchanka.base.errors import MachineError
 from tuchanka.machines.base import BmcBehaviour, Cut, bmc_of
 from tuchanka.machines.providers.bmc import control, daemon
@@ -189,7 +190,7 @@ def test_what_is_no_behaviour_is_not_kept(bench: Bench, told: dict[str, object])
 @pytest.mark.parametrize("other", [None, "c"])
 def test_a_wrong_machine_has_to_be_one(bench: Bench, other: str | None):
     async def work(bench: Bench) -> None:
-        with pytest.raises(MachineError, match="its BMC does not answer"):
+        with raises_code(MachineError, "bmc-unreachable"):
             await control.behave(bench.folder, "a", "wrong node", other or "")
 
     bench.run(work)
@@ -298,7 +299,7 @@ def test_the_program_that_ipmi_sim_calls_passes_words_on(bench: Bench):
 
 def test_without_a_daemon_a_bmc_has_no_power_and_nothing_can_be_told(tmp_path: Path):
     assert asyncio.run(control.behaviour(tmp_path, "a")) == "off"
-    with pytest.raises(MachineError, match="its BMC does not answer"):
+    with raises_code(MachineError, "bmc-unreachable"):
         asyncio.run(control.behave(tmp_path, "a", "off", ""))
 
 

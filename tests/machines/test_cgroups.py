@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import HostError
 from tuchanka.machines.providers import cgroups
 from tuchanka.topology.machines import Limits
@@ -41,7 +42,7 @@ def test_v1_has_a_group_in_every_hierarchy_that_systemd_or_a_limit_uses(v1: Path
 @pytest.mark.parametrize("lacking", ["pids", "memory"])
 def test_v1_without_a_controller_that_limits_is_refused(v1: Path, lacking: str):
     (v1 / lacking / "cgroup.procs").unlink()
-    with pytest.raises(HostError, match=f"no {lacking} control group controller.*; mount it"):
+    with raises_code(HostError, "no-cgroup-controller", f" {lacking} .*mount"):
         cgroups.make(GROUP, v1)
 
 

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from tests.fake_machines import FakeMachine, FakeProvider, Step
+from tests.refusals import raises_code
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName
 from tuchanka.base.files import File
 from tuchanka.base.runner import Completed
@@ -139,7 +140,7 @@ def test_snapshots_hold_the_files_and_a_rollback_forgets_the_later_ones():
     with_machine(provider, lambda one: one.rollback("one"))
     assert machine.snapshots() == ("one",)
     assert machine.files["/f"].content == "1"
-    with pytest.raises(UnknownName, match=r"'two'.*choose from: one"):
+    with raises_code(UnknownName, "unknown-name", r"'two'.*: one"):
         with_machine(provider, lambda one: one.rollback("two"))
     with_machine(provider, lambda one: one.rollback(None))
     assert (machine.snapshots(), machine.files) == ((), {})

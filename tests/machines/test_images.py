@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import HostError, ImageError, InputError
 from tuchanka.machines.providers import images
 from tuchanka.machines.systems.debian_image import Recipe
@@ -57,7 +58,7 @@ def test_an_image_that_is_as_it_was_built_is_used(folder: Path):
 )
 def test_a_broken_image_is_found_and_the_hint_says_how_to_correct_it(folder: Path, harm: Callable[[Path], object]):
     harm(folder / "root")
-    with pytest.raises(ImageError, match=r"is broken.*rm -r") as caught:
+    with raises_code(ImageError, "image-damaged", r"is broken.*rm -r") as caught:
         asyncio.run(images.ensure(RECIPE, lambda _: None, folder.parent))
     assert str(folder) in str(caught.value)
 
@@ -65,7 +66,7 @@ def test_a_broken_image_is_found_and_the_hint_says_how_to_correct_it(folder: Pat
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", "null"])
 def test_a_manifest_that_can_not_be_read_is_a_broken_image(folder: Path, text: str):
     (folder / "manifest.json").write_text(text)
-    with pytest.raises(ImageError, match="no readable manifest"):
+    with raises_code(ImageError, "image-damaged", "no readable manifest"):
         images.check(folder)
 
 
@@ -169,39 +170,38 @@ def archive_of_something_else(file: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("harm", "words"),
+    ("harm", "codes"),
     [
-        (cut, "is broken"),
-        (flip, "is broken|is not a tuchanka image"),
-        (archive_of_something_else, "is not a tuchanka image"),
-        (lambda file: file.write_text("my thesis"), "is not a tuchanka image"),
-        (lambda file: file.write_text(""), "is not a tuchanka image"),
-        (lambda file: file.unlink(), "can't be read"),
+        (cut, {"image-damaged"}),
+        (flip, {"image-damaged", "not-an-image"}),
+        (archive_of_something_else, {"not-an-image"}),
+        (lambda file: file.write_text("my thesis"), {"not-an-image"}),
+        (lambda file: file.write_text(""), {"not-an-image"}),
+        (lambda file: file.unlink(), {"file-unreadable"}),
     ],
     ids=["cut off", "a bit is wrong", "another archive", "a text", "empty", "not there"],
 )
 def test_what_is_broken_or_foreign_is_refused_and_changes_nothing(
-    file: Path, tmp_path: Path, harm: Callable[[Path], object], words: str
+    file: Path, tmp_path: Path, harm: Callable[[Path], object], codes: set[str]
 ):
     harm(file)
-    with pytest.raises(InputError, match=words) as caught:
+    with pytest.raises(InputError) as caught:
         asyncio.run(images.load([ONE, OTHER], file, silent, tmp_path / "new"))
+    assert caught.value.code in codes
     assert str(caught.value).count("\n") == 0
     assert [one for one in tmp_path.glob("new/*") if one.is_dir()] == []
 
 
 def test_an_image_for_another_recipe_is_refused(file: Path, tmp_path: Path):
     wanted = Recipe(suite="s", packages=("newer",), before=(), after=())
-    with pytest.raises(
-        InputError, match=f"this topology needs {wanted.name}; save the image with this version of tuchanka"
-    ):
+    with raises_code(InputError, "image-mismatch", f"needs {wanted.name}"):
         asyncio.run(images.load([wanted], file, silent, tmp_path / "new"))
 
 
 def test_an_image_for_other_processors_is_refused(file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     here = platform.machine()
     monkeypatch.setattr(images.platform, "machine", lambda: "m68k")
-    with pytest.raises(InputError, match=f"is for {here}, and this host is m68k"):
+    with raises_code(InputError, "image-mismatch", f"{here}.*m68k"):
         asyncio.run(images.load([ONE], file, silent, tmp_path / "new"))
 
 

@@ -2,6 +2,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import UnknownName
 from tuchanka.machines.providers import layers
 
@@ -98,7 +99,7 @@ def test_a_rollback_to_nothing_leaves_the_empty_disk(machine: Path):
 def test_an_unknown_snapshot_changes_nothing(machine: Path):
     three_snapshots(machine)
     write(machine, "later")
-    with pytest.raises(UnknownName, match="no snapshot called 'gone'; choose from: create, install, set-up"):
+    with raises_code(UnknownName, "unknown-name", "snapshot.*'gone'.*create, install, set-up"):
         layers.roll_back(machine, "gone")
     assert layers.names(machine) == ("create", "install", "set-up")
     assert (layers.upper(machine) / "root.img").read_text() == "later"

@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 
 from tests.golden import check_golden
 from tests.patience import HANGS_S
+from tests.refusals import raises_code
 from tuchanka.base.errors import HostError, MachineError
 from tuchanka.base.files import File
 from tuchanka.machines.providers import layers
@@ -155,7 +156,7 @@ def test_kvm_is_used_only_where_it_runs_any_kernel(
 def test_kvm_that_was_asked_for_and_is_not_there_is_an_error(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(provider, "why_not_kvm", lambda: "there is no /dev/kvm")
     assert not provider.uses_kvm("auto")
-    with pytest.raises(HostError, match="KVM is not available: there is no /dev/kvm"):
+    with raises_code(HostError, "no-kvm", "/dev/kvm"):
         provider.uses_kvm("kvm")
 
 
@@ -192,7 +193,7 @@ def test_a_machine_that_is_off_says_so_at_once(tmp_path: Path):
     machine = LibvirtMachine(
         LabPaths(tmp_path), "a", DOMAIN.address, boot=DOMAIN.boot, limits=load(None).limits, kvm=False, has_bmc=False
     )
-    with pytest.raises(MachineError, match="is off"):
+    with raises_code(MachineError, "machine-off"):
         asyncio.run(machine.run(["true"]))
     assert asyncio.run(machine.watchdog()) == "absent"
 

@@ -19,6 +19,7 @@ from tests.patience import HANGS_S
 from tests.real import forks
 from tests.real.leftovers import leftovers, pids
 from tests.real.network import confine, is_client
+from tests.refusals import check_json_error
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster.deployment.folder import DEFAULT_ROOT, lock_file
 from tuchanka.machines.base import Machine
@@ -157,6 +158,10 @@ class RealLab:
             f"{words}: status {done.returncode}\n{done.stdout}\n{done.stderr}\n{self.last_words()}"
         )
         return done
+
+    def refuse(self, *words: str, code: str, status: int = 3) -> str:
+        """Run a command that has to fail with this error code, and return the message."""
+        return check_json_error(self.run("--json", *words, status=status, seconds=UP_S).stderr, code)
 
     def last_words(self) -> str:
         """What every machine wrote last to its console, and how it was switched; a failed test takes both away."""

@@ -21,6 +21,7 @@ from tests.patience import until
 from tests.real.bed.__main__ import KEPT
 from tests.real.lab import PROGRAM
 from tests.real.network import confine, is_client
+from tests.refusals import check_json_error
 from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.topology.load import load
 
@@ -138,6 +139,10 @@ class Bed:
 
     def json(self, *words: str) -> Any:
         return json.loads(self.tuchanka(*words, "--json", check=False).stdout)
+
+    def refuse(self, *words: str, code: str) -> str:
+        """Run a command that has to fail with this error code, and return the message."""
+        return check_json_error(self.tuchanka("--json", *words, check=False).stderr, code)
 
     def adopt(self) -> subprocess.CompletedProcess[str]:
         return self.tuchanka("adopt", "--ssh-config", str(self.config), *self.nodes, check=False)

@@ -92,7 +92,7 @@ def test_one_that_is_killed_again_and_again_is_ended_or_taken_back(own: RealLab,
         running.wait_for(partial(running.says, "✓", after), f"the end of '{after}'")
         running.kill()
         wait_for(lambda: any(takes_writes(own, node) for node in NODES), "a primary", every=0.5)
-    assert "is unfinished" in own.run(*applying(tmp_path, profile="cautious"), status=3).stderr
+    own.refuse(*applying(tmp_path, profile="cautious"), code="change-unfinished")
     apply(own, "--json", "apply", "--yes", CLUSTER)
     assert [own.execute(node, *TOKEN).split()[-1] for node in NODES] == 2 * ["400"]
 

@@ -84,7 +84,7 @@ def test_unmeasured_watchdogs_count_double_until_each_is_measured(released: Path
         kill_apply(bed, "✓ share")
         bed.tuchanka(*APPLY)
         assert bed.on("pg1", FENCING) == "15000ms\n"
-        assert "runs the primary" in bed.tuchanka("watchdog", "--measure", primary(bed), "--yes", check=False).stderr
+        bed.refuse("watchdog", "--measure", primary(bed), "--yes", code="holds-primary")
         assert "--yes" in bed.tuchanka("watchdog", "--measure", standby(bed), check=False).stderr
         first = measure(bed, standby(bed))
         bed.tuchanka("plan")

@@ -76,8 +76,9 @@ def beside(lab: RealLab, statement: str, *, database: str = "shop") -> str:
 @pytest.mark.long
 def test_a_way_back_that_would_take_too_long_is_not_gone(old: RealLab) -> None:
     beside(old, "alter subscription tuchanka_move disable")
-    refused = old.run("move", "back", INSTANCE, "--budget", "0.5", status=3, seconds=UP_S).stderr
-    assert "would have taken longer than 0.5 s, so krogan2@17 stays in service" in refused
+    refused = old.refuse("move", "back", INSTANCE, "--budget", "0.5", code="cutover-over-budget")
+    assert "0.5 s" in refused
+    assert "krogan2@17" in refused
     assert old.version == "17"
     assert old.sql(old.primary, "insert into kept values (1002, 'open') returning g", database="shop") == "1002"
     assert beside(old, "select slot_name from pg_replication_slots") == ""

@@ -22,9 +22,8 @@ def explain_unavailable(fault: Fault, lacking: Missing) -> str:
 def require_available(fault: Fault, lacking: Missing) -> None:
     """Raise ``HostError`` if a host that lacks these capabilities can't inject the fault."""
     if reason := explain_unavailable(fault, lacking):
-        raise HostError(
-            f"this host does not support the fault: {reason}", where=fault.name, hint="see 'tuchanka fault list'"
-        )
+        what = f"this host does not support the fault: {reason}"
+        raise HostError(what, where=fault.name, hint="see 'tuchanka fault list'", code="fault-unavailable")
 
 
 def inject_fault(call: Call, name: str, target: str) -> None:

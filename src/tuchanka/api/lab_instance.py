@@ -50,7 +50,8 @@ class LabInstance(Failovers):
         self._repair()
         primary = self.deployment.status(self._cluster).get_instance(self._instance).primary
         if primary is None:
-            raise DeploymentError("has no primary", where=self._instance, hint="run 'tuchanka status'")
+            hint = "run 'tuchanka status'"
+            raise DeploymentError("has no primary", where=self._instance, hint=hint, code="no-primary")
 
         def inject() -> None:
             self._is_disturbed = True

@@ -128,10 +128,11 @@ def _refuse_unsupported(call: Call, topology: Topology) -> None:
         refuse_servers(call, topology)
     if topology.adopted and command not in MANAGED:
         what = f"'{command}' is not supported on an adopted cluster, which keeps its own files and resource agent"
-        raise DeploymentError(what, where=where, hint="see docs/how-to/servers.md for the supported commands")
+        hint = "see docs/how-to/servers.md for the supported commands"
+        raise DeploymentError(what, where=where, hint=hint, code="unsupported")
     if not topology.managed:
         what = f"'{command}' may change the cluster, which is not managed"
-        raise DeploymentError(what, where=where, hint="add managed = true at the top of the file")
+        raise DeploymentError(what, where=where, hint="add managed = true at the top of the file", code="not-managed")
     for cluster in topology.clusters if topology.adopted else ():
         if not all(own.found and own.found.user == "postgres" for own in cluster.instances):
             what = f"'{command}' needs the tables 'found', and instances that run as the account postgres"
@@ -180,16 +181,15 @@ def refuse_servers(call: Call, topology: Topology) -> None:
     if topology.on_servers:
         what = f"'{call.command}' needs a lab, not servers"
         page = "servers" if topology.adopted else "deploy"
-        raise DeploymentError(
-            what, where=topology.source, hint=f"see docs/how-to/{page}.md for the supported commands"
-        )
+        hint = f"see docs/how-to/{page}.md for the supported commands"
+        raise DeploymentError(what, where=topology.source, hint=hint, code="needs-lab")
 
 
 def require_root(call: Call, provider: str, purpose: str) -> None:
     """Raise ``HostError`` if the provider needs root, the user isn't root, and the frontend can't become root."""
     if os.geteuid() != 0 and registry.needs_root(provider):
         call.frontend.become_root(purpose)
-        raise HostError(f"{purpose} needs root", hint="repeat the command with sudo")
+        raise HostError(f"{purpose} needs root", hint="repeat the command with sudo", code="needs-root")
 
 
 # --- Opening without the lock
@@ -214,9 +214,8 @@ def open_as_deployed(call: Call) -> Lab | Servers:
 def _require_deployed(call: Call, servers: Servers, wanted: Topology) -> Servers:
     """A cluster must be repairable while its file has unapplied changes, so these cause only a warning."""
     if not servers.is_deployed:
-        raise DeploymentError(
-            "nothing is deployed on these servers", where=wanted.source, hint="run 'tuchanka apply'"
-        )
+        what = "nothing is deployed on these servers"
+        raise DeploymentError(what, where=wanted.source, hint="run 'tuchanka apply'", code="not-deployed")
     if differing := differences(servers.topology, replace(wanted, ssh=servers.topology.ssh)):
         call.frontend.warn(f"{wanted.source} has changes that aren't applied yet: {in_short(differing)}")
     return servers
@@ -251,7 +250,7 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
             f"these servers were deployed as {applied.name!r}",
             "set that name in the topology, or list other servers",
         )
-        raise DeploymentError(what, where=f"{wanted.source}: name", hint=hint)
+        raise DeploymentError(what, where=f"{wanted.source}: name", hint=hint, code="other-deployment")
     servers = servers.at(reach_like(applied, wanted))
     if missing_files(servers.topology):
         from tuchanka.manage.install.borrowed_files import borrow_missing  # noqa: PLC0415 - status starts sooner
@@ -284,11 +283,9 @@ def open_lab(call: Call, *, create: bool = False) -> Lab:
     if create:
         folder.found(text, topology.provider, call.topology_folder, profile_timeouts(topology))
     if differing := differences(load_applied(folder), topology):
-        raise DeploymentError(
-            f"the lab was built from another topology: {in_short(differing)}",
-            where=topology.source,
-            hint="run 'tuchanka plan' to see the differences and 'tuchanka apply' to apply them, or omit --topology",
-        )
+        what = f"the lab was built from another topology: {in_short(differing)}"
+        hint = "run 'tuchanka plan' to see the differences and 'tuchanka apply' to apply them, or omit --topology"
+        raise DeploymentError(what, where=topology.source, hint=hint, code="topology-differs")
     logbook.prefer(folder.logs)
     hide_secrets(folder)
     call.resources.enter_context(at_pace(registry.kind(topology.provider).pace(topology)))

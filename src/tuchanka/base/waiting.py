@@ -145,7 +145,8 @@ async def while_progressing(
         await wait_until(has_ended, deadline_s=still_s, interval_s=0, what=what, remaining=lambda: {what: -done})
     except DeadlineExceeded as error:
         stalled = f"{what} made no progress for {paced(still_s):g} s"
-        raise DeadlineExceeded(stalled, where=where, hint="check locks, disks and network, then try again") from error
+        hint = "check locks, disks and network, then try again"
+        raise DeadlineExceeded(stalled, where=where, hint=hint, code="no-progress") from error
     else:
         return await task
     finally:

@@ -77,7 +77,7 @@ async def _pause(machines: list[Node], instance: Instance, proxy: Proxy) -> None
         hint = "end the long transaction, or raise proxy.pause_timeout; the clients were resumed"
         if time.monotonic() - began < proxy.pause_s:
             what, hint = f"PgBouncer on {machine.name} did not pause", f"see 'tuchanka logs {machine.name}'"
-        raise SwitchoverRefused(what, where=instance.name, hint=hint)
+        raise SwitchoverRefused(what, where=instance.name, hint=hint, code="proxy-not-paused")
 
 
 @asynccontextmanager

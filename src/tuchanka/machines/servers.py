@@ -63,7 +63,9 @@ def login_error(name: str, ssh: str, said: str) -> MachineError:
     lines = [line.strip().rstrip(".") for line in said.splitlines() if line.strip() and not ECHOES.search(line)]
     hint = next(hint for words, hint in HINTS if words in said)
     why = lines[-1] if lines else "the connection was closed during login"
-    return MachineError(f"can't be reached by SSH ({why})", where=name, hint=hint.format(ssh=ssh))
+    return MachineError(
+        f"can't be reached by SSH ({why})", where=name, hint=hint.format(ssh=ssh), code="ssh-unreachable"
+    )
 
 
 class Server(SshNode):
@@ -172,9 +174,8 @@ def server(name: str, host: str, config: str | None, *, root: bool = True) -> Se
     if not shutil.which("ssh"):
         raise HostError("ssh was not found", hint="install OpenSSH's client (openssh-client)")
     if config and not os.access(config, os.R_OK):
-        raise InputError(
-            "can't be read", where=config, hint="specify a readable ssh_config file, or none to use ~/.ssh/config"
-        )
+        hint = "specify a readable ssh_config file, or none to use ~/.ssh/config"
+        raise InputError("can't be read", where=config, hint=hint, code="file-unreadable")
     become = BECOME if root else ()
     to = Destination(
         name, Path(config or os.devnull), _sockets() / "ssh", (), become, host, own=not config, foreign=True

@@ -261,13 +261,16 @@ class Master:
         if self.lives() and self.socket.exists():
             return
         self.close(f"no login within {paced(LOGIN_S):g} s")
-        raise MachineError(f"can't be reached by SSH: {self.failure}", where=self.destination.name)
+        what = f"can't be reached by SSH: {self.failure}"
+        raise MachineError(what, where=self.destination.name, code="ssh-unreachable")
 
     def lost(self, command: str) -> MachineError:
         """Return the error for a command that was under way when the connection ended."""
         self.close("the SSH connection has stopped responding")
         return MachineError(
-            f"the connection was lost during {command!r}: {self.failure}", where=self.destination.name
+            f"the connection was lost during {command!r}: {self.failure}",
+            where=self.destination.name,
+            code="connection-lost",
         )
 
     async def end(self, marks: Iterable[str], *, seconds: float) -> bool:

@@ -182,11 +182,9 @@ async def _explain_failure(machine: Runner, old: InstancePaths, new: InstancePat
             # What a server or pg_restore said, it doesn't say itself.
             said = await machine.run(["tail", "--lines=200", log[1]], user="postgres", check=False)
             why = failure(said.stdout) or why
-        raise DeploymentError(
-            f"pg_upgrade refuses {old.instance}: {why.replace(new.data, folder)}",
-            where=machine.name,
-            hint=f"correct the problem; pg_upgrade's reports are in {folder}/{REPORTS}",
-        ) from error
+        what = f"pg_upgrade refuses {old.instance}: {why.replace(new.data, folder)}"
+        hint = f"correct the problem; pg_upgrade's reports are in {folder}/{REPORTS}"
+        raise DeploymentError(what, where=machine.name, hint=hint, code="pg-upgrade-refused") from error
 
 
 def failure(text: str) -> str:

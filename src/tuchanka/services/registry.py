@@ -49,6 +49,7 @@ def must_be_provided(topology: Topology) -> None:
                     f"there is no service called {name!r}",
                     where=f"{topology.source}: services.{machine.name}.runs[{index}]",
                     hint=f"choose from: {', '.join(known)}" if known else "remove the entry",
+                    code="unknown-service",
                 )
 
 

@@ -141,10 +141,12 @@ def _parsed(text: str, source: str, folder: Path, existing: bool) -> Topology:
         text.encode("utf-8")
         document = parse_toml(text)
     except RecursionError as error:
-        raise TopologyError("is nested too deeply", where=source, hint="use flat tables") from error
+        hint = "use flat tables"
+        raise TopologyError("is nested too deeply", where=source, hint=hint, code="nested-too-deeply") from error
     except ValueError as error:  # TOMLDecodeError, a number out of bounds, half a surrogate pair
         reason = printable(" ".join(str(error).split()))[:200]
-        raise TopologyError(f"isn't TOML: {reason}", where=source, hint=_about_syntax(text, reason)) from error
+        what = f"isn't TOML: {reason}"
+        raise TopologyError(what, where=source, hint=_about_syntax(text, reason), code="invalid-toml") from error
     try:
         model = TopologyInput.model_validate(document, context={EXISTING: existing})
     except ValidationError as error:
@@ -177,7 +179,7 @@ def read(path: Path) -> str:
     try:
         return read_text(path, hint="specify a TOML file; run 'tuchanka topology' for an example")
     except InputError as error:
-        raise TopologyError(error.what, where=error.where, hint=error.hint) from error
+        raise TopologyError(error.what, where=error.where, hint=error.hint, code=error.code) from error
 
 
 def _first(source: str, found: tuple[Problem, ...]) -> TopologyError:

@@ -7,6 +7,7 @@ import pytest
 
 from tests import clock
 from tests.fake_machines import Answer, FakeMachine, FakeProvider, Step
+from tests.refusals import raises_code
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed
@@ -223,9 +224,9 @@ def test_a_history_that_the_archive_lacks_is_pushed_first():
 
 
 def test_a_backup_that_fails_says_why():
-    for recovers, why in (("f", "failed: unable to open"), ("t", "ended, because the primary left the node")):
+    for recovers, code, why in (("f", "backup-failed", "unable to open"), ("t", "primary-moved", "")):
         made = machine((" info", says(INFO)), (" backup", BROKEN), ("psql", says(f"{recovers}\n")))
-        with pytest.raises(DeploymentError, match=rf"^a: the backup of krogan2 {why}; "):
+        with raises_code(DeploymentError, code, rf"^a: .*krogan2 .*{why}; "):
             clock.run(make_backup(made, "a", "krogan2", "diff", 17))
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentBusy, DeploymentError, InputError
 from tuchanka.cluster.deployment import folder as module
 from tuchanka.cluster.deployment.folder import (
@@ -96,15 +97,13 @@ def test_what_belongs_to_someone_else_is_refused_and_not_touched(lab: StateFolde
             lab.path.mkdir()
             (lab.path / "mine").touch()
     before = set(lab.path.rglob("*"))
-    with pytest.raises(
-        InputError, match="is not a lab directory; pass --lab the directory of a lab, or a new or empty directory"
-    ):
+    with raises_code(InputError, "not-a-lab", "--lab"):
         lab.found("text", "nspawn")
     assert set(lab.path.rglob("*")) == before
 
 
 def test_a_folder_without_a_lab_says_how_to_make_one(lab: StateFolder):
-    with pytest.raises(DeploymentError, match="there is no lab; create it with 'tuchanka up'"):
+    with raises_code(DeploymentError, "no-lab", "'tuchanka up'"):
         lab.read_marker()
 
 
@@ -112,7 +111,7 @@ def test_a_folder_without_a_lab_says_how_to_make_one(lab: StateFolder):
 def test_a_marker_that_can_not_be_read_is_one_line(lab: StateFolder, text: str):
     lab.found("text", "nspawn")
     lab.marker.write_text(text)
-    with pytest.raises(DeploymentError, match="state can't be read"):
+    with raises_code(DeploymentError, "state-unreadable"):
         lab.read_marker()
 
 
@@ -126,7 +125,7 @@ def test_a_lab_of_another_version_is_refused(lab: StateFolder):
 def test_the_second_command_is_told_at_once_who_holds_the_lab(lab: StateFolder):
     with (
         lab.locked("up"),
-        pytest.raises(DeploymentBusy, match=rf"'tuchanka up' \(PID {os.getpid()}\) is working on this lab"),
+        raises_code(DeploymentBusy, "busy", rf"'tuchanka up' \(PID {os.getpid()}\)"),
         lab.locked("destroy"),
     ):
         pass

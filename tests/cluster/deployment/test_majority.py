@@ -6,6 +6,7 @@ from itertools import combinations
 
 import pytest
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.majority import Version, deployment_of, may_continue, may_start, to_fetch, version_in
 from tuchanka.cluster.deployment.state_copy import pack, unpack
@@ -36,7 +37,7 @@ def test_a_version_is_read_as_it_was_written():
 
 def test_the_nodes_of_two_deployments_are_not_mixed():
     assert deployment_of({"pg1": OWN, "pg2": Version()}) == "d"
-    with pytest.raises(DeploymentError, match="these servers belong to different deployments"):
+    with raises_code(DeploymentError, "other-deployment"):
         deployment_of({"pg1": OWN, "pg2": Version(1, "another", "b")})
 
 
@@ -60,10 +61,10 @@ def test_a_state_cannot_write_outside_of_the_copy(name: str, kind: bytes):
     entry.type = kind
     with tarfile.open(fileobj=packed, mode="w") as archive:
         archive.addfile(entry)
-    with pytest.raises(DeploymentError, match="unexpected entry"):
+    with raises_code(DeploymentError, "state-damaged", "unexpected entry"):
         unpack(packed.getvalue(), "pg1")
 
 
 def test_a_damaged_state_is_named():
-    with pytest.raises(DeploymentError, match="pg1: the deployment's state is damaged"):
+    with raises_code(DeploymentError, "state-damaged", "pg1: .*damaged"):
         unpack(pack({"file": (b"x" * 2000, 0o600)}, OWN)[:1000], "pg1")

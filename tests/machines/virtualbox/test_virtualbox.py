@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.machines.virtualbox.synopses import Usage, parse
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, HostError, MachineError
 from tuchanka.machines.base import Stall, Traffic, WatchdogFailure
 from tuchanka.machines.providers.virtualbox import manage
@@ -104,7 +105,7 @@ def test_power_link_and_pause(machine: VirtualBoxMachine, home: Path) -> None:
         assert state(home)["vms"][machine.vm]["settings"]["--cable-connected1"] == "on"
         await machine.pause()
         assert await machine.paused()
-        with pytest.raises(MachineError, match="is paused"):
+        with raises_code(MachineError, "machine-paused"):
             await machine.shut_down()
         await machine.reset()
         assert not await machine.paused()
@@ -124,7 +125,7 @@ def test_snapshots_go_back_and_forget_the_later_ones(machine: VirtualBoxMachine,
         await machine.rollback("install")
         assert machine.snapshots() == ("create", "install")
         await machine.power_on()
-        with pytest.raises(DeploymentError, match="is on"):
+        with raises_code(DeploymentError, "machine-on"):
             await machine.rollback("create")
         await machine.power_off()
         await machine.rollback(None)

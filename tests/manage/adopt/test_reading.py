@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.manage.adopt.test_adoption import RECORDED, adopt, hosts_of
+from tests.refusals import raises_code
 from tuchanka.api.call import by_hand
 from tuchanka.base.errors import DeploymentError, NoRoot
 from tuchanka.base.instance_paths import InstancePaths
@@ -112,7 +113,7 @@ def test_initdb_leaves_a_folder_alone_that_is_not_empty(tmp_path: Path) -> None:
     here, paths = ThisMachine("pg1"), InstancePaths(17, "shop", found={"data": str(tmp_path)})
     asyncio.run(refuse_files(here, paths.data))
     (tmp_path / ".rows").write_text("mine")
-    with pytest.raises(DeploymentError, match="is not empty"):
+    with raises_code(DeploymentError, "directory-not-empty"):
         asyncio.run(refuse_files(here, paths.data))
     with pytest.raises(DeploymentError):
         asyncio.run(initdb(here, paths, "C"))

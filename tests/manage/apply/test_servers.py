@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.conftest import ROOT
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.apply.planning.bare import find_obstacles, list_ports_to_try
@@ -96,11 +97,8 @@ def test_a_window_is_in_the_topologys_time(window: str, hour: int, inside: bool)
 def test_a_drill_is_what_undoes_itself_and_was_allowed():
     assert DRILLS.keys() <= CATALOGUE.keys()
     refuse_forbidden(PROD, ["switchover"], datetime.now(UTC))
-    for fault, words in (
-        ("kill-postgres", "isn't allowed"),
-        ("power-off", "this fault can't be injected on servers"),
-    ):
-        with pytest.raises(InputError, match=words):
+    for fault, code in (("kill-postgres", "drill-not-allowed"), ("power-off", "fault-needs-lab")):
+        with raises_code(InputError, code):
             refuse_forbidden(PROD, [fault], datetime.now(UTC))
 
 

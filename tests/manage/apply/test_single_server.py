@@ -21,6 +21,7 @@ from tests.conftest import ROOT
 from tests.manage.apply.single_topology import complete_topology
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import HANGS_S, until
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, TopologyError
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.quoting import with_variables
@@ -265,7 +266,7 @@ def test_an_interrupted_creation_does_not_claim_another_directory(told: SingleSe
     servers = cast("Any", SimpleNamespace(path=tmp_path, machine=ThisMachine))
     changes.record_note(tmp_path, "instance", "shop", changes.BEGUN)
     changes.record_note(tmp_path, "directory", "shop", "/var/lib/postgresql/17/shop")
-    with pytest.raises(DeploymentError, match="is not empty"):
+    with raises_code(DeploymentError, "directory-not-empty"):
         asyncio.run(copies.refuse_occupied_directories(servers, instance, instance.nodes))
 
 

@@ -9,6 +9,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from tests.fake_machines import FakeProvider
+from tests.refusals import raises_code
 from tuchanka.api.opening import load_applied
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.blueprint import timeouts_of
@@ -70,7 +71,7 @@ def test_each_profile_leads_to_each_other_and_back_the_same_way(was: str, now: s
 
 
 def test_a_change_that_has_not_ended_leads_nowhere_else():
-    with pytest.raises(DeploymentError, match="is unfinished; run that apply again"):
+    with raises_code(DeploymentError, "change-unfinished"):
         order("shop", FAST, [STEADY], PROFILES["cautious"])
 
 

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.conftest import ROOT
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.configuration import ChangeImpact, Migration
@@ -107,7 +108,7 @@ def test_an_edited_file_that_this_version_does_not_change_stays():
 
 def test_a_newer_node_is_refused_and_every_version_is_shown():
     plan = plan_for(stamps={"pg1": Stamp(), "pg2": Stamp(REVISION + 1, "9.0")})
-    with pytest.raises(DeploymentError, match=r"pg2: was changed by tuchanka 9\.0 .* newer than this"):
+    with raises_code(DeploymentError, "newer-version", r"pg2: .* 9\.0 "):
         decide_steps(plan, PROD, PROD)
     lines = [*words.describe_plan(plan, PROD)]
     assert lines[:2] == [

@@ -8,6 +8,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from tests.manage.apply.test_timeouts import EXAMPLES, plan_between
+from tests.refusals import raises_code
 from tuchanka.api.opening import load_applied
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment import servers
@@ -229,5 +230,5 @@ def test_the_state_has_the_old_factor_until_a_change_is_done(tmp_path: Path, mon
 
 def test_a_damaged_record_is_not_taken_for_an_empty_one(tmp_path: Path):
     (tmp_path / "watchdogs.json").write_text("[]")
-    with pytest.raises(DeploymentError, match="record of watchdog measurements"):
+    with raises_code(DeploymentError, "state-unreadable", "record of watchdog measurements"):
         read_record(tmp_path)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.manage.install.own_files import certificates_in, keys_in
 from tuchanka.topology.load import default_text, parse
@@ -45,7 +46,7 @@ def test_keys_with_and_without_names(tmp_path: Path, text: str):
 def test_keys_that_are_not_clear_are_refused_and_not_shown(tmp_path: Path, text: str, why: str):
     file = tmp_path / "keys"
     file.write_text(text)
-    with pytest.raises(InputError, match=why) as caught:
+    with raises_code(InputError, "invalid-access-key", why) as caught:
         keys_in(file)
     assert "geheim" not in str(caught.value)
 

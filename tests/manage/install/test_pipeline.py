@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.fake_machines import FakeMachine, FakeProvider, Step, use_stack
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, InputError, UnknownName
 from tuchanka.base.files import File
 from tuchanka.base.runner import Completed
@@ -218,9 +219,7 @@ def test_a_record_that_can_not_be_read_is_one_line(folder: StateFolder):
     lab, _ = new_lab(folder)
     for text in ("", "[]", '{"a": 1}'):
         folder.record_file.write_text(text)
-        with pytest.raises(
-            DeploymentError, match=r"stages\.json: the record of stages can't be read; remove the file"
-        ):
+        with raises_code(DeploymentError, "state-unreadable", r"stages\.json: .*remove"):
             lab.made("tuchanka2a")
 
 
@@ -285,14 +284,14 @@ def test_a_snapshot_that_not_every_machine_could_go_back_to_changes_nothing(fold
     run(pipeline.install, lab)
     asyncio.run(provider.machine("tuchanka2a").snapshot("of-one"))
     before = list(provider.steps), disks(provider)
-    with pytest.raises(UnknownName, match=r"choose from: create, install$"):
+    with raises_code(UnknownName, "unknown-name", r"choose from: create, install$"):
         roll_back(lab, name)
     assert (list(provider.steps), disks(provider)) == before
 
 
 def test_a_rollback_in_an_empty_lab_says_that_there_is_nothing(folder: StateFolder):
     lab, _ = new_lab(folder)
-    with pytest.raises(UnknownName, match="choose from: none"):
+    with raises_code(UnknownName, "unknown-name", "choose from: none"):
         roll_back(lab, "create")
 
 
@@ -370,9 +369,7 @@ def test_a_cluster_that_was_upgraded_since_can_not_stay(folder: StateFolder):
     kept.parent.mkdir()
     kept.write_text(default_text().replace('"192.168.89.1"', '"192.168.89.99"'))
     try:
-        with pytest.raises(
-            DeploymentError, match="tuchanka1 was created after the snapshot 'mine', and it has been upgraded since"
-        ):
+        with raises_code(DeploymentError, "snapshot-too-old", "tuchanka1 .*'mine'.*upgraded"):
             roll_back(lab, "mine")
     finally:
         kept.unlink()
@@ -385,14 +382,14 @@ def test_a_snapshot_with_a_name_that_is_taken_is_refused_before_anything_stops(f
     run(pipeline.setup, lab)
     asyncio.run(provider.machine("tuchanka2b").snapshot("mine"))
     before = list(provider.steps)
-    with pytest.raises(InputError, match="already"):
+    with raises_code(InputError, "snapshot-exists"):
         asyncio.run(pipeline.take_snapshot(lab, name, Silent()))
     assert provider.steps == before
 
 
 def test_a_snapshot_of_nothing_is_refused(folder: StateFolder):
     lab, _ = new_lab(folder)
-    with pytest.raises(DeploymentError, match="the lab has no machines yet"):
+    with raises_code(DeploymentError, "not-created"):
         asyncio.run(pipeline.take_snapshot(lab, "mine", Silent()))
 
 

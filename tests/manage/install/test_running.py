@@ -7,6 +7,7 @@ import pytest
 
 from tests.fake_machines import FakeMachine, FakeProvider
 from tests.manage.install.test_pipeline import NODES, TOPOLOGY, WITNESS, new_lab
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.base.files import File
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -79,6 +80,6 @@ def test_machines_that_cannot_are_left_alone(tmp_path: Path):
     made, provider = new_lab(StateFolder(tmp_path))
     asyncio.run(pipeline.setup(made, TOPOLOGY.clusters, Silent()))
     before = list(provider.steps)
-    with pytest.raises(InputError, match="can't take snapshots of running machines; omit --running"):
+    with raises_code(InputError, "no-live-snapshots", "--running"):
         asyncio.run(pipeline.snapshot_running(made, "alive", Silent()))
     assert list(provider.steps) == before

@@ -4,10 +4,10 @@ import json
 from dataclasses import replace
 from typing import Any
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.quoting import identifier, literal
 from tuchanka.manage.moves.global_objects import (
@@ -103,7 +103,7 @@ def test_a_renamed_role_is_renamed_there_unless_others_have_it():
     known = alike(server({"app": role(20)}), server(), Known()).known
     now = server({"shop": role(20)})
     assert done(alike(now, server({"app": role(30)}), known)) == ['alter role "app" rename to "shop"']
-    with pytest.raises(DeploymentError, match="was renamed to 'shop'"):
+    with raises_code(DeploymentError, "role-conflict", "'shop'"):
         alike(now, server({"app": role(30)}), replace(known, made=()))
 
 

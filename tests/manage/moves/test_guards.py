@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.moves.guards import must_not_undo_hand_over, rival
 from tuchanka.manage.moves.record import Move
@@ -36,7 +37,7 @@ def test_only_a_restore_that_may_undo_a_cutover_is_refused(instance: str, at: da
     must_not_undo_hand_over([MOVE], instance, at)
     must_not_undo_hand_over([HANDED], instance, LATE)
     must_not_undo_hand_over([HANDED], "c", at)
-    with pytest.raises(DeploymentError, match="since 2026-11-27 14:00:01 UTC"):
+    with raises_code(DeploymentError, "recovery-before-cutover", "2026-11-27 14:00:01 UTC"):
         must_not_undo_hand_over([HANDED], instance, at)
-    with pytest.raises(DeploymentError, match="was interrupted"):
+    with raises_code(DeploymentError, "cutover-interrupted"):
         must_not_undo_hand_over([replace(MOVE, state="handing over")], instance, LATE)

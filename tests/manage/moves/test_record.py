@@ -3,8 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
-import pytest
-
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.record import Move
@@ -24,5 +23,5 @@ def test_a_move_that_has_ended_is_forgotten(tmp_path: Path):
     record.forget(tmp_path, MOVE)
     record.write(tmp_path, MOVE)
     record.forget_all(tmp_path)
-    with pytest.raises(DeploymentError, match="is not being moved"):
+    with raises_code(DeploymentError, "no-move"):
         record.find(tmp_path, MOVE.name)

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.measure.load.clients import Tally
 from tuchanka.measure.load.config import CLIENTS, MOST_CLIENTS, MOST_RATE, Config, Load, from_json, to_json
@@ -23,7 +24,7 @@ def test_clients_may_be_left_out() -> None:
 
 @pytest.mark.parametrize("text", ["", "0", "200:", "200:0", "-5", "2e2", "200:8:1", "10001", "200:51", "9" * 5000])
 def test_what_is_no_load_is_refused(text: str) -> None:
-    with pytest.raises(InputError, match="is not a valid load"):
+    with raises_code(InputError, "invalid-load"):
         Load.of(text)
 
 

@@ -130,8 +130,7 @@ def test_everything_is_lost(pair: LabWithServices) -> None:
     pair.sql(node, "create table saved as select generate_series(1, 8)")
     pair.sql(node, "select pg_switch_wal()")
     wait_for(lambda: whole(pair), "a whole archive", seconds=WHOLE_S, every=EVERY_S)
-    refused = pair.run("restore", CLUSTER, "--from-archive", "--yes", status=3)
-    assert "which may be more than the archive has" in refused.stderr
+    pair.refuse("restore", CLUSTER, "--from-archive", "--yes", code="newer-than-archive")
 
     def lose(name: str) -> None:
         command = f"rm -rf {DATA}; pkill -KILL -u postgres -x postgres"
@@ -140,8 +139,7 @@ def test_everything_is_lost(pair: LabWithServices) -> None:
     with ThreadPoolExecutor() as both:
         list(both.map(lose, NODES))
     pair.execute(NODES[0], "install", "-D", "/dev/null", f"{DATA}/somebody-s")
-    foreign = pair.run("restore", CLUSTER, "--from-archive", "--yes", status=3)
-    assert f"{DATA} isn't empty, and isn't a data directory; move that directory away" in foreign.stderr
+    assert DATA in pair.refuse("restore", CLUSTER, "--from-archive", "--yes", code="directory-not-empty")
     pair.execute(NODES[0], "rm", "-r", DATA)
     pair.run("restore", CLUSTER, "--from-archive", "--yes")
     assert pair.sql(primary(pair), "select count(*) from saved") == "8"

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from tests.fake_machines import FakeProvider
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, SwitchoverRefused
 from tuchanka.base.runner import Completed
@@ -40,7 +41,7 @@ def test_the_primary_is_fenced_where_a_standby_can_take_over_and_its_cost_is_nam
 
 def test_the_last_node_that_runs_the_cluster_fences_nobody():
     alone = node(STATE, B, stack_running=False, online=False)
-    with pytest.raises(DeploymentError, match="no other node runs the cluster"):
+    with raises_code(DeploymentError, "no-other-node"):
         fence.plan(alone, CLUSTER, A)
 
 
@@ -99,7 +100,7 @@ def test_an_answer_is_read_by_the_agent_s_status(answer: Completed | Exception, 
 
 
 def test_a_node_without_a_device_can_not_be_asked():
-    with pytest.raises(DeploymentError, match="has no fencing device"):
+    with raises_code(DeploymentError, "no-fencing-device"):
         require_device(CLUSTER, A)
 
 

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, primary, standby, view
 from tests.stacks.pacemaker.views import look as looked
 from tuchanka.base.errors import DeploymentError, SwitchoverRefused
@@ -167,7 +168,7 @@ def test_a_constraint_that_was_left_is_named_once_and_keeps_a_copy_from_taking_o
     assert problem.startswith(f"the leftover constraint {BAN.name} keeps krogan2-clone off {B}: ")
     with pytest.raises(DeploymentError, match=r"tuchanka2b can't take over: .*; then the cluster promotes it"):
         refuse_forbidden(state)
-    with pytest.raises(SwitchoverRefused, match="can't take over: the constraint cli-ban-"):
+    with raises_code(SwitchoverRefused, "no-promotable-standby", "can't take over: the constraint cli-ban-"):
         choose_standby(state, CLUSTER.instance("krogan2"))
 
 

@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
 from tuchanka.base.errors import SwitchoverRefused, UnknownName
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
@@ -121,14 +122,14 @@ def test_what_would_lose_commits_is_refused(state: ClusterState, words: str, to:
 
 
 def test_a_node_that_does_not_keep_it_is_bad_input():
-    with pytest.raises(UnknownName, match="choose from: tuchanka2a, tuchanka2b"):
+    with raises_code(UnknownName, "unknown-name", "tuchanka2a, tuchanka2b"):
         choose_standby(STATE, KROGAN2, "tuchanka4a")
 
 
 def test_a_move_that_would_be_undone_is_refused():
     automatic = replace(KROGAN2, failback="automatic")
     for to in (None, B):
-        with pytest.raises(SwitchoverRefused, match=r"at its home|not its home"):
+        with raises_code(SwitchoverRefused, "automatic-failback"):
             choose_standby(STATE, automatic, to)
     away_from_home = copy(copy(STATE, A, role="standby", in_recovery=True, state="streaming"), B, role="primary")
     there = copy(away_from_home, B, in_recovery=False, state=None)
@@ -153,7 +154,7 @@ def test_the_standby_has_to_come_as_far_as_the_primary_was(state: ClusterState, 
 
 def test_a_primary_that_moves_meanwhile_ends_it():
     moved = copy(copy(STATE, A, role="standby"), B, role="primary")
-    with pytest.raises(SwitchoverRefused, match="not the primary any more"):
+    with raises_code(SwitchoverRefused, "primary-moved"):
         caught_up(moved, choose_standby(STATE, KROGAN2))
 
 

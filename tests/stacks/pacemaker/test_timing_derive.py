@@ -5,6 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import TopologyError
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, derive, timing_of
 from tuchanka.stacks.pacemaker.timing.predict import SLACK_S, predict_power_off, safety_margin_s
@@ -75,22 +76,22 @@ def test_a_cluster_with_a_quorum_device_has_the_profile_as_it_is():
 
 @pytest.mark.parametrize("value", [0, -1, 1.5, True, float("nan"), float("inf"), 3601, "5", None])
 def test_a_wrong_value_names_its_key(value: object):
-    with pytest.raises(TopologyError, match=r"^default\.toml: timing\.watchdog_s: must be a whole number of seconds"):
+    with raises_code(TopologyError, "invalid-timeout", r"^default\.toml: timing\.watchdog_s: .*seconds"):
         derive(replace(DEFAULT, overrides={"watchdog_s": value}))  # type: ignore[dict-item]
 
 
 def test_an_unknown_key_names_the_nearest():
-    with pytest.raises(TopologyError, match=r"timing\.watchdog: there is no such timeout; did you mean watchdog_s\?"):
+    with raises_code(TopologyError, "unknown-timeout", r"timing\.watchdog: .*watchdog_s\?"):
         derive(replace(DEFAULT, overrides={"watchdog": 1}))
 
 
 def test_the_profile_is_no_override():
-    with pytest.raises(TopologyError, match=r"timing\.profile"):
+    with raises_code(TopologyError, "unknown-timeout", r"timing\.profile"):
         derive(replace(DEFAULT, overrides={"profile": 1}))
 
 
 def test_an_unknown_profile_names_the_choice():
-    with pytest.raises(TopologyError, match=r"profile: .*'hasty'; choose from: fast, steady, cautious"):
+    with raises_code(TopologyError, "unknown-profile", r"profile: .*'hasty'.*fast, steady, cautious"):
         derive(replace(DEFAULT, profile="hasty"))
 
 

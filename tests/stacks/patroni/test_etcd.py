@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider, Step
+from tests.refusals import raises_code
 from tests.stacks.patroni.clusters import example
 from tests.stacks.patroni.test_reports import PRIMARY, STANDBY, A, B, seen
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
@@ -103,6 +104,6 @@ def test_without_a_quorum_no_member_is_replaced(tmp_path: Path) -> None:
     """A busy machine may not start etcd in time: its data may be all that is left."""
     provider = FakeProvider([(f"({A}|{B}) .*enable", DeadlineExceeded("had not ended"))])
     lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
-    with pytest.raises(DeploymentError, match="etcd starts on witness, which is no quorum"):
+    with raises_code(DeploymentError, "no-etcd-quorum", "on witness,"):
         asyncio.run(operate.start_etcd(lab, CLUSTER))
     assert not any("rm -rf" in one or "member add" in one for one in provider.commands())

@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from tests.fake_machines import FakeProvider
+from tests.refusals import raises_code
 from tests.stacks.patroni.clusters import VIP, changed
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Completed
@@ -89,7 +90,7 @@ def test_a_server_that_outlived_its_patroni_is_stopped_too(tmp_path: Path, monke
 def test_patronictl_ends_with_0_where_patroni_refuses(said: str) -> None:
     machine = FakeProvider([("patronictl", Completed(0, f"+ Cluster: demo\n{said}\n", ""))]).machine(A)
     machine.on = True
-    with pytest.raises(DeploymentError, match=r"Patroni refused the restart: (candidate|restart|reinitialize)"):
+    with raises_code(DeploymentError, "patroni-refused", r"restart: (candidate|restart|reinitialize)"):
         asyncio.run(operate.patronictl(machine, CLUSTER.instances[0], "restart"))
 
 

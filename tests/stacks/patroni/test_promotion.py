@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.refusals import raises_code
 from tests.stacks.patroni.clusters import example
 from tests.stacks.patroni.test_reports import CLUSTER, PRIMARY, STANDBY, A, B, seen
 from tuchanka.base.errors import SwitchoverRefused
@@ -67,7 +68,7 @@ def test_the_asynchronous_standby_of_a_synchronous_cluster_is_passed_over_and_th
     state = with_keys(config=config, sync={"leader": A, "sync_standby": "other"})
     assert why_not(state) == why_not(state, planned=True) == ["isn't synchronous: Patroni promotes other"]
     assert problems(state, CLUSTER) == ()
-    with pytest.raises(SwitchoverRefused, match="isn't synchronous: Patroni promotes other"):
+    with raises_code(SwitchoverRefused, "no-promotable-standby", "isn't synchronous: Patroni promotes other"):
         choose(state, INSTANCE, B)
     assert why_not(with_keys(config=config, sync={"leader": A, "sync_standby": f"other,{B}"})) == []
     # Those outside of a quorum may take part, too.

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.measure.events.facts import CopyFacts, NodeFacts
 from tuchanka.measure.events.history import from_json, to_json
@@ -29,7 +30,9 @@ JOURNAL = {"kind": "journal", "t": 335.9, "node": "tuchanka2b", "unit": "corosyn
 )
 def test_a_value_that_can_not_be_is_named(name: str, value: Any):
     assert from_json(json.dumps(JOURNAL))
-    with pytest.raises(InputError, match=f"^history: not an event of a history: '{name}' has an invalid value"):
+    with raises_code(
+        InputError, "invalid-history", f"^history: not an event of a history: '{name}' has an invalid value"
+    ):
         from_json(json.dumps(JOURNAL | {name: value}))
 
 

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.measure.events.history import from_json, to_json
 from tuchanka.measure.events.kinds import Event, RoleProbe, Write
@@ -17,5 +18,5 @@ def test_a_word_that_no_event_has_is_refused(event: Event, name: str) -> None:
     line = to_json(event)
     assert from_json(line) == event
     for odd in ("weird", "", None, 1, ["primary"]):
-        with pytest.raises(InputError, match=r"^h:3: not an event of a history: .*edited$"):
+        with raises_code(InputError, "invalid-history", r"^h:3: not an event of a history: .*edited$"):
             from_json(json.dumps({**json.loads(line), name: odd}), where="h:3")

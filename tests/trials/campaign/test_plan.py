@@ -5,10 +5,10 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import get_args
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.measure.events.history import from_json, to_json
 from tuchanka.measure.load.config import Load
@@ -145,7 +145,7 @@ def test_what_does_not_fit_a_cluster_is_left_out_there():
         ("tuchanka4", "fault-1"),
         ("tuchanka2", "fault-2"),
     ]
-    with pytest.raises(InputError, match="no fault can be tried: it is too large"):
+    with raises_code(InputError, "no-fitting-fault", "it is too large"):
         make_plan(TOPOLOGY, catalogue, replace(options, clusters=("tuchanka4",), faults=("fault-2",)))
 
 

@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.measure.analysis.forged import started
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.events.history import load
@@ -62,7 +63,7 @@ def test_only_the_repetition_of_an_interrupted_trial_is_judged():
 def test_the_plan_is_found():
     event = to_event(1.0, WISH, PLAN, "tuchanka test")
     assert plan_of([Clock(0.0, 0.0), event], where="x") == (WISH, PLAN)
-    with pytest.raises(InputError, match="x: contains no plan"):
+    with raises_code(InputError, "no-plan", "x: "):
         plan_of([Clock(0.0, 0.0)], where="x")
 
 
@@ -76,7 +77,7 @@ def test_the_time_between_two_sessions_is_not_used_up():
 
 def test_a_run_of_before_the_last_boot_is_not_continued():
     check_clock([Clock(100.0, 0.0)], 99.0, where="x")
-    with pytest.raises(InputError, match="last reboot"):
+    with raises_code(InputError, "host-rebooted"):
         check_clock([Clock(10_000.0, 0.0)], 99.0, where="x")
 
 
@@ -144,7 +145,7 @@ def test_a_history_of_nothing_but_an_unfinished_line(tmp_path: Path, text: str):
 def test_what_is_no_history_is_left_alone(tmp_path: Path):
     path = tmp_path / "history.jsonl"
     path.write_text("everything\n")
-    with pytest.raises(InputError, match="not an event"):
+    with raises_code(InputError, "invalid-history"):
         History(path)
     assert path.read_text() == "everything\n"
 

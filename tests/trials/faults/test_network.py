@@ -8,6 +8,7 @@ import pytest
 from tests.fake_machines import FakeProvider
 from tests.golden import check_golden
 from tests.made import make
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -127,7 +128,7 @@ async def test_healing_leaves_what_hits_others_alone(lab: Lab, provider: FakePro
 def test_a_site_is_those_of_its_machines_that_are_made(tmp_path: Path):
     provider = FakeProvider()
     lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
-    with pytest.raises(DeploymentError, match="has not been created yet"):
+    with raises_code(DeploymentError, "not-created"):
         target_on(lab, "power-off", "dc1")
     make(provider, "tuchanka2a")
     assert target_on(lab, "power-off", "dc1").machine_names == ("tuchanka2a",)

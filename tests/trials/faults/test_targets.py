@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.refusals import raises_code
 from tests.trials.faults.described import described
 from tuchanka.base.errors import DeploymentError, InputError, UnknownName
 from tuchanka.topology.load import load
@@ -58,7 +59,7 @@ def test_every_standby_has_its_turn():
 
 
 def test_what_cannot_be_hit():
-    with pytest.raises(UnknownName, match="tuchanka2a"):
+    with raises_code(UnknownName, "unknown-name", "tuchanka2a"):
         hit("node", "tuchanka2a")
     with pytest.raises(DeploymentError, match="krogan4 has no primary"):
         resolve(described("node"), TOPOLOGY, FOUR, "krogan4", "primary", {}, Random(1))
@@ -100,7 +101,7 @@ def test_targets_of_the_right_kind():
     for scope, name in (("node", "dc1"), ("node", "tuchanka2"), ("node", "witness"), ("site", "dc2")):
         check_target(described(scope), TOPOLOGY, name)
     assert [kind_of(TOPOLOGY, name) for name in ("tuchanka2a", "dc1", "tuchanka2")] == ["node", "site", "cluster"]
-    with pytest.raises(UnknownName, match="no machine, site or cluster called 'x'"):
+    with raises_code(UnknownName, "unknown-name", "no machine, site or cluster called 'x'"):
         kind_of(TOPOLOGY, "x")
 
 

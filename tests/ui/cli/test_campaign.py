@@ -107,7 +107,7 @@ def test_without_a_fault_all_that_this_host_can_do_are_tried(tuchanka: Tuchanka,
     assert {one["fault"] for one in plan["trials"]} == fit - {"latency"}
     assert not {"bmc-off", "store-off"} & fit
     tuchanka("test", "tuchanka4", "--fault", "latency").refused(
-        3, "latency: this host does not support the fault: the kernel has no netem"
+        3, "latency: ", "the kernel has no netem", code="fault-unavailable"
     )
 
 
@@ -144,7 +144,7 @@ def test_ctrl_c_writes_every_report_and_resuming_goes_on(tuchanka: Tuchanka, pla
     )
     assert {file.name for file in out.iterdir()} >= REPORTS
     assert len(json.loads((out / "summary.json").read_text())["trials"]) == 2
-    tuchanka("test", "--out", out).refused(2, "is not an empty directory", "--resume")
+    tuchanka("test", "--out", out).refused(2, "--resume", code="directory-not-empty")
 
     before = (out / "history.jsonl").read_text()
     left = json.loads(tuchanka("test", "--resume", "--out", out, "--dry-run", "--json").out)
@@ -169,10 +169,10 @@ def test_what_cannot_be_resumed(tuchanka: Tuchanka, tmp_path: Path):
     tuchanka("test", "--resume", "--out", out).refused(2, "can't be read", "No such file")
     out.mkdir()
     (out / "history.jsonl").write_text("".join(to_json(event) + "\n" for event in power_loss()))
-    tuchanka("test", "--resume", "--out", out).refused(2, "contains no plan")
+    tuchanka("test", "--resume", "--out", out).refused(2, code="no-plan")
     planned = CampaignPlanned(1e12, 1, ["tuchanka2"], ["power-off"], "primary", None, None, "tuchanka test", [])
     (out / "history.jsonl").write_text(to_json(planned) + "\n")
-    tuchanka("test", "--resume", "--out", out).refused(2, "before this host's last reboot")
+    tuchanka("test", "--resume", "--out", out).refused(2, code="host-rebooted")
 
 
 def test_sigterm_ends_like_ctrl_c_when_everything_is_cleaned_up():

@@ -10,7 +10,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.golden import updating
-from tests.refusals import raises_code
+from tests.refusals import check_json_error, raises_code
 from tests.ui.cli.conftest import Tuchanka, entry
 from tuchanka import api
 
@@ -27,6 +27,11 @@ def find_codes() -> set[str]:
 def test_the_reference_lists_each_code_once():
     page = (ROOT / "docs/reference/errors.md").read_text(encoding="utf-8")
     assert sorted(re.findall(r"^\| `([^`]+)` \|", page, re.MULTILINE)) == sorted(find_codes())
+
+
+def test_the_lab_tests_expect_only_existing_codes():
+    texts = (file.read_text(encoding="utf-8") for file in (ROOT / "tests/real").rglob("*.py"))
+    assert {code for text in texts for code in re.findall(r'\bcode="([^"]+)"', text)} <= find_codes()
 
 
 def test_no_code_is_renamed_or_removed():
@@ -58,7 +63,8 @@ def test_the_option_of_another_program_asks_for_no_json(tuchanka: Tuchanka):
 def test_other_endings_have_a_code(tuchanka: Tuchanka, monkeypatch: pytest.MonkeyPatch, cause: type, code: str):
     monkeypatch.setattr(entry, "_run_command", Mock(side_effect=cause))
     done = tuchanka("status", "--json")
-    assert (done.status, json.loads(done.err.splitlines()[-1])["error"]["code"]) == (3, code)
+    assert (done.status, done.out) == (3, "")
+    check_json_error(done.err, code)
 
 
 def test_the_api_has_the_same_code(tuchanka: Tuchanka, tmp_path: Path):

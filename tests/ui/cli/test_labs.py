@@ -76,7 +76,7 @@ def test_not_root(tuchanka: Tuchanka, command: list[str], tmp_path: Path, monkey
 @pytest.mark.usefixtures("fake")
 @pytest.mark.parametrize("command", [one for one in TOUCHING if one not in MAKING and one[0] != "destroy"])
 def test_no_lab(tuchanka: Tuchanka, command: list[str], tmp_path: Path, lab: Path):
-    tuchanka(*command).refused(3, str(lab), "there is no lab", "tuchanka up")
+    tuchanka(*command).refused(3, str(lab), "tuchanka up", code="no-lab")
     assert everything(tmp_path) == {}
 
 
@@ -130,10 +130,12 @@ def test_what_cannot_be_measured_makes_nothing(
 def test_a_measurement_is_never_overwritten(tuchanka: Tuchanka, command: str, tmp_path: Path, lab: Path):
     (tmp_path / "out").mkdir()
     (tmp_path / "out" / "history.jsonl").write_text("measured")
-    tuchanka(command, "--out", tmp_path / "out").refused(2, str(tmp_path / "out"), "--out")
+    tuchanka(command, "--out", tmp_path / "out").refused(
+        2, str(tmp_path / "out"), "--out", code="directory-not-empty"
+    )
     file = tmp_path / "out" / "history.jsonl"
-    tuchanka(command, "--out", file).refused(2, str(file), "--out")
-    tuchanka(command, "--out", file / "below" / "that").refused(2, str(file), "not a directory")
+    tuchanka(command, "--out", file).refused(2, str(file), "--out", code="directory-not-empty")
+    tuchanka(command, "--out", file / "below" / "that").refused(2, str(file), code="not-a-directory")
     assert (file.read_text(), lab.exists()) == ("measured", False)
 
 
@@ -141,7 +143,9 @@ def test_a_measurement_is_never_overwritten(tuchanka: Tuchanka, command: str, tm
 def test_a_demo_of_another_topology(tuchanka: Tuchanka, tmp_path: Path, lab: Path):
     file = tmp_path / "other.toml"
     file.write_text(default_text().replace("tuchanka2", "urdnot"))
-    tuchanka("demo", "--topology", file, "--out", tmp_path / "out").refused(2, "no cluster called 'tuchanka2'")
+    tuchanka("demo", "--topology", file, "--out", tmp_path / "out").refused(
+        2, "cluster", "'tuchanka2'", code="unknown-name"
+    )
     assert not lab.exists()
 
 
@@ -427,7 +431,7 @@ def test_destroying_no_lab_says_so(tuchanka: Tuchanka, fake: FakeProvider, lab: 
 
 @pytest.mark.usefixtures("fake")
 def test_what_an_error_suggests_is_about_the_same_lab(tuchanka: Tuchanka, lab: Path):
-    tuchanka("status").refused(3, f"create it with 'tuchanka up --lab {lab}'")
+    tuchanka("status").refused(3, f"'tuchanka up --lab {lab}'", code="no-lab")
 
 
 @pytest.mark.parametrize(

@@ -161,14 +161,14 @@ def test_render(tuchanka: Tuchanka, tmp_path: Path):
     (tmp_path / "empty").mkdir()
     assert set(json.loads(tuchanka("render", tmp_path / "empty", "--json").out)) == files
     before = everything(new)
-    tuchanka("render", new).refused(2, str(new), "not an empty directory")
+    tuchanka("render", new).refused(2, str(new), code="directory-not-empty")
     assert everything(new) == before
 
 
 def test_render_into_what_is_no_folder(tuchanka: Tuchanka, tmp_path: Path):
     file = tmp_path / "file"
     file.write_text("mine")
-    tuchanka("render", file).refused(2, str(file))
+    tuchanka("render", file).refused(2, str(file), code="directory-not-empty")
     tuchanka("render", file / "below").refused(2, str(file))
     assert everything(tmp_path) == {"file": b"mine"}
 

@@ -196,7 +196,7 @@ def test_a_comparison_file_with_a_fault_that_there_is_not(tuchanka: Tuchanka, tm
     others, mark = tmp_path / "others.toml", "\ufeff"
     others.write_text(f'{mark}[[systems]]\r\nname = "Patroni"\r\nfaults = {{ poweroff = 28.8 }}\r\n', newline="")
     words = ("others.toml: Patroni: there is no fault called 'poweroff'", "did you mean power-off")
-    tuchanka("report", tmp_path, "--other-systems", others).refused(2, *words)
+    tuchanka("report", tmp_path, "--other-systems", others).refused(2, *words, code="unknown-name")
     others.write_text(others.read_text().replace("poweroff", "power-off"))
     assert tuchanka("report", tmp_path, "--other-systems", others).status == 0
     assert "28.8" in (tmp_path / "report.html").read_text()

@@ -4,6 +4,7 @@ from pathlib import Path
 import pytest
 
 from tests.measure.analysis.forged import change, power_loss, renumber, standby_fault
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.measure.events.history import to_json
 from tuchanka.measure.events.kinds import Event, Write
@@ -127,7 +128,7 @@ def test_pooled_trials_have_numbers_of_their_own(tmp_path: Path) -> None:
 def test_runs_of_the_same_name_are_told_apart(tmp_path: Path) -> None:
     folders = [write_run(tmp_path / "a" / "run", power_loss()), write_run(tmp_path / "b" / "run", power_loss())]
     assert [run.name for run in read_report(folders, tmp_path, RULES).runs] == ["a/run", "b/run"]
-    with pytest.raises(InputError, match="given twice"):
+    with raises_code(InputError, "duplicate-run"):
         read_report([folders[0], folders[0] / ".." / "run"], tmp_path, RULES)
 
 

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.ui.serve.access import Place, read_place, refusal
 from tuchanka.ui.serve.server import read_token
@@ -70,8 +71,8 @@ def test_a_token_is_new_unless_a_private_file_keeps_it(tmp_path: Path):
     file.write_text(f"{token}\r\n", encoding="utf-16")
     assert read_token(file) == token
     file.write_text("short")
-    with pytest.raises(InputError, match="no token"):
+    with raises_code(InputError, "invalid-token"):
         read_token(file)
     file.chmod(0o644)
-    with pytest.raises(InputError, match="readable or writable by other users"):
+    with raises_code(InputError, "token-exposed"):
         read_token(file)

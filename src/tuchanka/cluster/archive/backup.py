@@ -28,11 +28,9 @@ def must_be_archived(deployment: Deployment, instance: Instance) -> None:
         DeploymentError: it has none.
     """
     if deployment.topology.archive is None or not instance.archive:
-        raise DeploymentError(
-            f"{instance.name} has no archive",
-            where=deployment.topology.source,
-            hint="see docs/how-to/archive.md to configure an archive",
-        )
+        what = f"{instance.name} has no archive"
+        hint = "see docs/how-to/archive.md to configure an archive"
+        raise DeploymentError(what, where=deployment.topology.source, hint=hint, code="no-archive")
 
 
 async def must_reach(
@@ -95,11 +93,13 @@ async def make_backup(
                     f"the backup of {instance} ended, because the primary left the node",
                     where=node,
                     hint=f"run 'tuchanka archive backup {instance}' to take a backup on the new primary",
+                    code="primary-moved",
                 ) from error
             raise DeploymentError(
                 f"the backup of {instance} failed: {pgbackrest.reason(error.output)}",
                 where=node,
                 hint="run 'tuchanka archive status' for details",
+                code="backup-failed",
             ) from error
         return True
 

@@ -49,6 +49,7 @@ async def plan_total_loss(deployment: Deployment, cluster: Cluster, *, force: bo
                 f"{instance.name}: {node} has data up to {position} at least, which may be more than the archive has",
                 where=cluster.name,
                 hint=f"run 'tuchanka restore {cluster.name}' to start from that data, or pass --force to discard it",
+                code="newer-than-archive",
             )
         found.append(await _plan(deployment, instance, LATEST, f"the data on {', '.join(left)}" if left else "", now))
     return tuple(found)
@@ -90,21 +91,19 @@ async def _plan(deployment: Deployment, instance: Instance, target: Target, disc
     done = await machine.run(["sh", "-c", USABLE, "usable", paths.data], check=False)
     if done.status != 0:
         # Whose files they are isn't known.
-        raise DeploymentError(
-            f"{paths.data} isn't empty, and isn't a data directory", where=node, hint="move that directory away"
-        )
+        what = f"{paths.data} isn't empty, and isn't a data directory"
+        raise DeploymentError(what, where=node, hint="move that directory away", code="directory-not-empty")
     shown = await run_long(
         machine, ["sh", "-c", ROOM, "room", paths.data], what="the measurement of the data's size", check=False
     )
     free, used = (int(line.split()[0]) for line in shown.stdout.splitlines())
     if free + used < start.backup.size + RESERVE_BYTES:
         raise DeploymentError(
-            (
-                f"the backup needs {size(start.backup.size)}, "
-                f"but only {size(free + used)} would be free after deleting the old data"
-            ),
+            f"the backup needs {size(start.backup.size)}, "
+            f"but only {size(free + used)} would be free after deleting the old data",
             where=node,
             hint="free disk space",
+            code="no-space",
         )
     if said := await trial_start.refusal(machine, paths):
         raise DeploymentError(

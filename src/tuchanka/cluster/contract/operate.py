@@ -57,6 +57,7 @@ def make_switchover_refusal(instance: Instance, why: str) -> SwitchoverRefused:
         f"no standby can be promoted: {why}",
         where=instance.name,
         hint="correct this problem, then repeat the command",
+        code="no-promotable-standby",
     )
 
 

@@ -41,7 +41,8 @@ def handover_of(cluster: Cluster) -> Handover:
     name = f"tuchanka.stacks.{cluster.stack}.single_server"
     if find_spec(name) is None:
         hint = "remove data_from, and copy the data with pg_dump"
-        raise DeploymentError(f"{cluster.stack} can't take over a single server", where=cluster.name, hint=hint)
+        what = f"{cluster.stack} can't take over a single server"
+        raise DeploymentError(what, where=cluster.name, hint=hint, code="unsupported")
     found: Any = import_module(name)
     handover: Handover = found
     return handover

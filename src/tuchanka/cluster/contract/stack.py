@@ -38,9 +38,8 @@ def require_part(part: Part | None, cluster: Cluster) -> Part:
     """
     if part is None:
         what = f"this operation is not supported on a {cluster.stack.capitalize()} cluster"
-        raise DeploymentError(
-            what, where=cluster.name, hint=f"see docs/reference/{cluster.stack}.md for the supported operations"
-        )
+        hint = f"see docs/reference/{cluster.stack}.md for the supported operations"
+        raise DeploymentError(what, where=cluster.name, hint=hint, code="unsupported")
     return part
 
 
@@ -78,9 +77,8 @@ async def find_primary_node(deployment: Deployment, cluster: Cluster, instance: 
         raise DeploymentError(what, where=cluster.name, hint="run 'tuchanka status', then repeat the command")
     copy = seen.copy(seen.primary or "")
     if copy is None:
-        raise DeploymentError(
-            f"{instance.name} has no primary", where=cluster.name, hint="run 'tuchanka status' for the cause"
-        )
+        hint = "run 'tuchanka status' for the cause"
+        raise DeploymentError(f"{instance.name} has no primary", where=cluster.name, hint=hint, code="no-primary")
     if copy.other_server:
         raise DeploymentError(
             f"{instance.name} {copy.refused}", where=copy.node, hint="run 'tuchanka status' for details"

@@ -42,9 +42,8 @@ def _read_record(folder: Path) -> dict[str, dict[str, str]]:
         }
     except (ValueError, TypeError) as error:
         hint = "remove the file, and write the values that the servers use into the instances' settings"
-        raise DeploymentError(
-            "the record of the derived settings can't be read", where=str(file), hint=hint
-        ) from error
+        what = "the record of the derived settings can't be read"
+        raise DeploymentError(what, where=str(file), hint=hint, code="state-unreadable") from error
 
 
 def parse_hardware(text: str, instances: Collection[str]) -> Hardware:

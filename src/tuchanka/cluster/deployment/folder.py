@@ -45,11 +45,9 @@ def read_stages(file: Path) -> Stages | None:
     except FileNotFoundError:
         return None
     except (ValueError, TypeError, AttributeError) as error:
-        raise DeploymentError(
-            "the record of stages can't be read",
-            where=str(file),
-            hint="remove the file; tuchanka rebuilds it from the snapshots",
-        ) from error
+        what = "the record of stages can't be read"
+        hint = "remove the file; tuchanka rebuilds it from the snapshots"
+        raise DeploymentError(what, where=str(file), hint=hint, code="state-unreadable") from error
 
 
 def write_stages(file: Path, record: Mapping[str, Sequence[str]]) -> None:
@@ -184,11 +182,8 @@ class StateFolder:
             InputError: it holds something else.
         """
         if not self.exists and self.path.exists() and (not self.path.is_dir() or self._holds_something_else()):
-            raise InputError(
-                "is not a lab directory",
-                where=str(self.path),
-                hint="pass --lab the directory of a lab, or a new or empty directory",
-            )
+            hint = "pass --lab the directory of a lab, or a new or empty directory"
+            raise InputError("is not a lab directory", where=str(self.path), hint=hint, code="not-a-lab")
 
     def _holds_something_else(self) -> bool:
         # A lab whose founding was killed has no marker yet, but may have the first half of one.
@@ -220,13 +215,12 @@ class StateFolder:
             kept: dict[str, Any] = json.loads(self.marker.read_text())
             version = kept["version"]
         except FileNotFoundError as error:
-            raise DeploymentError(
-                "there is no lab", where=str(self.path), hint="create it with 'tuchanka up'"
-            ) from error
+            hint = "create it with 'tuchanka up'"
+            raise DeploymentError("there is no lab", where=str(self.path), hint=hint, code="no-lab") from error
         except (ValueError, KeyError, TypeError) as error:
-            raise DeploymentError(
-                "the lab's state can't be read", where=str(self.marker), hint="remove the lab with 'tuchanka destroy'"
-            ) from error
+            what = "the lab's state can't be read"
+            hint = "remove the lab with 'tuchanka destroy'"
+            raise DeploymentError(what, where=str(self.marker), hint=hint, code="state-unreadable") from error
         if version != VERSION:
             raise DeploymentError(
                 f"the lab's state has format version {version}, not {VERSION}",

@@ -165,11 +165,8 @@ class Hold:
         nodes, witnessed = self._split_versions()
         for name, version in nodes.items():
             if version.serial and version.deployment != self._deployment:
-                raise DeploymentError(
-                    "belongs to another deployment",
-                    where=name,
-                    hint="correct its Host entry in the SSH configuration",
-                )
+                hint = "correct its Host entry in the SSH configuration"
+                raise DeploymentError("belongs to another deployment", where=name, hint=hint, code="other-deployment")
         await update_copy(self.folder, self._servers(self._nodes), nodes, witnessed, reserved=True)
 
     def _admit(self, voters: set[str], failed: Sequence[TuchankaError]) -> set[str]:
@@ -336,6 +333,7 @@ class Hold:
                     MachineError(
                         "the deployment's state could not be saved on a majority of the machines",
                         where=self.topology.name,
+                        code="state-not-saved",
                     ),
                 )
 

@@ -30,9 +30,8 @@ def read_inheritance(folder: Path) -> dict[str, Inheritance]:
         return RECORDS.validate_json(file.read_bytes()) if file.exists() else {}
     except (OSError, ValidationError) as error:
         hint = "remove this local copy of the state; the next command fetches it from the nodes"
-        raise DeploymentError(
-            f"the record of inherited settings, {RECORD}, can't be read", where=str(folder), hint=hint
-        ) from error
+        what = f"the record of inherited settings, {RECORD}, can't be read"
+        raise DeploymentError(what, where=str(folder), hint=hint, code="state-unreadable") from error
 
 
 def record_inheritance(folder: Path, records: Mapping[str, Inheritance]) -> None:

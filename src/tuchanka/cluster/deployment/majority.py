@@ -43,7 +43,8 @@ def deployment_of(versions: Mapping[str, Version]) -> str:
     having = {node: version.deployment for node, version in versions.items() if version.serial}
     if len({*having.values()}) > 1:
         hint = "specify servers of a single deployment"
-        raise DeploymentError("these servers belong to different deployments", where=", ".join(having), hint=hint)
+        what = "these servers belong to different deployments"
+        raise DeploymentError(what, where=", ".join(having), hint=hint, code="other-deployment")
     return next(iter(having.values()), "")
 
 

@@ -50,7 +50,7 @@ def refuse_newer(stamp: Stamp, where: str) -> None:
             f"was changed by tuchanka {stamp.description}, which is newer than this version "
             f"({own_stamp().description})"
         )
-        raise DeploymentError(what, where=where, hint="upgrade tuchanka on this computer")
+        raise DeploymentError(what, where=where, hint="upgrade tuchanka on this computer", code="newer-version")
 
 
 def read_stamp(folder: Path) -> Stamp:

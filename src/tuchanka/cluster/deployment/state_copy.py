@@ -119,12 +119,13 @@ def unpack(packed: bytes, node: str) -> dict[str, tuple[bytes, int]]:
                 path, content = PurePosixPath(member.name), archive.extractfile(member) if member.isreg() else None
                 if content is None or not path.parts or path.is_absolute() or ".." in path.parts:
                     what = f"the deployment's state contains the unexpected entry {printable(member.name)}"
-                    raise DeploymentError(what, where=node, hint=hint)
+                    raise DeploymentError(what, where=node, hint=hint, code="state-damaged")
                 files[str(path)] = content.read(), member.mode & 0o755 | 0o600
     except tarfile.TarError as error:
-        raise DeploymentError(f"the deployment's state is damaged ({error})", where=node, hint=hint) from error
+        what = f"the deployment's state is damaged ({error})"
+        raise DeploymentError(what, where=node, hint=hint, code="state-damaged") from error
     if VERSION not in files:
-        raise DeploymentError("the deployment's state is incomplete", where=node, hint=hint)
+        raise DeploymentError("the deployment's state is incomplete", where=node, hint=hint, code="state-damaged")
     return files
 
 

@@ -118,9 +118,8 @@ def read_record(folder: Path) -> Record:
         return Record()
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         hint = "remove this copy of the state; the next command fetches it from the nodes again"
-        raise DeploymentError(
-            "the record of watchdog measurements can't be read", where=str(file), hint=hint
-        ) from error
+        what = "the record of watchdog measurements can't be read"
+        raise DeploymentError(what, where=str(file), hint=hint, code="state-unreadable") from error
 
 
 def record_measurement(folder: Path, node: str, measurement: Measurement) -> None:

@@ -227,9 +227,11 @@ def complain(checks: Sequence[HostCheck], *, debian_like: bool) -> None:
     if not lacking:
         return
     if any(check.name == "root" for check in lacking):
-        raise HostError("only root can create machines and networks", hint="run the command again through sudo")
+        hint = "run the command again through sudo"
+        raise HostError("only root can create machines and networks", hint=hint, code="needs-root")
     named = [check.name if check.found == "missing" else f"{check.name} ({check.found})" for check in lacking]
     packages = [check.package for check in lacking if check.package]
     steps = [install_command(packages, debian_like=debian_like)] if packages else []
     steps += [check.remedy for check in lacking if not check.package]
-    raise HostError(f"this host lacks {', '.join(named)}", hint="; ".join(dict.fromkeys(steps)))
+    hint = "; ".join(dict.fromkeys(steps))
+    raise HostError(f"this host lacks {', '.join(named)}", hint=hint, code="host-incomplete")

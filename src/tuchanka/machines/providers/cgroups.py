@@ -35,10 +35,9 @@ def hierarchies(root: Path = ROOT) -> tuple[Path, ...]:
     found = tuple(root / name for name in V1 if (root / name / "cgroup.procs").exists())
     for needed in ("pids", "memory"):
         if root / needed not in found:
-            raise HostError(
-                f"no {needed} control group controller at {root / needed}",
-                hint=f"mount it, or boot the host with cgroup_enable={needed}",
-            )
+            what = f"no {needed} control group controller at {root / needed}"
+            hint = f"mount it, or boot the host with cgroup_enable={needed}"
+            raise HostError(what, hint=hint, code="no-cgroup-controller")
     return found
 
 

@@ -277,7 +277,7 @@ class GuestMachine(LabMachine, SshNode, OwnKernel):
             return
         if await self.paused():
             hint = f"run 'tuchanka power-off {self.name}' instead"
-            raise MachineError("is paused, so it can't shut down", where=self.name, hint=hint)
+            raise MachineError("is paused, so it can't shut down", where=self.name, hint=hint, code="machine-paused")
         await self.run(["systemctl", "--no-block", "poweroff"])
         await self.wait_off(SHUTDOWN_S)
         await self.disconnect()

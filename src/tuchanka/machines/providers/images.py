@@ -81,9 +81,11 @@ def check(folder: Path) -> None:
     try:
         written = json.loads((folder / "manifest.json").read_text())["fingerprint"]
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise ImageError("the cached image has no readable manifest", where=str(folder), hint=hint) from error
+        what = "the cached image has no readable manifest"
+        raise ImageError(what, where=str(folder), hint=hint, code="image-damaged") from error
     if written != fingerprint(folder / "root"):
-        raise ImageError("the cached image is broken: its files have changed", where=str(folder), hint=hint)
+        what = "the cached image is broken: its files have changed"
+        raise ImageError(what, where=str(folder), hint=hint, code="image-damaged")
 
 
 def must_have_room(cache: Path) -> None:
@@ -94,11 +96,9 @@ def must_have_room(cache: Path) -> None:
     """
     free = shutil.disk_usage(cache).free
     if free < ROOM_BYTES:
-        raise HostError(
-            f"the image needs {ROOM_BYTES >> 30} GiB, but only {free / (1 << 30):.1f} GiB are free",
-            where=str(cache),
-            hint="free disk space, or mount a larger file system there",
-        )
+        what = f"the image needs {ROOM_BYTES >> 30} GiB, but only {free / (1 << 30):.1f} GiB are free"
+        hint = "free disk space, or mount a larger file system there"
+        raise HostError(what, where=str(cache), hint=hint, code="no-space")
 
 
 async def _build(recipe: Recipe, folder: Path, note: Callable[[str], None]) -> None:
@@ -239,11 +239,8 @@ async def save(recipes: Sequence[Recipe], file: Path, note: Note, cache: Path = 
                 *(f"--directory={folder}", ABOUT, f"--directory={cache}", *members),
             )
             if said:
-                raise HostError(
-                    f"can't be written: {said}",
-                    where=str(file),
-                    hint="check the directory's permissions and free disk space",
-                )
+                hint = "check the directory's permissions and free disk space"
+                raise HostError(f"can't be written: {said}", where=str(file), hint=hint, code="file-unwritable")
             half.replace(file)
         finally:
             half.unlink(missing_ok=True)
@@ -270,11 +267,9 @@ async def look_into(recipes: Sequence[Recipe], file: Path) -> tuple[str, About]:
     program = _reader(file)
     about = await _about(file, program)
     if not {recipe.name for recipe in recipes} & {*about.images}:
-        raise InputError(
-            f"contains {', '.join(about.images)}, but this topology needs {', '.join(one.name for one in recipes)}",
-            where=str(file),
-            hint="save the image with this version of tuchanka, for the same --topology",
-        )
+        what = f"contains {', '.join(about.images)}, but this topology needs {', '.join(one.name for one in recipes)}"
+        hint = "save the image with this version of tuchanka, for the same --topology"
+        raise InputError(what, where=str(file), hint=hint, code="image-mismatch")
     return program, about
 
 
@@ -326,11 +321,15 @@ def _whole(folder: Path) -> bool:
 
 
 def _broken(file: Path, why: str) -> InputError:
-    return InputError(f"is broken: {why}", where=str(file), hint="copy the file again; nothing was loaded")
+    return InputError(
+        f"is broken: {why}", where=str(file), hint="copy the file again; nothing was loaded", code="image-damaged"
+    )
 
 
 def _foreign(file: Path) -> InputError:
-    return InputError("is not a tuchanka image", where=str(file), hint="create one with 'tuchanka image save'")
+    return InputError(
+        "is not a tuchanka image", where=str(file), hint="create one with 'tuchanka image save'", code="not-an-image"
+    )
 
 
 def _reader(file: Path) -> str:
@@ -344,7 +343,8 @@ def _reader(file: Path) -> str:
         with file.open("rb") as opened:
             begins = opened.read(4)
     except OSError as error:
-        raise InputError(f"can't be read ({error.strerror})", where=str(file), hint="specify another file") from error
+        what = f"can't be read ({error.strerror})"
+        raise InputError(what, where=str(file), hint="specify another file", code="file-unreadable") from error
     program = next((name for mark, name in COMPRESSORS.items() if begins.startswith(mark)), None)
     if program is None:
         raise _foreign(file)
@@ -372,14 +372,13 @@ async def _about(file: Path, program: str) -> About:
     except (ValueError, KeyError, TypeError) as error:
         raise _foreign(file) from error
     if about.format != FORMAT:
-        raise InputError(
-            f"has format version {about.format}, but this tuchanka needs {FORMAT}",
-            where=str(file),
-            hint="save the image with this version of tuchanka",
-        )
+        what = f"has format version {about.format}, but this tuchanka needs {FORMAT}"
+        hint = "save the image with this version of tuchanka"
+        raise InputError(what, where=str(file), hint=hint, code="image-mismatch")
     if about.architecture != platform.machine():
         what = f"is for {about.architecture}, and this host is {platform.machine()}"
-        raise InputError(what, where=str(file), hint="run 'tuchanka image' to build an image for this host")
+        hint = "run 'tuchanka image' to build an image for this host"
+        raise InputError(what, where=str(file), hint=hint, code="image-mismatch")
     return about
 
 

@@ -168,7 +168,10 @@ class LabMachine(ABC):
     def off(self) -> MachineError:
         """Return the error for what needs it on."""
         return MachineError(
-            "is off", where=self.name, hint=f"power the machine on with 'tuchanka power-on {self.name}'"
+            "is off",
+            where=self.name,
+            hint=f"power the machine on with 'tuchanka power-on {self.name}'",
+            code="machine-off",
         )
 
     @asynccontextmanager
@@ -209,9 +212,8 @@ class LabMachine(ABC):
             DeploymentError: it is.
         """
         if await self.power_state() == "on":
-            raise DeploymentError(
-                "is on, so its disk can't be changed", where=self.name, hint="power the machine off first"
-            )
+            what = "is on, so its disk can't be changed"
+            raise DeploymentError(what, where=self.name, hint="power the machine off first", code="machine-on")
 
     def snapshots(self) -> tuple[str, ...]:
         """The snapshots' names, oldest first."""

@@ -183,7 +183,8 @@ class Apt:
                 "run 'apt-get update' on that server; other versions of PostgreSQL and its tools are at "
                 "apt.postgresql.org"
             )
-            raise DeploymentError(f"no apt repository offers {absent[0]}", where=server.name, hint=hint)
+            what = f"no apt repository offers {absent[0]}"
+            raise DeploymentError(what, where=server.name, hint=hint, code="package-unavailable")
         return tuple(found.values())
 
     async def install(self, server: Node, packages: Sequence[str]) -> None:

@@ -40,7 +40,8 @@ def _read(path: Path) -> dict[str, str]:
         if path.is_file() and path.stat().st_size and tarfile.is_tarfile(path):
             return dict(_read_bundle(path))
     except (OSError, EOFError, tarfile.TarError, zlib.error, lzma.LZMAError) as error:
-        raise InputError(f"can't be read: {error}", where=str(path), hint="copy the file again") from error
+        hint = "copy the file again"
+        raise InputError(f"can't be read: {error}", where=str(path), hint=hint, code="file-unreadable") from error
     return {str(path): read_text(path, hint=f"pass {KINDS}")}
 
 

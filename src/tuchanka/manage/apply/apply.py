@@ -384,7 +384,10 @@ async def _wait_ready(
         seen = state.instance(instance.name)
         if seen.primary not in {primary, None}:
             raise DeploymentError(
-                f"the primary has moved to {seen.primary} meanwhile", where=instance.name, hint=AGAIN
+                f"the primary has moved to {seen.primary} meanwhile",
+                where=instance.name,
+                hint=AGAIN,
+                code="primary-moved",
             )
         reasons = [] if seen.primary else ["there is no primary"]
         for copy in seen.copies:

@@ -55,9 +55,8 @@ def read_changes(folder: Path) -> list[Change]:
         try:
             found.append(Change(**json.loads(file.read_text(encoding="utf-8"))))
         except (OSError, ValueError, TypeError) as error:
-            raise DeploymentError(
-                "the record of a change can't be read", where=str(file), hint="remove the file"
-            ) from error
+            what = "the record of a change can't be read"
+            raise DeploymentError(what, where=str(file), hint="remove the file", code="state-unreadable") from error
     return found
 
 

@@ -130,14 +130,13 @@ async def plan_measurement(servers: Deployment, node: str) -> Absence:
     for instance in state.instances:
         if instance.primary == node:
             hint = f"run 'tuchanka switchover {instance.name}' first"
-            raise DeploymentError(f"runs the primary of {instance.name}", where=node, hint=hint)
+            raise DeploymentError(f"runs the primary of {instance.name}", where=node, hint=hint, code="holds-primary")
     if wrong := problems(state, cluster):
         raise DeploymentError(wrong[0], where=cluster.name, hint="tuchanka resets a node only in a healthy cluster")
     device = await watchdog.identify_watchdog(servers.machine(node))
     if device is None:
-        raise DeploymentError(
-            "has no /dev/watchdog", where=node, hint="load the watchdog driver, and configure it to load at boot"
-        )
+        hint = "load the watchdog driver, and configure it to load at boot"
+        raise DeploymentError("has no /dev/watchdog", where=node, hint=hint, code="no-watchdog")
     for conflict in rules.find_holders(node, device):
         raise DeploymentError(conflict.what, where=node, hint=conflict.hint)
     return await stack_of(cluster).plan_absence(servers, cluster, node)

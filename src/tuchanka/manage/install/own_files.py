@@ -64,18 +64,20 @@ def certificates_in(file: Path) -> str:
     if content.startswith(DER_BEGINS):
         block = ssl.DER_cert_to_PEM_cert(content)
         if not _is_certificate(block):
-            raise InputError("is not a complete certificate", where=str(file), hint=hint)
+            raise InputError("is not a complete certificate", where=str(file), hint=hint, code="invalid-certificate")
         return block
     text = "\n".join(line.strip() for line in as_text(content, file).split("\n"))
     blocks = [(one[1], one[0]) for one in PEM.finditer(text)]
     if any("PRIVATE KEY" in kind for kind, _ in blocks):
         what = "has a private key, which would be copied to every node"
-        raise InputError(what, where=str(file), hint="specify a file that contains only certificates")
+        hint = "specify a file that contains only certificates"
+        raise InputError(what, where=str(file), hint=hint, code="private-key-in-certificate")
     found = [block for kind, block in blocks if kind == "CERTIFICATE"]
     if len(blocks) != len(PEM_BEGINS.findall(text)) or not all(map(_is_certificate, found)):
-        raise InputError("contains a truncated certificate", where=str(file), hint="copy the file again")
+        hint = "copy the file again"
+        raise InputError("contains a truncated certificate", where=str(file), hint=hint, code="invalid-certificate")
     if not found:
-        raise InputError("has no certificate", where=str(file), hint=hint)
+        raise InputError("has no certificate", where=str(file), hint=hint, code="invalid-certificate")
     return "\n".join([*found, ""])
 
 
@@ -105,12 +107,11 @@ def keys_in(file: Path) -> tuple[str, str]:
             if len(named) > 1
             else "contains only one of the two keys"
         )
-        raise InputError(what, where=str(file), hint=hint)
+        raise InputError(what, where=str(file), hint=hint, code="invalid-access-key")
     keys = [key for _, key in sorted(named)] or lines
     if len(keys) != 2 or not all(key.isprintable() and key and " " not in key for key in keys):
-        raise InputError(
-            "does not contain an access key and a secret key on separate lines", where=str(file), hint=hint
-        )
+        what = "does not contain an access key and a secret key on separate lines"
+        raise InputError(what, where=str(file), hint=hint, code="invalid-access-key")
     return keys[0], keys[1]
 
 
@@ -136,7 +137,7 @@ def keytab_in(file: Path) -> bytes:
     hint = "check the file with 'klist -k FILE'"
     found = _read(file, hint)
     if not found.startswith(KEYTAB_BEGINS):
-        raise InputError("is not a keytab", where=str(file), hint=hint)
+        raise InputError("is not a keytab", where=str(file), hint=hint, code="invalid-keytab")
     return found
 
 

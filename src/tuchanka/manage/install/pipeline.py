@@ -181,11 +181,9 @@ def _must_do_without(lab: Lab, name: str, later: Iterable[Cluster]) -> None:
     changed = before is not None and any(before.cluster(one.name) != one for one in later)
     if shared or changed:
         why = f"{', '.join(shared)} would lose its data for that cluster" if shared else "it has been upgraded since"
-        raise DeploymentError(
-            f"{names} was created after the snapshot {name!r}, and {why}",
-            where=str(lab.path),
-            hint="use a separate lab ('--lab') for one of the clusters, or revert to a later snapshot",
-        )
+        what = f"{names} was created after the snapshot {name!r}, and {why}"
+        hint = "use a separate lab ('--lab') for one of the clusters, or revert to a later snapshot"
+        raise DeploymentError(what, where=str(lab.path), hint=hint, code="snapshot-too-old")
 
 
 async def roll_back(lab: Lab, targets: Mapping[str, str | None], progress: Progress) -> None:
@@ -207,12 +205,12 @@ def refuse_taken(lab: Lab, name: str) -> list[Machine]:
     """
     made = [lab.machine(name) for name in _names(lab) if lab.made(name)]
     if not made:
-        raise DeploymentError(
-            "the lab has no machines yet", where=str(lab.path), hint="create them with 'tuchanka up'"
-        )
+        hint = "create them with 'tuchanka up'"
+        raise DeploymentError("the lab has no machines yet", where=str(lab.path), hint=hint, code="not-created")
     taken = [machine.name for machine in made if name in machine.snapshots()]
     if taken or name in STAGES:
-        raise InputError(f"the snapshot {name!r} already exists", where=", ".join(taken), hint="choose another name")
+        what = f"the snapshot {name!r} already exists"
+        raise InputError(what, where=", ".join(taken), hint="choose another name", code="snapshot-exists")
     return made
 
 
@@ -269,9 +267,8 @@ async def snapshot_running(lab: Lab, name: str, progress: Progress) -> None:
     on = [machine for machine in made if await machine.power_state() == "on"]
     if not all(isinstance(machine, RunningSnapshots) for machine in made):
         what = f"the provider {lab.topology.provider!r} can't take snapshots of running machines"
-        raise InputError(
-            what, hint="omit --running; the machines are then stopped for the snapshot and started again"
-        )
+        hint = "omit --running; the machines are then stopped for the snapshot and started again"
+        raise InputError(what, hint=hint, code="no-live-snapshots")
     with progress.step("snapshot", lab.topology.name):
         try:
             await together(*(machine.pause() for machine in on))

@@ -280,7 +280,8 @@ def _renamed(serving: Globals, following: Globals, known: Known) -> dict[str, st
     for old, new in found.items():
         if old not in known.made:
             what = f"was renamed to {new!r}, but the other instance has its own role {old!r}"
-            raise DeploymentError(what, where=f"role {old}", hint="rename the role in the other instance, too")
+            hint = "rename the role in the other instance, too"
+            raise DeploymentError(what, where=f"role {old}", hint=hint, code="role-conflict")
     return found
 
 

@@ -40,16 +40,16 @@ def must_not_undo_hand_over(moves: Iterable[Move], instance: str, at: datetime |
             continue
         if move.state in {"handing over", "swapping"}:
             hint = f"run 'tuchanka move start {move.name}' to complete the cutover"
-            raise DeploymentError(f"a cutover of {move.name} was interrupted", where=instance, hint=hint)
+            what = f"a cutover of {move.name} was interrupted"
+            raise DeploymentError(what, where=instance, hint=hint, code="cutover-interrupted")
         if move.handed_at is not None and (at is None or at.timestamp() < move.handed_at):
             since = f"{datetime.fromtimestamp(move.handed_at + 1, UTC):%Y-%m-%d %H:%M:%S} UTC"
             raise DeploymentError(
-                (
-                    f"{move.serving} has served {move.name} since {since}: after a recovery to an earlier time, "
-                    "both instances or neither would accept writes"
-                ),
+                f"{move.serving} has served {move.name} since {since}: after a recovery to an earlier time, "
+                "both instances or neither would accept writes",
                 where=instance,
                 hint=f"pass a later time with --at, use --aside, or run 'tuchanka move finish {move.name}' first",
+                code="recovery-before-cutover",
             )
 
 

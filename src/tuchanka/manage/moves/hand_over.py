@@ -291,11 +291,9 @@ async def take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Ali
             done = await _take(old, new, move, budget_s)
         taken = True
     except TimeoutError as error:
-        raise DeadlineExceeded(
-            f"the cutover would have taken longer than {budget_s:g} s, so {old.side.name} stays in service",
-            where=", ".join(move.limits),
-            hint="try again under a lower write load, or with a larger --budget",
-        ) from error
+        what = f"the cutover would have taken longer than {budget_s:g} s, so {old.side.name} stays in service"
+        hint = "try again under a lower write load, or with a larger --budget"
+        raise DeadlineExceeded(what, where=", ".join(move.limits), hint=hint, code="cutover-over-budget") from error
     finally:
         if not taken:
             await asyncio.shield(old.admin.ask(sql.limit(move.limits.items())))
@@ -315,9 +313,8 @@ async def _take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Al
     for name, found in zip(old.databases, left, strict=True):
         if found:
             what = f"has {', '.join(found)}, which would be lost, so {old.side.name} stays in service"
-            raise DeploymentError(
-                what, where=name, hint="see the restrictions in docs/how-to/moves.md, then repeat the command"
-            )
+            hint = "see the restrictions in docs/how-to/moves.md, then repeat the command"
+            raise DeploymentError(what, where=name, hint=hint, code="cutover-would-lose-data")
     if move.upgrades:
         await must_have_no_more(old.admin, move)
     done = await _alike(old, new, move)

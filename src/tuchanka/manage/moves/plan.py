@@ -451,7 +451,8 @@ async def find_request(deployment: Deployment, what: str, to: str) -> Request:
     if not chosen:
         raise InputError("has no user database", where=what, hint="create a database first")
     if taken := sorted({*chosen} & there.keys()):
-        raise InputError(f"{to} already has a database {taken[0]!r}", where=what, hint="drop or rename that database")
+        hint = "drop or rename that database"
+        raise InputError(f"{to} already has a database {taken[0]!r}", where=what, hint=hint, code="database-exists")
     request = Request(what, source, target, {one: limits[one] for one in chosen})
     _must_have_no_rival(deployment, request)
     return request
@@ -460,7 +461,8 @@ async def find_request(deployment: Deployment, what: str, to: str) -> Request:
 def _must_have_no_rival(deployment: Deployment, request: Request) -> None:
     if other := rival(record.read_all(deployment.path), request.move):
         what = f"{other.name} is still being moved from {other.source} to {other.target}"
-        raise InputError(what, where=request.name, hint=f"first run 'tuchanka move finish {other.name}'")
+        hint = f"first run 'tuchanka move finish {other.name}'"
+        raise InputError(what, where=request.name, hint=hint, code="move-in-progress")
 
 
 async def examine(request: Request) -> tuple[Point, ...]:

@@ -113,4 +113,5 @@ def find(lab: Path, name: str) -> Move:
     """
     if move := known(lab, name):
         return move
-    raise DeploymentError("is not being moved", where=name, hint="run 'tuchanka move plan' to begin a move")
+    hint = "run 'tuchanka move plan' to begin a move"
+    raise DeploymentError("is not being moved", where=name, hint=hint, code="no-move")

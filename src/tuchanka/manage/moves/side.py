@@ -80,7 +80,8 @@ async def side_of(deployment: Deployment, name: str) -> Side:
     else:
         node = primary_of(await stack_of(cluster).read_roles(deployment, cluster, instance))
     if node is None:
-        raise DeploymentError("has no primary", where=name, hint="run 'tuchanka status' for the cause")
+        hint = "run 'tuchanka status' for the cause"
+        raise DeploymentError("has no primary", where=name, hint=hint, code="no-primary")
     machine = deployment.machine(node)
     timeline = await psql(machine, instance.port, TIMELINE)
     return Side(

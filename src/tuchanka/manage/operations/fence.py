@@ -71,7 +71,7 @@ def require_device(cluster: Cluster, node: str) -> FencingDevice:
     device = cluster.fencing.device_of(node)
     if device is None:
         hint = 'only its watchdog fences the node; to use a device, add "device" to fencing.levels'
-        raise DeploymentError("has no fencing device to query", where=node, hint=hint)
+        raise DeploymentError("has no fencing device to query", where=node, hint=hint, code="no-fencing-device")
     return device
 
 

@@ -19,7 +19,8 @@ async def power_on(lab: Lab, machines: Sequence[Machine], progress: Progress) ->
     """
     for machine in machines:
         if not lab.made(machine.name):
-            raise InputError("has not been created yet", where=machine.name, hint="create it with 'tuchanka up'")
+            hint = "create it with 'tuchanka up'"
+            raise InputError("has not been created yet", where=machine.name, hint=hint, code="not-created")
     await pipeline.must_boot(lab, machines, progress)
     await lab.provider.prepare()
     await _on_each(machines, "power on", make_ready, progress)

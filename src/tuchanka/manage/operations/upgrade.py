@@ -52,7 +52,7 @@ def _find_begun_move(deployment: Deployment, request: UpgradeRequest) -> Move | 
     move = record.known(deployment.path, name)
     if move and (request.method == "link" or move.target != f"{name}@{request.to}"):
         what = f"is being moved from {move.source} to {move.target}"
-        raise InputError(what, where=name, hint=f"first run 'tuchanka move finish {name}'")
+        raise InputError(what, where=name, hint=f"first run 'tuchanka move finish {name}'", code="move-in-progress")
     return move
 
 

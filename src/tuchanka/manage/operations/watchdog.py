@@ -66,9 +66,8 @@ async def measure_watchdog(server: Node, timeout_s: int, note: Note) -> Measurem
     """
     device = await identify_watchdog(server)
     if device is None:
-        raise DeploymentError(
-            f"has no {DEVICE}", where=server.name, hint="load the watchdog driver, and configure it to load at boot"
-        )
+        hint = "load the watchdog driver, and configure it to load at boot"
+        raise DeploymentError(f"has no {DEVICE}", where=server.name, hint=hint, code="no-watchdog")
     if device.holders:
         raise DeploymentError(
             f"{device.holders[0]} holds {DEVICE}", where=server.name, hint="stop that process first"

@@ -100,9 +100,8 @@ async def _must_be_healthy(deployment: Deployment, cluster: Cluster) -> None:
     reconfigurer_of(deployment, cluster)
     found = problems(await stack_of(cluster).observe(deployment, cluster, thorough=True), cluster)
     if found:
-        raise DeploymentError(
-            f"isn't healthy: {found[0]}", where=cluster.name, hint="run 'tuchanka status' for details"
-        )
+        hint = "run 'tuchanka status' for details"
+        raise DeploymentError(f"isn't healthy: {found[0]}", where=cluster.name, hint=hint, code="unhealthy")
 
 
 async def settle(

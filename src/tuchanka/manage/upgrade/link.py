@@ -69,9 +69,8 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
     """
     if begun := _recall(deployment, instance):
         if begun.new != to:
-            raise InputError(
-                f"an upgrade to {begun.new} is in progress", where=instance.name, hint="complete that upgrade first"
-            )
+            what = f"an upgrade to {begun.new} is in progress"
+            raise InputError(what, where=instance.name, hint="complete that upgrade first", code="move-in-progress")
         return begun
     if instance.inherited and instance.inherited.settings.get("archive_mode", "off").lower() not in OFF:
         what = "the new version's WAL files would have the same names in the single server's own archive"
@@ -86,7 +85,7 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
         if (await deployment.machine(node).run(["test", "-x", f"{programs}/pg_upgrade"], check=False)).status != 0:
             hint = "a lab's machines have only the versions in its topology, and Debian's default version"
             hint = f"install postgresql-{to} there" if deployment.topology.on_servers else hint
-            raise DeploymentError(f"has no PostgreSQL {to}", where=node, hint=hint)
+            raise DeploymentError(f"has no PostgreSQL {to}", where=node, hint=hint, code="no-postgresql")
         if deployment.topology.on_servers:  # in a lab it would be ours, of an upgrade that was killed
             await refuse_data(deployment.machine(node), replace(instance, postgresql=to).paths)
     reconfigurer_of(deployment, cluster)
@@ -94,9 +93,8 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
     primary = state.instance(instance.name).primary
     missing = (*problems(state, cluster), *(() if primary else ("it has no primary",)))
     if missing or primary is None:
-        raise DeploymentError(
-            f"is not healthy: {missing[0]}", where=cluster.name, hint="run 'tuchanka status' for details"
-        )
+        hint = "run 'tuchanka status' for details"
+        raise DeploymentError(f"is not healthy: {missing[0]}", where=cluster.name, hint=hint, code="unhealthy")
     for node in instance.nodes:
         if node != primary:
             await _check_space(deployment.machine(node), deployment.machine(primary), instance, to)
@@ -111,7 +109,7 @@ async def _check_space(standby: Node, primary: Node, instance: Instance, to: int
     if free < data + wal:
         what = f"the new version's copy needs {size(data + wal - free)} more disk space"
         what += f", including about {size(wal)} of WAL that arrives meanwhile" if wal else ""
-        raise DeploymentError(what, where=standby.name, hint="free disk space")
+        raise DeploymentError(what, where=standby.name, hint="free disk space", code="no-space")
 
 
 def both(instance: Instance, upgrade: Upgrade) -> tuple[Instance, Instance]:

@@ -74,7 +74,7 @@ class SamePort:
             if (await deployment.machine(name).run(["test", "-e", signal], check=False)).status != 0:
                 return name
         what = f"has no primary of PostgreSQL {self.following.postgresql}"
-        raise DeploymentError(what, where=self.following.name, hint="restore the primary first")
+        raise DeploymentError(what, where=self.following.name, hint="restore the primary first", code="no-primary")
 
     async def swap(self, deployment: Deployment, home: str) -> None:
         """Swap the primary's servers, and at the same time those of the standbys if commits wait for them."""

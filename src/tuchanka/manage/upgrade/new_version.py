@@ -99,7 +99,9 @@ def refuse_shared_directories(topology: Topology, new: Instance) -> None:
                 table = f'{other.postgresql} = "{path}", {new.postgresql} = "{path}-{new.postgresql}"'
                 hint = f"set {key} = {{ {table} }}" if other.name == new.name else f"change {key}"
                 what = f"PostgreSQL {new.postgresql} needs a directory of its own, and {path} is in use"
-                raise InputError(what, where=new.name, hint=f"{hint}, and run 'tuchanka apply'")
+                raise InputError(
+                    what, where=new.name, hint=f"{hint}, and run 'tuchanka apply'", code="directory-in-use"
+                )
 
 
 def with_instance(topology: Topology, upgraded: Instance) -> Topology:

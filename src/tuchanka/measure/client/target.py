@@ -70,7 +70,7 @@ class Target:
             given = {one.keyword.decode(): one for one in pq.Conninfo.parse(conninfo.encode())}
             conninfo_to_dict(conninfo)  # a URL can encode any bytes
         except UnicodeError:
-            raise InputError("isn't UTF-8", where="the connection string", hint=HINT) from None
+            raise InputError("isn't UTF-8", where="the connection string", hint=HINT, code="not-utf8") from None
         except (OperationalError, ProgrammingError) as error:
             raise InputError(_unreadable(str(error)), where="the connection string", hint=HINT) from None
         service = given["service"].val

@@ -49,11 +49,11 @@ def from_json(line: str, *, where: str = "history") -> Event:
         values: dict[str, Any] = json.loads(line)
         event = KINDS[values.pop("kind")].of(values)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-        raise InputError(f"not an event of a history: {line[:80]!r}", where=where, hint=hint) from error
+        what = f"not an event of a history: {line[:80]!r}"
+        raise InputError(what, where=where, hint=hint, code="invalid-history") from error
     if wrong := misfit(event) or _find_malformed(event):
-        raise InputError(
-            f"not an event of a history: {wrong!r} has an invalid value in {line[:80]!r}", where=where, hint=hint
-        )
+        what = f"not an event of a history: {wrong!r} has an invalid value in {line[:80]!r}"
+        raise InputError(what, where=where, hint=hint, code="invalid-history")
     return event
 
 
@@ -124,4 +124,4 @@ def stream(path: Path) -> Iterator[Event]:
                 yield from read_history(read_lines(text, where=str(path), hint=HINT), where=str(path))
     except (OSError, UnicodeDecodeError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it isn't UTF-8"
-        raise InputError(f"can't be read: {reason}", where=str(path), hint=HINT) from error
+        raise InputError(f"can't be read: {reason}", where=str(path), hint=HINT, code="file-unreadable") from error

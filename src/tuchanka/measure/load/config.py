@@ -35,10 +35,9 @@ class Load:
             raise InputError(
                 f"{text!r} is not a valid load",
                 where="--load",
-                hint=(
-                    f"use RATE or RATE:CLIENTS, such as 200:8; at most {MOST_RATE} per second and "
-                    f"{MOST_CLIENTS} clients"
-                ),
+                hint=f"use RATE or RATE:CLIENTS, such as 200:8; at most {MOST_RATE} per second and "
+                f"{MOST_CLIENTS} clients",
+                code="invalid-load",
             )
         return cls(rate, clients)
 

@@ -110,9 +110,8 @@ async def save_wal(machine: Runner, paths: InstancePaths, wal: DiscardedWal) -> 
             raise WalVanished(what, where=machine.name, hint="stop the program that changes the data directory")
         if done.status:
             what = f"{wal.instance}: the WAL that the restore would discard can't be saved: {done.stderr.strip()}"
-            raise DeploymentError(
-                what, where=machine.name, hint=f"free disk space in {SAVED}, or link that directory to another disk"
-            )
+            hint = f"free disk space in {SAVED}, or link that directory to another disk"
+            raise DeploymentError(what, where=machine.name, hint=hint, code="wal-not-saved")
     prune = ["sh", "-c", PRUNE, "prune", f"{SAVED}/{wal.instance}"]
     await run_long(machine, prune, user="postgres", what="the deletion of saved WAL", check=False)
 

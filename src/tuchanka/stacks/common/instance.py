@@ -106,7 +106,8 @@ async def refuse_files(machine: Runner, directory: str) -> None:
     """
     if (await machine.run(["sh", "-c", IS_EMPTY, "look", directory], check=False)).status:
         what = f"{directory} is not empty, so the instance can't be created there"
-        raise DeploymentError(what, where=machine.name, hint="move its contents away, or set another directory")
+        hint = "move its contents away, or set another directory"
+        raise DeploymentError(what, where=machine.name, hint=hint, code="directory-not-empty")
 
 
 async def initdb(machine: Runner, paths: InstancePaths, locale: str) -> None:

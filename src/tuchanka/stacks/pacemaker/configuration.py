@@ -291,9 +291,8 @@ async def _patch(deployment: Deployment, cluster: Cluster, node: Node, keys: Col
     for key, _ in sorted(cib.meaning(patch.old).items() ^ cib.meaning(patch.new).items()):
         if key not in keys and not key.startswith(of_gone):
             what = f"'{key}' in the CIB was changed by hand, and this change would remove it"
-            raise DeploymentError(
-                what, where=cluster.name, hint="remove the setting with pcs, and set it again after apply"
-            )
+            hint = "remove the setting with pcs, and set it again after apply"
+            raise DeploymentError(what, where=cluster.name, hint=hint, code="changed-by-hand")
     return patch
 
 

@@ -114,7 +114,7 @@ def with_certificates(config: str) -> str:
         return config
     if "\netcd3:\n" not in config or re.search(r"^(ctl:|  protocol:)", config, re.MULTILINE):
         what = "the sections etcd3 or ctl of a patroni.yml were changed by hand"
-        raise DeploymentError(what, hint="undo that change; 'tuchanka plan' shows it")
+        raise DeploymentError(what, hint="undo that change; 'tuchanka plan' shows it", code="changed-by-hand")
     return config.replace("\netcd3:\n", f"\n{render.CTL}\netcd3:\n{render.ETCD_CLIENT}", 1)
 
 

@@ -36,7 +36,8 @@ async def start_from(deployment: Deployment, cluster: Cluster, refills: Sequence
     await start_etcd(deployment, cluster)
     if paused := {one.instance for one in refills}.intersection((await observe(deployment, cluster)).paused):
         what = f"{', '.join(sorted(paused))} is paused, so Patroni would not promote the restored node"
-        raise RestoreRefused(what, where=cluster.name, hint=f"run 'tuchanka maintenance off {cluster.name}'")
+        hint = f"run 'tuchanka maintenance off {cluster.name}'"
+        raise RestoreRefused(what, where=cluster.name, hint=hint, code="patroni-paused")
     for one in refills:
         instance = cluster.instance(one.instance)
         with progress.step("stop", instance.name):

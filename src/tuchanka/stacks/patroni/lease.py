@@ -29,7 +29,8 @@ def order_parts(earlier: Sequence[Cluster], now: Cluster) -> tuple[Part, ...]:
     margins, margin = [settings_of(cluster).safety_margin for cluster in earlier], settings_of(now).safety_margin
     if min(margins) < margin < max(margins):
         hint = "run apply again with the topology of that change, or with the previous topology"
-        raise DeploymentError("a change of the watchdog's timeout has not ended", where=now.name, hint=hint)
+        what = "a change of the watchdog's timeout has not ended"
+        raise DeploymentError(what, where=now.name, hint=hint, code="change-unfinished")
     return ("shared", "nodes", "quorum") if margin > min(margins) else PARTS
 
 

@@ -173,9 +173,8 @@ async def start_etcd(deployment: Deployment, cluster: Cluster, note: Note = lamb
     up = [member for member, outcome in outcomes if outcome == "running"]
     if len(up) < quorum:
         what = f"etcd starts on {' and '.join(member.name for member in up) or 'no machine'}, which is no quorum"
-        raise DeploymentError(
-            what, where=cluster.name, hint="run 'journalctl -u etcd' on the other members to find the cause"
-        )
+        hint = "run 'journalctl -u etcd' on the other members to find the cause"
+        raise DeploymentError(what, where=cluster.name, hint=hint, code="no-etcd-quorum")
     for member, outcome in outcomes:
         _refuse_slow_member(member, outcome)
     for node in voters:
@@ -381,9 +380,8 @@ async def _rejoin_etcd(deployment: Deployment, cluster: Cluster, node: Node, not
     away = [member.name for member in voters if isinstance(member, Power) and await member.power_state() == "off"]
     if 2 * len(away) >= len(voters):
         what = f"etcd has no quorum without {' and '.join(away)}, so Patroni could not start a primary"
-        raise DeploymentError(
-            what, where=cluster.name, hint=f"run 'tuchanka up {cluster.name}' to start those machines"
-        )
+        hint = f"run 'tuchanka up {cluster.name}' to start those machines"
+        raise DeploymentError(what, where=cluster.name, hint=hint, code="no-etcd-quorum")
     if not state.quorum.quorate and not away:
         await start_etcd(deployment, cluster, note)
         return
@@ -490,7 +488,8 @@ async def patronictl(by: Node, instance: Instance, command: str, *words: str, ti
     said = (await by.run(argv, user="postgres" if instance.found else None, timeout=timeout)).stdout
     if refused := REFUSED.search(said):
         what = f"Patroni refused the {command}: {refused[1]}"
-        raise DeploymentError(what, where=instance.name, hint=f"run 'tuchanka logs {by.name}' to find the cause")
+        hint = f"run 'tuchanka logs {by.name}' to find the cause"
+        raise DeploymentError(what, where=instance.name, hint=hint, code="patroni-refused")
     return said
 
 

@@ -166,10 +166,12 @@ async def running(deployment: Deployment, cluster: Cluster) -> PatroniState:
     state = await observe_patiently(deployment, cluster)
     if state.unseen:
         hint = "run 'tuchanka status' for details, then repeat the command"
-        raise DeploymentError("no node reported its state in time", where=cluster.name, hint=hint)
+        what = "no node reported its state in time"
+        raise DeploymentError(what, where=cluster.name, hint=hint, code="state-unknown")
     if not any(node.online for node in state.nodes):
         hint = f"run 'tuchanka cluster start {cluster.name}'"
-        raise DeploymentError("the cluster is not running on any node", where=cluster.name, hint=hint)
+        what = "the cluster is not running on any node"
+        raise DeploymentError(what, where=cluster.name, hint=hint, code="cluster-stopped")
     return state
 
 

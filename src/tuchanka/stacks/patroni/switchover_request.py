@@ -38,4 +38,5 @@ async def request_switchover(primary: Node, cluster: Cluster, instance: Instance
     status, _, said = (await primary.run(argv, timeout=UNLIMITED_S)).stdout.strip().partition(" ")
     if status != "200":
         hint = f"run 'tuchanka logs {primary.name}' to find the cause"
-        raise DeploymentError(f"Patroni refused the switchover: {said}", where=instance.name, hint=hint)
+        what = f"Patroni refused the switchover: {said}"
+        raise DeploymentError(what, where=instance.name, hint=hint, code="patroni-refused")

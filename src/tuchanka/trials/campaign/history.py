@@ -62,7 +62,8 @@ def is_whole(path: Path, begin: int) -> bool:
     """
     with path.open("rb") as file:
         if encoding_of(file.read(4))[0] != "utf-8":
-            raise InputError("isn't UTF-8", where=str(path), hint="save the file as UTF-8 to resume the run")
+            hint = "save the file as UTF-8 to resume the run"
+            raise InputError("isn't UTF-8", where=str(path), hint=hint, code="not-utf8")
         file.seek(begin)
         rest = file.read()
     try:

@@ -77,7 +77,8 @@ def make_plan(topology: Topology, catalogue: Mapping[str, Fault], options: Campa
     fitting = {cluster.name: [one for one in faults if not unfit(one, topology, cluster)] for cluster in clusters}
     if not any(fitting.values()):
         reasons = dict.fromkeys(unfit(one, topology, cluster) for cluster in clusters for one in faults)
-        raise InputError(f"no fault can be tried: {'; '.join(reasons)}", hint="see 'tuchanka fault list'")
+        hint = "see 'tuchanka fault list'"
+        raise InputError(f"no fault can be tried: {'; '.join(reasons)}", hint=hint, code="no-fitting-fault")
     sequences = [
         list(islice(_sequence(cluster, fitting[cluster.name], options), _length(len(fitting[cluster.name]), options)))
         for cluster in clusters
@@ -172,7 +173,7 @@ def plan_of(events: Sequence[Event], *, where: str) -> tuple[CampaignOptions, tu
     for event in events:
         if isinstance(event, CampaignPlanned):
             return from_event(event)
-    raise InputError("contains no plan to resume", where=where, hint="start a new run")
+    raise InputError("contains no plan to resume", where=where, hint="start a new run", code="no-plan")
 
 
 def undone(plan: Sequence[Planned], events: Sequence[Event]) -> tuple[Planned, ...]:
@@ -204,11 +205,9 @@ def check_clock(events: Sequence[Event], now: float, *, where: str) -> None:
         InputError: it was restarted.
     """
     if any(event.t > now + SAME_BOOT_S for event in events):
-        raise InputError(
-            "was recorded before this host's last reboot, so it can't be resumed",
-            where=where,
-            hint="start a new run; 'tuchanka report' evaluates the recorded trials",
-        )
+        what = "was recorded before this host's last reboot, so it can't be resumed"
+        hint = "start a new run; 'tuchanka report' evaluates the recorded trials"
+        raise InputError(what, where=where, hint=hint, code="host-rebooted")
 
 
 # How long trials will take: from predictions first, then from those already done.

@@ -211,9 +211,8 @@ class _Campaign:
         """Bring the cluster up; where that fails, once more from its snapshot. Servers have to be healthy."""
         if not isinstance(self.deployment, Lab):
             if wrong := problems(await stack_of(cluster).observe(self.deployment, cluster, thorough=True), cluster):
-                raise DeploymentError(
-                    wrong[0], where=cluster.name, hint="a drill needs a healthy cluster: see 'tuchanka status'"
-                )
+                hint = "a drill needs a healthy cluster: see 'tuchanka status'"
+                raise DeploymentError(wrong[0], where=cluster.name, hint=hint, code="unhealthy")
             return
         try:
             await bring_up(self.deployment, cluster, self.progress)
@@ -236,9 +235,9 @@ class _Campaign:
         if not isinstance(self.deployment, Lab) or (
             then and _members(then, cluster.name) != _members(self.deployment.topology, cluster.name)
         ):
-            raise DeploymentError(
-                f"isn't healthy after trial {number}", where=cluster.name, hint="run 'tuchanka status' for details"
-            )
+            what = f"isn't healthy after trial {number}"
+            hint = "run 'tuchanka status' for details"
+            raise DeploymentError(what, where=cluster.name, hint=hint, code="unhealthy")
         nodes = [node.name for node in cluster.nodes]
         with contextlib.suppress(TuchankaError):  # a machine that answers nothing any more is healed afterwards
             await heal_all(self.deployment, nodes)

@@ -56,16 +56,15 @@ def refuse_forbidden(topology: Topology, faults: Iterable[str], now: datetime) -
     """
     for name in faults:
         if name not in DRILLS:
-            raise InputError(
-                "this fault can't be injected on servers", where=name, hint=f"choose from: {', '.join(DRILLS)}"
-            )
+            hint = f"choose from: {', '.join(DRILLS)}"
+            raise InputError("this fault can't be injected on servers", where=name, hint=hint, code="fault-needs-lab")
         if name not in topology.drills.allow:
-            raise InputError(
-                "isn't allowed on these servers", where=name, hint="add it to drills.allow, and run 'tuchanka apply'"
-            )
+            hint = "add it to drills.allow, and run 'tuchanka apply'"
+            raise InputError("isn't allowed on these servers", where=name, hint=hint, code="drill-not-allowed")
     if not is_in_window(topology, now):
         what = f"drills may begin only during {topology.drills.window} ({topology.timezone})"
-        raise InputError(what, where=f"{topology.source}: drills.window", hint="repeat the command in that window")
+        hint = "repeat the command in that window"
+        raise InputError(what, where=f"{topology.source}: drills.window", hint=hint, code="outside-drill-window")
 
 
 def is_in_window(topology: Topology, now: datetime) -> bool:

@@ -77,9 +77,8 @@ async def primary_machine(target: Target, machine: Machine, instance: Instance) 
             status, text = await ask(node, instance, "SELECT pg_is_in_recovery()", check=False)
             if status == 0 and text == "f":
                 return node
-    raise DeploymentError(
-        f"{instance.name} has no primary", where=machine.name, hint="run 'tuchanka status' for details"
-    )
+    hint = "run 'tuchanka status' for details"
+    raise DeploymentError(f"{instance.name} has no primary", where=machine.name, hint=hint, code="no-primary")
 
 
 async def heal(target: Target) -> None:

@@ -178,5 +178,6 @@ def make_target(
         if lab.made(machine)
     ]
     if not names:
-        raise DeploymentError("has not been created yet", where=name, hint="create it with 'tuchanka up'")
+        hint = "create it with 'tuchanka up'"
+        raise DeploymentError("has not been created yet", where=name, hint=hint, code="not-created")
     return Target(lab, name, tuple(lab.machine(name) for name in names), cluster, instance, primary)

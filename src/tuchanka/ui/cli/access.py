@@ -48,7 +48,8 @@ def execute(
     """
     words = _words(command)
     if not words:
-        raise InputError("there is no command after --", hint="run 'tuchanka exec NODE -- COMMAND…'")
+        hint = "run 'tuchanka exec NODE -- COMMAND…'"
+        raise InputError("there is no command after --", hint=hint, code="command-missing")
     deployment = open_as_described(call_of(context))
     environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
     inside = run(deployment.machine(node).command(words))

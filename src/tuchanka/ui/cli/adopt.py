@@ -44,11 +44,12 @@ def adopt(
     Example: [bold]tuchanka adopt pg1 pg2 > my.toml[/]
     """
     if files and ssh_config:
-        raise InputError("--ssh-config can't be used with --files", hint="remove one of the two options")
+        hint = "remove one of the two options"
+        raise InputError("--ssh-config can't be used with --files", hint=hint, code="conflicting-options")
     for host in () if files else hosts:
         if not SSH_HOST.fullmatch(host):
             hint = "pass NAME or USER@NAME, and set the port in ~/.ssh/config; for a file, add --files"
-            raise InputError(f"{host!r} is not a valid host name", hint=hint)
+            raise InputError(f"{host!r} is not a valid host name", hint=hint, code="invalid-host-name")
     config = str(ssh_config.absolute()) if ssh_config else None
     try:
         with TerminalProgress().console.status(f"reading {', '.join(hosts)}"):

@@ -201,10 +201,8 @@ def try_faults(
     if resume_:
         of_plan = (clusters, fault, target, rounds, duration, seed, load_, workload, isolation, max_outage, max_lost)
         if out is None or any(option is not None for option in of_plan):
-            raise InputError(
-                "--resume continues the recorded plan of a run",
-                hint="pass the run's directory as --out, and omit the options that define a plan",
-            )
+            hint = "pass the run's directory as --out, and omit the options that define a plan"
+            raise InputError("--resume continues the recorded plan of a run", hint=hint, code="conflicting-options")
         folder = out.absolute()
         todo = _left_of(folder, topology, application, stop_on_failure=stop_on_failure)
     else:
@@ -218,9 +216,8 @@ def try_faults(
     if topology.on_servers:
         drills.refuse_forbidden(topology, todo.options.faults, datetime.now(UTC))
         if todo.options.load or todo.options.workload:
-            raise InputError(
-                "--load and --workload are for labs", hint="for servers, use 'tuchanka measure --workload'"
-            )
+            hint = "for servers, use 'tuchanka measure --workload'"
+            raise InputError("--load and --workload are for labs", hint=hint, code="needs-lab")
     if dry_run:
         show_plan(context, topology, todo, load(folder / FILE) if resume_ else [])
         return

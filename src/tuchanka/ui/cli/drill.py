@@ -49,12 +49,14 @@ def application_of(probe: str | None, client: str | None) -> Application | None:
         InputError: both are given, or the command is empty.
     """
     if probe is not None and client is not None:
-        raise InputError("--probe and --client exclude each other", hint="pass only one of these options")
+        hint = "pass only one of these options"
+        raise InputError("--probe and --client exclude each other", hint=hint, code="conflicting-options")
     if probe is None and client is None:
         return None
     application = Application("client", client) if client is not None else Application("probe", probe or "")
     if not application.command.strip():
-        raise InputError("the command is empty", where=f"--{application.kind}", hint="pass a shell command")
+        hint = "pass a shell command"
+        raise InputError("the command is empty", where=f"--{application.kind}", hint=hint, code="command-missing")
     return application
 
 

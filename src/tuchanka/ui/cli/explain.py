@@ -87,7 +87,7 @@ def moment_of(text: str, now: float) -> float:
         return max(0.0, datetime.fromisoformat(text).timestamp())
     except ValueError:
         hint = "use a form such as 20m, 2h, 7d or '2027-01-31 09:00'"
-        raise InputError(f"{text!r} is not a time", where="--since", hint=hint) from None
+        raise InputError(f"{text!r} is not a time", where="--since", hint=hint, code="invalid-time") from None
 
 
 async def _examine(deployment: Deployment, instance: str, since: float) -> tuple[list[Loss], PairState | None]:

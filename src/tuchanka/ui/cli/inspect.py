@@ -183,7 +183,8 @@ def topology(
     if ssh_config and host is None:
         raise InputError("--ssh-config needs --from", hint="add --from HOST")
     if diff and host is not None:
-        raise InputError("--diff can't be used with --from", hint="run 'tuchanka plan' to see the differences")
+        hint = "run 'tuchanka plan' to see the differences"
+        raise InputError("--diff can't be used with --from", hint=hint, code="conflicting-options")
     read, text = load_topology(call_of(context)) if host is None else _download(context, host, ssh_config)
     if diff:
         _differ(context, read)
@@ -206,9 +207,8 @@ def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tup
     from tuchanka.cluster.deployment.download import download_topology  # noqa: PLC0415 - the other commands don't need tomlkit
 
     if not SSH_HOST.fullmatch(host):
-        raise InputError(
-            f"{host!r} is not a valid host name", hint="pass NAME or USER@NAME, and set the port in ~/.ssh/config"
-        )
+        hint = "pass NAME or USER@NAME, and set the port in ~/.ssh/config"
+        raise InputError(f"{host!r} is not a valid host name", hint=hint, code="invalid-host-name")
     config = str(ssh_config.absolute()) if ssh_config else None
     if settings(context).topology is not None:
         ssh = load_topology(call_of(context))[0].ssh
@@ -290,7 +290,8 @@ def render(context: typer.Context, folder: Annotated[Path, typer.Argument(help="
     """Write the configuration files of all nodes and the pcs scripts to a directory, without secrets."""
     read, _ = load_topology(call_of(context))
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        raise InputError("is not an empty directory", where=str(folder), hint="pass a new directory")
+        hint = "pass a new directory"
+        raise InputError("is not an empty directory", where=str(folder), hint=hint, code="directory-not-empty")
     files = tree(read)
     write_files(folder, files)
     if settings(context).json:

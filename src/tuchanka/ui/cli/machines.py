@@ -78,7 +78,8 @@ def image(
         raise InputError(f"'image {do}' takes {'a file' if file is None else 'no file'}", hint=hint)
     topology, _ = load_topology(call_of(context))
     if do != "build" and os.geteuid() != 0:
-        raise HostError("saving or loading an image needs root", hint="repeat the command with sudo")
+        hint = "repeat the command with sudo"
+        raise HostError("saving or loading an image needs root", hint=hint, code="needs-root")
     provider = registry.make(locate_lab(call_of(context)), topology, watchdog_s=watchdog_s(topology))
     if do == "load" and file is not None:
         run(images.look_into(provider.recipes, file))
@@ -175,11 +176,8 @@ def _lab_at(lab: Lab, snapshot: str) -> tuple[Lab, list[str]]:
         return lab, []
     for name in sorted(had - now):
         if topology.is_node(name) and not lab.made(name) and snapshot not in STAGES:
-            raise DeploymentError(
-                f"{name} was purged after the snapshot {snapshot!r}",
-                where=str(lab.path),
-                hint="choose a later snapshot",
-            )
+            what = f"{name} was purged after the snapshot {snapshot!r}"
+            raise DeploymentError(what, where=str(lab.path), hint="choose a later snapshot", code="snapshot-too-old")
     return with_topology(lab, topology), sorted(name for name in now - had if lab.made(name))
 
 

@@ -74,5 +74,6 @@ def seconds_of(text: str) -> float:
     parts = re.findall(r"(\d+(?:\.\d+)?)([hms]?)", text)
     total = sum(float(number) * UNITS[unit] for number, unit in parts)
     if "".join(number + unit for number, unit in parts) != text or total <= 0:
-        raise InputError(f"{text!r} is not a time", where="--duration", hint="use a form such as 90s, 20m or 1h30m")
+        hint = "use a form such as 90s, 20m or 1h30m"
+        raise InputError(f"{text!r} is not a time", where="--duration", hint=hint, code="invalid-time")
     return total

@@ -145,9 +145,8 @@ def write_files(folder: Path, files: Mapping[str, str]) -> None:
         if there:
             folder.mkdir(exist_ok=True)
         hint = "free disk space, or choose another directory"
-        raise InputError(
-            f"can't be written: {error.strerror}", where=str(error.filename or file), hint=hint
-        ) from error
+        what = f"can't be written: {error.strerror}"
+        raise InputError(what, where=str(error.filename or file), hint=hint, code="file-unwritable") from error
 
 
 def new_folder(out: Path | None, what: str) -> Path:
@@ -158,10 +157,11 @@ def new_folder(out: Path | None, what: str) -> Path:
 
         resumes = what in {"test", "patience"} and (folder / FILE).exists()
         hint = "pass a new directory as --out" + (", or continue the run with --resume" if resumes else "")
-        raise InputError("is not an empty directory", where=str(folder), hint=hint)
+        raise InputError("is not an empty directory", where=str(folder), hint=hint, code="directory-not-empty")
     above = next(path for path in folder.parents if path.exists())
     if not above.is_dir():
-        raise InputError("is not a directory", where=str(above), hint="pass a new directory as --out")
+        hint = "pass a new directory as --out"
+        raise InputError("is not a directory", where=str(above), hint=hint, code="not-a-directory")
     return folder
 
 
@@ -188,10 +188,11 @@ def confirm(clusters: Sequence[str], agreed: Collection[str], verb: str) -> bool
     missing = [name for name in clusters if name not in agreed]
     if missing and not sys.stdin.isatty():
         options = " ".join(f"--yes {name}" for name in clusters)
-        raise InputError(f"this would {verb} {' and '.join(missing)}", hint=f"pass {options} to proceed")
+        hint = f"pass {options} to proceed"
+        raise InputError(f"this would {verb} {' and '.join(missing)}", hint=hint, code="not-confirmed")
     for name in missing:
         if typer.prompt(f"Type {name} to {verb} it", default="", show_default=False, err=True).strip() != name:
-            raise InputError(f"the typed name is not {name!r}", hint="nothing was changed")
+            raise InputError(f"the typed name is not {name!r}", hint="nothing was changed", code="not-confirmed")
     return bool(missing)
 
 
@@ -205,6 +206,6 @@ def sure(what: str, *, yes: bool) -> None:
     if yes:
         return
     if not sys.stdin.isatty():
-        raise InputError(f"this would {what}", hint="pass --yes to proceed")
+        raise InputError(f"this would {what}", hint="pass --yes to proceed", code="not-confirmed")
     if not typer.confirm(f"This will {what}. Continue?", err=True):
         raise typer.Exit(3)

@@ -85,7 +85,6 @@ def certificate(
         write_atomically(into / f"{role}.key", key, mode=0o600)
         write_atomically(into / f"{role}.pem", made)
     except OSError as error:
-        raise InputError(
-            f"can't be written to ({error.strerror})", where=str(into), hint="pass a writable directory"
-        ) from error
+        what = f"can't be written to ({error.strerror})"
+        raise InputError(what, where=str(into), hint="pass a writable directory", code="file-unwritable") from error
     show(f"{into / role}.pem, {into / role}.key")

@@ -113,7 +113,8 @@ def _open(context: typer.Context, folder: StateFolder, names: list[str] | None) 
     """Return what is in the folder now, the clusters to watch, and the machines' pace."""
     folder.read_marker()
     if os.geteuid() != 0 and registry.needs_root(folder.provider):
-        raise HostError("there is a lab now, and watching it needs root", hint="start 'tuchanka serve' again")
+        hint = "start 'tuchanka serve' again"
+        raise HostError("there is a lab now, and watching it needs root", hint=hint, code="needs-root")
     with ExitStack() as resources:
         lab = open_lab(replace(call_of(context), resources=resources))
         return (

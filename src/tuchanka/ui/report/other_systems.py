@@ -69,9 +69,10 @@ def parse(text: str, *, where: str) -> tuple[OtherSystem, ...]:
     try:
         table = parse_toml(text)
     except RecursionError as error:
-        raise InputError("is nested too deeply", where=where, hint=HINT) from error
+        raise InputError("is nested too deeply", where=where, hint=HINT, code="nested-too-deeply") from error
     except ValueError as error:
-        raise InputError(f"isn't TOML: {printable(str(error))[:200]}", where=where, hint=HINT) from error
+        what = f"isn't TOML: {printable(str(error))[:200]}"
+        raise InputError(what, where=where, hint=HINT, code="invalid-toml") from error
     systems = table.get("systems")
     if set(table) != {"systems"} or not isinstance(systems, list):
         raise InputError("should hold [[systems]] and nothing else", where=where, hint=HINT)

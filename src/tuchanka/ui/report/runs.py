@@ -113,7 +113,8 @@ def read_events(file: Path, note: Note = str) -> list[Event]:
         if isinstance(event, TrialStarted):
             note(f"reading trial {event.trial} of {file.absolute().parent.name}")
     if not any(isinstance(event, TrialStarted) for event in events):
-        raise InputError("contains no trial", where=str(file), hint="specify the directory of another run")
+        hint = "specify the directory of another run"
+        raise InputError("contains no trial", where=str(file), hint=hint, code="no-trial")
     return events
 
 
@@ -166,7 +167,7 @@ def _names(folders: Sequence[Path]) -> list[str]:
     absolute = [folder.resolve() for folder in folders]
     twice = next((folder for folder in absolute if absolute.count(folder) > 1), None)
     if twice is not None:
-        raise InputError("is given twice", where=str(twice), hint="specify each run once")
+        raise InputError("is given twice", where=str(twice), hint="specify each run once", code="duplicate-run")
     common = os.path.commonpath(absolute)
     names = [folder.name for folder in absolute]
     return names if len(set(names)) == len(names) else [os.path.relpath(folder, common) for folder in absolute]

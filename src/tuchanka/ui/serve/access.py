@@ -59,11 +59,11 @@ def read_place(listen: str, *, tls: bool, url: str) -> Place:
         raise InputError("is not an https URL", where="--url", hint="use a value such as https://lab.example.org")
     if not address.is_loopback and not tls and not url:
         hint = "pass --certificate and --key, or --url with the address of a TLS proxy"
-        raise InputError("the page and its token would cross the network in plain text", where=listen, hint=hint)
+        what = "the page and its token would cross the network in plain text"
+        raise InputError(what, where=listen, hint=hint, code="plain-text-refused")
     if address.is_unspecified and not url:
-        raise InputError(
-            "is every address of this host", where=listen, hint="pass --url with the address that browsers use"
-        )
+        hint = "pass --url with the address that browsers use"
+        raise InputError("is every address of this host", where=listen, hint=hint, code="wildcard-address")
     return Place(str(address), port, tls, url.rstrip("/"))
 
 

@@ -37,14 +37,14 @@ def read_token(file: Path | None) -> str:
         write_atomically(file, f"{new}\n", mode=0o600)
     content = file.read_bytes()
     if file.stat().st_mode & 0o077:
-        raise InputError(
-            "is readable or writable by other users", where=str(file), hint="run 'chmod 600' on the file"
-        )
+        hint = "run 'chmod 600' on the file"
+        raise InputError("is readable or writable by other users", where=str(file), hint=hint, code="token-exposed")
     encoding, mark = encoding_of(content[:4])
     token = content[mark:].decode(encoding, "replace").strip()
     if not TOKEN.fullmatch(token):
         hint = "specify a file that does not exist, and tuchanka creates it"
-        raise InputError("holds no token of 22 or more letters, digits, - and _", where=str(file), hint=hint)
+        what = "holds no token of 22 or more letters, digits, - and _"
+        raise InputError(what, where=str(file), hint=hint, code="invalid-token")
     return token
 
 

@@ -171,7 +171,8 @@ async def behave(run: Path, machine: str, behaviour: BmcBehaviour, other: str) -
     if said is None and behaviour == "works":
         (run / machine / STATE_FILE).unlink(missing_ok=True)
     elif said != "ok":
-        raise MachineError("its BMC does not answer", where=machine, hint="run 'tuchanka up' to start the lab's BMCs")
+        hint = "run 'tuchanka up' to start the lab's BMCs"
+        raise MachineError("its BMC does not answer", where=machine, hint=hint, code="bmc-unreachable")
 
 
 async def behaviour(run: Path, machine: str) -> BmcBehaviour:

@@ -53,7 +53,7 @@ def uses_kvm(asked: Accelerator) -> bool:
         return False
     why = why_not_kvm()
     if asked == "kvm" and why:
-        raise HostError(f"KVM is not available: {why}", hint='set accelerator = "auto" in [libvirt]')
+        raise HostError(f"KVM is not available: {why}", hint='set accelerator = "auto" in [libvirt]', code="no-kvm")
     return not why
 
 

@@ -80,7 +80,7 @@ async def start_supervisor(lab: LabPaths, name: str, base: Path, limits: Limits,
     """
     if not base.is_dir():
         hint = "build it with 'tuchanka image', or load it with 'tuchanka image load FILE'"
-        raise ImageError("the machines' image is missing", where=str(base.parent), hint=hint)
+        raise ImageError("the machines' image is missing", where=str(base.parent), hint=hint, code="image-missing")
     paths, machine_disks = lab.machine(name), disks.disks(base, limits)
     paths.run.mkdir(parents=True, exist_ok=True, mode=0o700)
     whole, supervisors = f"{lab.group}/{name}", f"{lab.group}/supervisors/{name}"
@@ -267,7 +267,8 @@ class NspawnMachine(LabMachine, Executor):
 
     def _moment(self, answer: dict[str, Any] | None, done: str) -> float:
         if answer is None:
-            raise MachineError(f"is off, so it can't be {done}", where=self.name, hint="power the machine on first")
+            hint = "power the machine on first"
+            raise MachineError(f"is off, so it can't be {done}", where=self.name, hint=hint, code="machine-off")
         if "error" in answer:
             raise MachineError(answer["error"], where=self.name)
         return float(answer["t"])

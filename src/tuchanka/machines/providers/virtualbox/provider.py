@@ -203,10 +203,8 @@ class VirtualBoxProvider(LabProvider):
         if all(disk.exists() for recipe in self.recipes for disk in self._disks(recipe)):
             return
         if os.geteuid() != 0:
-            raise HostError(
-                "the machines' image has not been built yet, and building it needs root",
-                hint="run 'sudo tuchanka image' once, with the same --topology",
-            )
+            what = "the machines' image has not been built yet, and building it needs root"
+            raise HostError(what, hint="run 'sudo tuchanka image' once, with the same --topology", code="needs-root")
         await super().make_image(note)
         for recipe in self.recipes:
             note("making the machines' disks")

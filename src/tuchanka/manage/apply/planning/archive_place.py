@@ -84,7 +84,7 @@ async def _run_script(machine: Runner, archive: Archive, verb: str, name: str = 
 
 def _refuse(obstacle: Obstacle | None) -> None:
     if obstacle:
-        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
 
 
 async def prove_shared(nodes: Sequence[Runner], archive: Archive) -> None:

@@ -35,7 +35,8 @@ async def try_configuration(machine: Node, instance: Instance, files: Mapping[st
     log = re.sub(rf"[\w/]*/{trial}\.\w{{6}}/", "", done.stderr)
     if why := _cause(log) if done.status else read_glance(done.stdout):
         what = f"{instance.name} would not start with the new configuration: {why}"
-        raise InputError(what, where=machine.name, hint="correct the topology; nothing was changed")
+        hint = "correct the topology; nothing was changed"
+        raise InputError(what, where=machine.name, hint=hint, code="configuration-rejected")
 
 
 def _cause(log: str) -> str:

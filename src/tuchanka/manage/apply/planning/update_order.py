@@ -80,4 +80,5 @@ def refuse_mixed_programs(taken: Sequence[Difference], left: Iterable[Difference
     for difference in left:
         if difference.where in updated and difference.subject.startswith(PROGRAMS) and difference.outdated:
             what = f"{difference.subject} was changed by hand, and is incompatible with the programs of this version"
-            raise DeploymentError(what, where=difference.where, hint="use --take-over; the replaced file is kept")
+            hint = "use --take-over; the replaced file is kept"
+            raise DeploymentError(what, where=difference.where, hint=hint, code="changed-by-hand")

@@ -69,7 +69,7 @@ async def _read_unchanged(deployment: Deployment, instance: Instance, record: In
     """Read the server again: a copy may take hours, and the cluster's files have what the plan has read."""
     server, now = await read_source(deployment.topology, instance)
     for obstacle in conflicts.find_server_obstacles(deployment.topology, instance, server):
-        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
     if now != record:
         hint = "run apply again; a complete copy is kept"
         raise DeploymentError(
@@ -82,13 +82,14 @@ async def _prepare(deployment: Deployment, instance: Instance, record: Inheritan
     """Check the installed nodes against the server, and let them in."""
     server, others = await _read_unchanged(deployment, instance, record), access.list_standbys(instance)
     for obstacle in await compare_other_nodes(deployment, instance, server, is_installed=True):
-        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
     await together(*(standbys.copy_certificates(deployment, instance, node) for node in others))
     whys = await together(*(trial_start.refusal(deployment.machine(node), instance.paths) for node in instance.nodes))
     for node, why in zip(instance.nodes, whys, strict=True):
         if why:
             what = f"{instance.name} would not start with the cluster's configuration: {why}"
-            raise DeploymentError(what, where=node, hint="correct that, and run apply again")
+            hint = "correct that, and run apply again"
+            raise DeploymentError(what, where=node, hint=hint, code="configuration-rejected")
     await trust_new_instance(deployment, instance)
     keeps_certificate = server.running["ssl"] == "on" and "ssl_cert_file" not in list_own_settings(instance)
     for machine in map(deployment.machine, others):

@@ -46,12 +46,12 @@ def read_history(path: Path) -> History:
             with TextIOWrapper(cast("IO[bytes]", whole), encoding) as text:
                 history = collect(_operations(name, text))
     except UnicodeError as error:
-        raise InputError("isn't UTF-8", where=name, hint="save the file as UTF-8") from error
+        raise InputError("isn't UTF-8", where=name, hint="save the file as UTF-8", code="not-utf8") from error
     except MemoryError:
         raise InputError("does not fit into memory", where=name, hint="check it on a larger machine") from None
     except (OSError, EOFError, zlib.error) as error:
         what = getattr(error, "strerror", None) or "it ends too early, or is damaged"
-        raise InputError(f"can't be read ({what})", where=name, hint=HINT) from error
+        raise InputError(f"can't be read ({what})", where=name, hint=HINT, code="file-unreadable") from error
     if not history.transactions:
         raise InputError("has no transactions", where=name, hint=HINT)
     return history

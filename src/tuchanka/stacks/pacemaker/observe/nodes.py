@@ -93,8 +93,7 @@ async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = 
     """
     if cluster.stack != "pacemaker":
         what = f"this operation is not supported on a {cluster.stack.capitalize()} cluster"
-        raise DeploymentError(
-            what, where=cluster.name, hint="see docs/reference/patroni.md for the supported operations"
-        )
+        hint = "see docs/reference/patroni.md for the supported operations"
+        raise DeploymentError(what, where=cluster.name, hint=hint, code="unsupported")
     looks = await together(*(ask_node(machine, cluster, thorough=thorough) for machine in deployment.nodes(cluster)))
     return join_reports(cluster, dict(zip((node.name for node in cluster.nodes), looks, strict=True)))

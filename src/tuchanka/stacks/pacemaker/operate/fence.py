@@ -36,14 +36,14 @@ def plan(state: ClusterState, cluster: Cluster, node: str) -> FencingPlan:
     """
     others = [peer.name for peer in state.nodes if peer.name != node and peer.stack_running and peer.online]
     if not others:
-        raise DeploymentError(
-            "no other node runs the cluster", where=node, hint=f"run 'tuchanka cluster start {cluster.name}'"
-        )
+        hint = f"run 'tuchanka cluster start {cluster.name}'"
+        raise DeploymentError("no other node runs the cluster", where=node, hint=hint, code="no-other-node")
     why = standby_refusal(state, node, cluster.instances)
     if not why and state.node(node).online and not state.quorum.spares(1):
         why = "the other nodes would lose quorum without it"
     if why:
-        raise SwitchoverRefused(why, where=node, hint="repair the problems that 'tuchanka status' shows first")
+        hint = "repair the problems that 'tuchanka status' shows first"
+        raise SwitchoverRefused(why, where=node, hint=hint, code="would-lose-quorum")
     primaries = tuple(instance.name for instance in state.instances if instance.primary == node)
     return FencingPlan(state.coordinator if state.coordinator in others else others[0], primaries)
 
@@ -59,11 +59,9 @@ async def ask_device(deployment: Deployment, cluster: Cluster, device: FencingDe
     state = await observe(deployment, cluster)
     others = [deployment.machine(peer.name) for peer in state.nodes if peer.name != node and peer.power == "on"]
     if not others:
-        raise DeploymentError(
-            "no other node is available to query the fencing device",
-            where=node,
-            hint="start another node with 'tuchanka power-on'",
-        )
+        what = "no other node is available to query the fencing device"
+        hint = "start another node with 'tuchanka power-on'"
+        raise DeploymentError(what, where=node, hint=hint, code="no-other-node")
     return tuple(await together(*(_ask(machine, device.agent, told) for machine in others)))
 
 
@@ -94,7 +92,8 @@ async def fence(
     done = await deployment.machine(by).run(command, timeout=FENCED_S + ANSWER_S, check=False)
     if done.status != 0:
         words = " ".join((done.stderr or done.stdout).split()) or f"stonith_admin ended with status {done.status}"
-        raise DeploymentError(f"was not fenced: {words}", where=node, hint=f"see 'tuchanka logs {by}'")
+        hint = f"see 'tuchanka logs {by}'"
+        raise DeploymentError(f"was not fenced: {words}", where=node, hint=hint, code="not-fenced")
     return latest((await observe(deployment, cluster)).fenced, node, known)
 
 

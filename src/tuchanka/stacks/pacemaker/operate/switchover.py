@@ -52,11 +52,9 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)
     if to is not None and instance.failback == "automatic" and to != instance.home:
-        raise SwitchoverRefused(
-            f"{to} is not its home {instance.home}: with failback = automatic the primary would move back at once",
-            where=instance.name,
-            hint=f"run 'tuchanka standby {source.node}' to keep the primary off that node",
-        )
+        what = f"{to} is not its home {instance.home}: with failback = automatic the primary would move back at once"
+        hint = f"run 'tuchanka standby {source.node}' to keep the primary off that node"
+        raise SwitchoverRefused(what, where=instance.name, hint=hint, code="automatic-failback")
     unfit = {copy.node: unfitness(state, instance.name, copy) for copy in seen.copies if copy is not source}
     if to is not None and unfit[to]:
         raise make_switchover_refusal(instance, f"{to} {unfit[to]}")
@@ -67,11 +65,9 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
         )
     best = to or min(fit, key=lambda one: _rank(one, instance)).node
     if to is None and instance.failback == "automatic" and best != instance.home:
-        raise SwitchoverRefused(
-            f"the primary is at its home {source.node}, and with failback = automatic it would move back at once",
-            where=instance.name,
-            hint=f"run 'tuchanka standby {source.node}' to keep the primary off that node",
-        )
+        what = f"the primary is at its home {source.node}, and with failback = automatic it would move back at once"
+        hint = f"run 'tuchanka standby {source.node}' to keep the primary off that node"
+        raise SwitchoverRefused(what, where=instance.name, hint=hint, code="automatic-failback")
     return Switch(instance.name, source.node, best, source.lsn)
 
 
@@ -116,11 +112,9 @@ def caught_up(state: PacemakerState, switch: Switch) -> str:
     seen = state.instance(switch.instance)
     target = seen.copy(switch.target)
     if target is None or seen.primary != switch.source:
-        raise SwitchoverRefused(
-            f"{switch.source} is not the primary any more",
-            where=switch.instance,
-            hint="run 'tuchanka status' for details",
-        )
+        what = f"{switch.source} is not the primary any more"
+        hint = "run 'tuchanka status' for details"
+        raise SwitchoverRefused(what, where=switch.instance, hint=hint, code="primary-moved")
     why = unfitness(state, switch.instance, target)
     if why:
         return f"{switch.target} {why}"
@@ -217,9 +211,8 @@ async def plan(
         why_not=describe_silence,
     )
     if state is None:
-        raise DeploymentError(
-            "no node reported its state", where=cluster.name, hint="run 'tuchanka status' for details"
-        )
+        hint = "run 'tuchanka status' for details"
+        raise DeploymentError("no node reported its state", where=cluster.name, hint=hint, code="state-unknown")
     switch = choose_standby(state, instance, to or _recall(deployment, instance))
     if switch.done:
         _memory(deployment, instance.name).unlink(missing_ok=True)
@@ -290,7 +283,8 @@ async def _catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, no
         await wait_until(has_caught_up, deadline_s=CATCH_UP_S, interval_s=0.3, what=what, remaining=lambda: backlog)
     except DeadlineExceeded as error:
         what = f"the switchover would lose commits: after {paced(CATCH_UP_S):g} s without progress {why}"
-        raise SwitchoverRefused(what, where=switch.instance, hint="run 'tuchanka status' for details") from error
+        hint = "run 'tuchanka status' for details"
+        raise SwitchoverRefused(what, where=switch.instance, hint=hint, code="would-lose-commits") from error
 
 
 def _backlog_of_target(state: ClusterState, switch: Switch) -> dict[str, int]:
@@ -333,11 +327,9 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
                 await _set_score(deployment, switch, SCORE)
                 if await _taken_over(deployment, cluster, switch, note):
                     return
-        raise SwitchoverRefused(
-            f"{switch.target} was not promoted in {TRIES} attempts, and {switch.source} is the primary again",
-            where=switch.instance,
-            hint=f"run 'tuchanka logs {switch.target}' for the reason",
-        )
+        what = f"{switch.target} was not promoted in {TRIES} attempts, and {switch.source} is the primary again"
+        hint = f"run 'tuchanka logs {switch.target}' for the reason"
+        raise SwitchoverRefused(what, where=switch.instance, hint=hint, code="not-promoted")
     finally:
         # Killed with SIGKILL, the file stays: the next call goes on. In every other way this is over.
         memory.unlink(missing_ok=True)

@@ -55,7 +55,8 @@ def order(cluster: str, was: Timing, begun: Sequence[Timing], now: Timing) -> tu
         return _safe_order(cluster, was, under_way.pop())[::-1]
     if under_way - {now}:
         hint = "run that apply again, or revert it with 'tuchanka apply' without --topology"
-        raise DeploymentError("a change to other timeouts or helpers is unfinished", where=cluster, hint=hint)
+        what = "a change to other timeouts or helpers is unfinished"
+        raise DeploymentError(what, where=cluster, hint=hint, code="change-unfinished")
     return _safe_order(cluster, was, now)
 
 
@@ -85,9 +86,8 @@ def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
     if broken[best]:
         rule = broken[best][0]
         what = f'every order of the changes violates a rule, at best "{rule.name}": {rule.text}'
-        raise DeploymentError(
-            what, where=cluster, hint="change helpers, longer and shorter timeouts in separate runs of apply"
-        )
+        hint = "change helpers, longer and shorter timeouts in separate runs of apply"
+        raise DeploymentError(what, where=cluster, hint=hint, code="no-safe-order")
     return best
 
 

@@ -145,11 +145,9 @@ def derive(topology: Topology, *, needs_witness: bool = False, only_pairs: bool 
     """
     base = PROFILES.get(topology.profile)
     if base is None:
-        raise TopologyError(
-            f"there is no timing profile called {topology.profile!r}",
-            where=f"{topology.source}: profile",
-            hint=f"choose from: {', '.join(PROFILES)}",
-        )
+        what = f"there is no timing profile called {topology.profile!r}"
+        hint = f"choose from: {', '.join(PROFILES)}"
+        raise TopologyError(what, where=f"{topology.source}: profile", hint=hint, code="unknown-profile")
     overrides: dict[str, Any] = {
         key: _value(topology.source, key, value) for key, value in topology.overrides.items()
     }
@@ -183,20 +181,16 @@ def _value(source: str, key: str, value: object) -> int:
     if key not in KEYS:
         near = difflib.get_close_matches(key, KEYS, n=1)
         shown = key if key.isascii() and key.isidentifier() else repr(key[:60])
-        raise TopologyError(
-            "there is no such timeout",
-            where=f"{source}: timing.{shown}",
-            hint=f"did you mean {near[0]}?" if near else f"choose from: {', '.join(KEYS)}",
-        )
+        what = "there is no such timeout"
+        hint = f"did you mean {near[0]}?" if near else f"choose from: {', '.join(KEYS)}"
+        raise TopologyError(what, where=f"{source}: timing.{shown}", hint=hint, code="unknown-timeout")
     longest = LONGEST_S * 1000 if key.endswith("_ms") else LONGEST_S
     unit = "milliseconds" if key.endswith("_ms") else "seconds"
     whole = isinstance(value, int) or (isinstance(value, float) and math.isfinite(value) and value.is_integer())
     if isinstance(value, bool) or not isinstance(value, int | float) or not whole or not 1 <= value <= longest:
-        raise TopologyError(
-            f"must be a whole number of {unit}",
-            where=f"{source}: timing.{key}",
-            hint=f"set a value from 1 to {longest}",
-        )
+        what = f"must be a whole number of {unit}"
+        hint = f"set a value from 1 to {longest}"
+        raise TopologyError(what, where=f"{source}: timing.{key}", hint=hint, code="invalid-timeout")
     return int(value)
 
 

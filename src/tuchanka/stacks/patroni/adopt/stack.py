@@ -167,7 +167,8 @@ class AdoptedPatroni(Patroni):
         state, drop_ins = await planned_work.running(deployment, cluster), _patroni_units(cluster, node)
         if state.paused:
             hint = f"run 'tuchanka maintenance off {cluster.name}'"
-            raise SwitchoverRefused("Patroni is paused, and would leave PostgreSQL running", where=node, hint=hint)
+            what = "Patroni is paused, and would leave PostgreSQL running"
+            raise SwitchoverRefused(what, where=node, hint=hint, code="patroni-paused")
         for instance in instances_on(cluster, node):
             staying = [
                 own for own in state.instance(instance.name).copies if own.node != node and own.role != "stopped"

@@ -53,9 +53,8 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
     """
     old = primary_of(await stack_of(cluster).read_roles(target.deployment, cluster, instance))
     if old is None:
-        raise DeploymentError(
-            f"{instance.name} has no primary", where=cluster.name, hint="run 'tuchanka status' for details"
-        )
+        hint = "run 'tuchanka status' for details"
+        raise DeploymentError(f"{instance.name} has no primary", where=cluster.name, hint=hint, code="no-primary")
     await target.deployment.machine(old).power_off()
     new: str | None = None
 
