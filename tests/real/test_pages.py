@@ -8,6 +8,7 @@ import pytest
 
 from tests.real.first_hour import Reader, commands, first_pages, section
 from tests.real.lab import INSTANCE, NODES, RealLab, wait_for
+from tests.real.network import confine
 
 pytestmark = pytest.mark.lab
 
@@ -25,7 +26,7 @@ def reader(disturbed: RealLab, tmp_path: Path) -> Reader:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(f'#!/bin/sh\nexec {line} "$@"\n')
         file.chmod(0o755)
-    return Reader(["env", f"PATH={tmp_path}/.venv/bin:{os.environ['PATH']}", "sh", "-c"], tmp_path)
+    return Reader(confine(None, "env", f"PATH={tmp_path}/.venv/bin:{os.environ['PATH']}", "sh", "-c"), tmp_path)
 
 
 @pytest.mark.long

@@ -66,6 +66,7 @@ def test_no_secret_is_in_an_argument_or_in_a_file_that_others_can_read(pair: Lab
 
 @pytest.mark.long
 def test_it_outlives_a_power_loss_and_up_brings_it_back(pair: LabWithServices) -> None:
+    pair.store("first")
     pair.store("before")
     pair.run("power-off", "depot")
     off = pair.depot(status=1)
@@ -84,6 +85,7 @@ def test_a_server_that_crashed_comes_back_by_itself(pair: LabWithServices) -> No
 
 @pytest.mark.long
 def test_a_full_disk_gives_what_it_has_and_takes_again_once_there_is_room(pair: LabWithServices) -> None:
+    pair.store("first")
     room = "$(($(df --output=avail -B1 /srv/node/. | tail -1) - 15000000))"
     pair.execute("depot", "sh", "-c", f"fallocate -l {room} /srv/node/data/filler")
     assert "503" in pair.store("late", status=None)
@@ -106,6 +108,7 @@ def test_what_was_damaged_is_put_aside(pair: LabWithServices) -> None:
 
 @pytest.mark.long
 def test_it_goes_back_with_the_lab(pair: LabWithServices) -> None:
+    pair.store("first")
     pair.run("snapshot", "kept")
     pair.store("after")
     assert pair.stored("after") == "after"
