@@ -6,14 +6,19 @@ from pathlib import Path
 import pytest
 
 from tests.real import client
+from tests.real import test_deploy_upgrade as servers
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
+from tests.real.test_adopt import Bed
+from tests.real.test_deploy_pair import new_pair_bed
 from tests.real.test_old_labs import install
 from tests.real.test_pair import PAIR, lose_standby, read_pair
+from tuchanka.services.node_package import HOME
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 RELEASED = "445110cf"
+LIST_PACKAGES = f"echo {HOME}/*/tuchanka"
 RUNS_SINCE = "select pg_postmaster_start_time()"
 
 
@@ -63,3 +68,46 @@ def test_a_node_that_is_running_alone_is_updated_and_pairs_with_its_old_peer(pai
         pair.run("apply", "--yes", CLUSTER, seconds=UP_S)
         assert not writer.lost(pair.primary)
     pair.run("plan")
+
+
+def test_each_node_of_a_half_updated_lab_survives_the_power_loss_of_the_other(pair: RealLab) -> None:
+    old, new = pair.primary, pair.standby
+    with client.client(pair, [VIPS[INSTANCE]]) as writer:
+        applying = pair.start("apply", "--yes", CLUSTER)
+        applying.wait_for(lambda: applying.says("✓ update", new), "the standby's update")
+        applying.kill()
+        assert ["versions" in pair.execute(node, "ls", HOME) for node in (old, new)] == [False, True]
+        lose_primary(pair)
+        lose_primary(pair)
+        pair.run("apply", "--yes", CLUSTER, seconds=UP_S)
+        assert not writer.lost(pair.primary)
+    pair.run("plan")
+    assert {pair.execute(node, "sh", "-c", LIST_PACKAGES).strip() for node in NODES} == {f"{HOME}/node/tuchanka"}
+
+
+@pytest.fixture
+def bed(released: Path, tmp_path: Path) -> Iterator[Bed]:
+    with new_pair_bed("old-pair", tmp_path) as made:
+        made.run(released, "--topology", made.file, *servers.APPLY)
+        client.make_database(servers.as_lab(made), "pg1", "select")
+        yield made
+
+
+def test_servers_are_updated_by_one_apply(bed: Bed) -> None:
+    since = servers.as_lab(bed).sql("pg1", RUNS_SINCE)
+    with servers.writing(bed):
+        bed.tuchanka(*servers.APPLY)
+    servers.assert_up_to_date(bed)
+    assert servers.as_lab(bed).sql("pg1", RUNS_SINCE) == since
+
+
+def test_each_half_updated_server_survives_the_power_loss_of_the_other(bed: Bed) -> None:
+    with servers.writing(bed):
+        servers.kill_apply(bed, r"✓ update +pg2")
+    revisions = servers.revisions(bed)
+    assert revisions["pg1"] < revisions["pg2"]
+    servers.lose_the_primary(bed)
+    servers.lose_the_primary(bed)
+    with servers.writing(bed):
+        bed.tuchanka(*servers.APPLY)
+    servers.assert_up_to_date(bed)
