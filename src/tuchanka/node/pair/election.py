@@ -247,7 +247,9 @@ class Election:
             self.copy.set_sole(sole=False)
             self.reserved, role = False, replace(role, sole=False)
             LOG.warning("this copy gives way, because the other copy has been promoted without it")
-        if role != self._announced or self.host.read_clock() > self._announced_at + ANNOUNCE_S:
+        # Corosync's token circles thirty times after the last message, so both nodes announce at the same moment.
+        follows_peer = self._heard_at > self._announced_at + ANNOUNCE_S / 2
+        if role != self._announced or follows_peer or self.host.read_clock() > self._announced_at + ANNOUNCE_S:
             self._send_role(role)
         return role
 

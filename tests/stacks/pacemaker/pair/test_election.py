@@ -192,3 +192,13 @@ def test_a_consent_brings_the_peers_epoch(pair: tuple[Election, Election]):
 
 def test_the_question_of_a_later_release_is_refused(pair: tuple[Election, Election]):
     assert not pair[0].ask_peer("dance")
+
+
+def test_the_nodes_come_to_announce_at_the_same_moment(
+    pair: tuple[Election, Election], monkeypatch: pytest.MonkeyPatch
+):
+    a, b = pair
+    for now, node in ((10.0, a), (10.7, b), (10.8, a), (10.9, b), (11.5, a), (11.5, b)):
+        monkeypatch.setattr(type(node.host), "read_clock", lambda _, now=now: now)
+        node.announce_role()
+    assert (a._heard_at, b._heard_at) == (10.7, 10.8)
