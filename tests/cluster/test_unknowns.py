@@ -15,6 +15,7 @@ from tests.stacks.pacemaker.test_bring_up import world
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen, view
 from tests.stacks.patroni import test_reports as patroni
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
+from tuchanka.base.runner import Completed
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT
 from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.contract.stack import find_primary_node
@@ -23,7 +24,7 @@ from tuchanka.cluster.health import against, problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.cluster.unknowns import find_node_unknowns, find_start_unknowns
 from tuchanka.manage.operations import archive
-from tuchanka.node.restore import node_state
+from tuchanka.node.restore.local import LocalRestorer
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
@@ -156,15 +157,17 @@ def test_a_standby_is_not_restored_because_a_server_is_slow(
     made = world(tmp_path, monkeypatch, join_reports(CLUSTER, looks))
     monkeypatch.setattr(repair, "observe", made.observe)
     with pytest.raises(DeadlineExceeded, match="it is unknown whether"):
-        clock.run(repair.plan(made.lab, CLUSTER, B, None, force=True))
+        clock.run(repair.RemoteRestorer(made.lab, CLUSTER, B, force=True).plan())
 
 
 @pytest.mark.parametrize("probe", ["stack", "crm", "quorum", "sql krogan2"])
 def test_a_node_does_not_restore_itself_after_a_timeout(probe: str):
     settings = node_settings(CLUSTER, B)
-    here = node_state.read_here(settings, f"@@crm\n{seen('healthy.xml')}\n@@{probe}\n{TIMED_OUT}")
+    answer = Completed(0, f"@@crm\n{seen('healthy.xml')}\n@@{probe}\n{TIMED_OUT}", "")
+    machine = FakeProvider(lambda step: answer if "crm_mon" in step.stdin else None).machine(B)
+    machine.on = True
     with pytest.raises(DeploymentError, match="the state of krogan2 is unknown"):
-        clock.run(node_state.look_at_instance(FakeProvider().machine(B), settings, settings.instances[0], here, {}))
+        clock.run(LocalRestorer(machine, settings, print).plan())
 
 
 def test_planned_work_does_not_take_silent_nodes_for_a_stopped_cluster(

@@ -16,7 +16,10 @@ AGENT_PARTS = (
 AREAS = {
     "pair": ["node/pair/*.py", "node/corosync.py", "node/agent/pair.pl", "node/agent/fence_commits.pl"],
     "agent": [f"node/agent/{part}.pl" for part in AGENT_PARTS],
-    "restore": [f"{STACK}/restore/cold_start.py", *(f"node/restore/{name}.py" for name in ("plan", "pair_marks"))],
+    "restore": [
+        f"{STACK}/restore/cold_start.py",
+        *(f"node/restore/{name}.py" for name in ("plan", "facts", "ranking", "pair_marks")),
+    ],
 }
 PERL_COMMENT = re.compile(r"(?:^|(?<=\s))#.*|^__DATA__(?s:.*)", re.MULTILINE)
 PERL_CONDITIONS = (

@@ -3,12 +3,16 @@
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.measure.heartbeat.server import Server, binaries, created
+from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
+from tests.stacks.pacemaker.views import changed, plan_for
+from tuchanka.base.errors import RestoreRefused
 from tuchanka.node.postgres.controldata import ControlData
-from tuchanka.stacks.pacemaker.adopt.rejoin import COPY_ANEW, REFUSED, why_copy_anew
+from tuchanka.stacks.pacemaker.adopt.rejoin import COPY_ANEW, REFUSED, AdoptedRestorer
 
 PROGRAMS = binaries()
 needs_server = pytest.mark.skipif(PROGRAMS is None, reason="no PostgreSQL server programs on this host")
@@ -29,7 +33,31 @@ needs_server = pytest.mark.skipif(PROGRAMS is None, reason="no PostgreSQL server
 def test_only_data_that_may_follow_the_primary_stays(
     state: str, timeline: int, position: str, may_follow: bool
 ) -> None:
-    assert (not why_copy_anew(ControlData(state, timeline, position), {1: "0/200"})) == may_follow
+    actions = list_actions(ControlData(state, timeline, position))
+    assert actions == ["base-backup"] * (not may_follow) + ["rejoin", "start"]
+
+
+def list_actions(data: ControlData | None, *, force: bool = False, streaming: bool = False, **node: Any) -> list[str]:
+    source = {"primary_history": {1: "0/200"}, "primary_segments": None, "primary_system": "7"}
+    seen = changed(LOST, data=data, streaming=streaming, kept=True, **source)
+    steps = plan_for((seen,), NODE, force=force, capabilities=AdoptedRestorer.capabilities, **node)
+    assert not any("'tuchanka restore'" in step.text for step in steps)
+    return [AdoptedRestorer.publish(step).action for step in steps]
+
+
+@pytest.mark.parametrize(
+    "data", [None, ControlData("shut down", 3, "0/100"), ControlData("shut down", 1, "0/300", traceable=True)]
+)
+def test_a_copy_is_replaced_beside_a_primary_without_a_stop_or_a_deletion(data: ControlData | None) -> None:
+    assert list_actions(data, stack_running=True, primaries=["other"]) == ["base-backup", "rejoin"]
+
+
+def test_force_replaces_any_copy_that_does_not_stream() -> None:
+    foreign, intact = (ControlData("shut down", 1, "0/100", system) for system in "87")
+    with pytest.raises(RestoreRefused, match="another system identifier"):
+        list_actions(foreign)
+    assert [list_actions(data, force=True)[0] for data in (foreign, intact)] == ["base-backup"] * 2
+    assert list_actions(intact, force=True, streaming=True, stack_running=True, failed=["krogan2"]) == ["rejoin"]
 
 
 @pytest.fixture(scope="module")

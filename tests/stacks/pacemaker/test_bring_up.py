@@ -15,6 +15,7 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.state import ClusterState
+from tuchanka.node.restore.ranking import Ranking
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.stacks.pacemaker.restore import bring_up as module
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan
@@ -55,7 +56,7 @@ class World:
         self.state = join_reports(CLUSTER, healthy())
 
     async def plan(self, *_: object) -> module.cold_start.ColdPlan:
-        return module.cold_start.ColdPlan({}, {}, (), ())
+        return module.cold_start.ColdPlan({}, (), {})
 
     async def nothing(self, *_: object) -> None:
         """Do nothing."""
@@ -91,7 +92,7 @@ async def test_an_old_primary_that_came_back_alone_is_compared_with_its_successo
     crm = replace(view(), scores={}, roles={("krogan2", A): "Unpromoted"})
     looks = {A: look(standby(), crm=crm), B: NodeReport("on", "armed", silent=False, crm=None)}
     made = world(tmp_path, monkeypatch, join_reports(CLUSTER, looks))
-    plan = ColdPlan({"krogan2": B}, {"krogan2": "newer"}, (A, B), ())
+    plan = ColdPlan({"krogan2": Ranking("krogan2", B, "newer")}, (A, B), {})
 
     async def compared(*_: object) -> ColdPlan:
         return plan
@@ -196,7 +197,7 @@ async def test_a_cluster_that_does_not_stop_for_a_restore_loses_its_power_if_all
 
     monkeypatch.setattr(module.cold_start, "carry_out", stop_and_start)
     with pytest.raises(DeadlineExceeded) if away else nullcontext():
-        await module.start_from_nothing(made.lab, CLUSTER, ColdPlan({}, {}, (A,), (), away), Silent())
+        await module.start_from_nothing(made.lab, CLUSTER, ColdPlan({}, (A,), {}, away), Silent())
     assert [step.machine for step in made.provider.steps if step.verb == "power_off"] == cut
 
 

@@ -7,7 +7,8 @@ from hypothesis import strategies as st
 
 from tuchanka.node.postgres.controldata import ControlData
 from tuchanka.node.postgres.wal import Log
-from tuchanka.stacks.pacemaker.restore.cold_start import Found, cold_steps, make_cold_plan
+from tuchanka.node.restore.ranking import Found
+from tuchanka.stacks.pacemaker.restore.cold_start import list_steps, make_cold_plan
 from tuchanka.topology.load import load
 
 TOPOLOGY = load(None)
@@ -23,7 +24,7 @@ def test_a_newer_timeline_counts_more_than_any_position():
     plan = make_cold_plan(TWO, found)
     assert plan.best == {"krogan2": "tuchanka2b"}
     assert plan.start == ("tuchanka2b",)
-    assert "tuchanka2a is on the older timeline 1" in plan.why["krogan2"]
+    assert "tuchanka2a is on the older timeline 1" in plan.rankings["krogan2"].why
 
 
 def test_on_one_timeline_the_end_of_the_log_counts():
@@ -33,8 +34,8 @@ def test_on_one_timeline_the_end_of_the_log_counts():
     }
     plan = make_cold_plan(TWO, found)
     assert (plan.best["krogan2"], plan.recover) == ("tuchanka2a", (("krogan2", "tuchanka2a"),))
-    assert [step.action for step in cold_steps(plan)] == ["first", "recover", "start-cluster"]
-    assert "tuchanka2b is 176 B behind" in plan.why["krogan2"]
+    assert [step.action for step in list_steps(plan)] == ["first", "recover", "start-cluster"]
+    assert "tuchanka2b is 176 B behind" in plan.rankings["krogan2"].why
 
 
 def test_of_equal_copies_the_home_goes_first_and_all_are_started():
@@ -83,7 +84,10 @@ def test_a_node_that_can_not_be_reached_may_have_newer_data():
     old = replace(at(1, "0/9000000", state="in production"), written="2026-12-20 20:41:07 UTC")
     plan = make_cold_plan(TWO, {("krogan2", "tuchanka2a"): old, ("krogan2", "tuchanka2b"): Found(away=True)})
     assert (plan.best, plan.start, plan.away) == ({"krogan2": "tuchanka2a"}, ("tuchanka2a",), ("tuchanka2b",))
-    assert "tuchanka2b can't be reached, and may have taken over since 2026-12-20 20:41:07 UTC" in plan.why["krogan2"]
+    assert (
+        "tuchanka2b can't be reached, and may have taken over since 2026-12-20 20:41:07 UTC"
+        in plan.rankings["krogan2"].why
+    )
 
 
 def test_a_copy_of_an_older_timeline_is_named_and_one_that_only_has_to_catch_up_is_not():
@@ -100,37 +104,45 @@ def test_two_copies_that_were_both_promoted_to_one_timeline_are_told_apart():
         ("krogan2", "tuchanka2b"): replace(at(2, "0/5000000"), common="2", written="2026-12-20 20:41:07 UTC"),
     }
     plan = make_cold_plan(TWO, found)
-    assert (plan.start, plan.behind, plan.parted) == (("tuchanka2a",), ("tuchanka2b",), ("krogan2",))
-    assert "tuchanka2b has its own timeline 2, last written at 2026-12-20 20:41:07 UTC" in plan.why["krogan2"]
+    assert (plan.start, plan.behind, plan.rankings["krogan2"].is_parted) == (("tuchanka2a",), ("tuchanka2b",), True)
+    assert (
+        "tuchanka2b has its own timeline 2, last written at 2026-12-20 20:41:07 UTC" in plan.rankings["krogan2"].why
+    )
     level = {key: replace(one, common="1") for key, one in found.items()}
-    assert not make_cold_plan(TWO, level).parted
+    assert not make_cold_plan(TWO, level).rankings["krogan2"].is_parted
 
 
 def test_a_copy_that_pg_resetwal_moved_forward_does_not_go_first():
     reset = replace(at(2, "0/6000028"), log=Log("0/6000028", first="0/6000028"), written="2026-12-20 20:41:07 UTC")
     found = {("krogan2", "tuchanka2a"): at(2, "0/5000000"), ("krogan2", "tuchanka2b"): reset}
     plan = make_cold_plan(TWO, found)
-    assert (plan.best, plan.start, plan.parted) == ({"krogan2": "tuchanka2a"}, ("tuchanka2a",), ("krogan2",))
+    assert (plan.best, plan.start, plan.rankings["krogan2"].is_parted) == (
+        {"krogan2": "tuchanka2a"},
+        ("tuchanka2a",),
+        True,
+    )
     assert (
         "tuchanka2b had its WAL reset to 0/6000028 by pg_resetwal, and was last written at 2026-12-20"
-        in plan.why["krogan2"]
+        in plan.rankings["krogan2"].why
     )
     alone = make_cold_plan(TWO, {**found, ("krogan2", "tuchanka2a"): Found()})
-    assert (alone.best, alone.parted) == ({"krogan2": "tuchanka2b"}, ())
+    assert (alone.best, alone.rankings["krogan2"].is_parted) == ({"krogan2": "tuchanka2b"}, False)
     # Its standby was copied from it after that, and lacks a little: both have the same log.
     copied = {
         ("krogan2", "tuchanka2a"): at(2, "0/6001000"),
         ("krogan2", "tuchanka2b"): replace(reset, log=Log("0/6002000", first="0/6000028")),
     }
     after = make_cold_plan(TWO, copied)
-    assert (after.best, after.parted) == ({"krogan2": "tuchanka2b"}, ())
+    assert (after.best, after.rankings["krogan2"].is_parted) == ({"krogan2": "tuchanka2b"}, False)
     # A copy of an older timeline is older, however far the other was moved.
     stale = make_cold_plan(TWO, {**found, ("krogan2", "tuchanka2a"): at(1, "0/5000000")})
-    assert (stale.best, stale.parted) == ({"krogan2": "tuchanka2b"}, ())
+    assert (stale.best, stale.rankings["krogan2"].is_parted) == ({"krogan2": "tuchanka2b"}, False)
     by_initdb = replace(at(1, "0/1000028"), log=Log("0/1000028", first="0/1000028"))
-    assert not make_cold_plan(
-        TWO, {("krogan2", "tuchanka2a"): at(1, "0/5000000"), ("krogan2", "tuchanka2b"): by_initdb}
-    ).parted
+    assert (
+        not make_cold_plan(TWO, {("krogan2", "tuchanka2a"): at(1, "0/5000000"), ("krogan2", "tuchanka2b"): by_initdb})
+        .rankings["krogan2"]
+        .is_parted
+    )
 
 
 def test_a_copy_that_was_promoted_by_hand_beside_the_primary_goes_first_only_where_it_is_the_only_one():
@@ -138,6 +150,6 @@ def test_a_copy_that_was_promoted_by_hand_beside_the_primary_goes_first_only_whe
     found = {("krogan2", "tuchanka2a"): at(2, "0/5000000"), ("krogan2", "tuchanka2b"): stray}
     plan = make_cold_plan(TWO, found)
     assert (plan.best, plan.start) == ({"krogan2": "tuchanka2a"}, ("tuchanka2a",))
-    assert "tuchanka2b has its own timeline 3" in plan.why["krogan2"]
+    assert "tuchanka2b has its own timeline 3" in plan.rankings["krogan2"].why
     alone = make_cold_plan(TWO, {**found, ("krogan2", "tuchanka2a"): Found()})
     assert alone.best == {"krogan2": "tuchanka2b"}

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from dataclasses import asdict, replace
+from itertools import pairwise
 from pathlib import Path
 from unittest.mock import AsyncMock
 
@@ -19,10 +20,11 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.node.pair.marks import EPOCH_LEAP, Marks
 from tuchanka.node.postgres.controldata import ControlData
-from tuchanka.node.restore.pair_marks import KEEPER, find_lost_copy
-from tuchanka.node.restore.plan import CopySeen
+from tuchanka.node.restore.facts import CopySeen
+from tuchanka.node.restore.pair_marks import KEEPER
+from tuchanka.node.restore.ranking import Found, find_lost_copy
 from tuchanka.stacks.pacemaker.restore import cold_start
-from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan, Found, make_cold_plan
+from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan, make_cold_plan
 from tuchanka.topology.load import load
 
 A, B = "tuchanka2a", "tuchanka2b"
@@ -40,8 +42,8 @@ class Nodes:
         self.copies, self.marks, self.hashes = {A: COPY, B: COPY}, {A: PAIRED, B: PAIRED}, {A: "x", B: "x"}
         self.done: list[str] = []
         effects = {
-            "look_at_copy": lambda node, *_: self.copies[node.name],
-            "hash_log": lambda node, *_: self.hashes[node.name],
+            "inspect_copy": lambda node, *_: replace(self.copies[node.name], marks=self.marks[node.name]),
+            "hash_wal": lambda node, *_: self.hashes[node.name],
             "stop_node": lambda _, node: self.done.append(f"{node.name} stop"),
             "start_node": lambda _, node: self.done.append(f"{node.name} start"),
         }
@@ -56,7 +58,7 @@ class Nodes:
         return Completed(0, json.dumps(asdict(self.marks[step.machine])), "")
 
     def open_lab(self) -> Lab:
-        provider = FakeProvider(self.answer)
+        provider = self.provider = FakeProvider(self.answer)
         make(provider, A, B)
         return Lab(StateFolder(Path("/nowhere")), self.topology, provider)
 
@@ -75,7 +77,7 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> Nodes:
 def test_marks_count_only_for_a_pair(nodes: Nodes):
     nodes.marks[B] = SOLE
     plan = nodes.plan()
-    assert (plan.best["krogan2"], "was running alone" in plan.why["krogan2"]) == (B, True)
+    assert (plan.best["krogan2"], "was running alone" in plan.rankings["krogan2"].why) == (B, True)
     nodes.topology = TOPOLOGY
     assert nodes.plan().best["krogan2"] == A
 
@@ -87,7 +89,7 @@ def test_a_half_rewound_copy_does_not_go_first_and_its_wal_is_not_compared(nodes
 
 def test_two_histories_of_one_timeline_are_noticed(nodes: Nodes):
     nodes.hashes[B] = "y"
-    assert nodes.plan().parted == ("krogan2",)
+    assert nodes.plan().rankings["krogan2"].is_parted
 
 
 @pytest.mark.parametrize(("example", "remedy"), [("pair", "rollback"), ("archive", "--from-archive")])
@@ -107,7 +109,7 @@ def test_a_pair_is_not_started_without_the_copy_that_may_have_run_alone(nodes: N
 
 
 def test_two_unconfirmed_copies_may_both_lack_commits():
-    assert find_lost_copy(dict.fromkeys((A, B), Marks(known=True)), A) == A
+    assert find_lost_copy(dict.fromkeys((A, B), Found(marks=Marks(known=True))), A) == A
 
 
 @pytest.mark.parametrize(("epoch", "verb"), [(4, "declare 4"), (None, "declare")])
@@ -149,4 +151,35 @@ def test_only_as_many_stale_nodes_are_started_as_quorum_needs(count: int, has_wi
 )
 def test_the_plan_compares_the_other_copy_with_the_first(other: Found, words: str):
     plan = make_cold_plan(TWO, {("krogan2", A): at(2, "0/5000028"), ("krogan2", B): other})
-    assert plan.why["krogan2"].endswith(f"{B} {words}")
+    assert plan.rankings["krogan2"].why.endswith(f"{B} {words}")
+
+
+def test_a_disputed_copy_that_has_served_since_the_plan_keeps_its_mark(nodes: Nodes):
+    nodes.marks = {A: replace(PAIRED, epoch=5), B: SOLE}
+    plan = nodes.plan()
+    nodes.marks[B] = replace(SOLE, watched_timeline=2)
+    with pytest.raises(RestoreRefused, match="since the start was planned"):
+        nodes.carry_out(plan)
+    assert not nodes.done
+    nodes.marks[B] = SOLE
+    nodes.carry_out(plan)
+    assert f"{B} resign" in nodes.done
+
+
+def test_a_run_by_hand_is_recorded_by_the_start_and_not_by_the_plan(nodes: Nodes):
+    earlier = nodes.plan()
+    nodes.marks[B] = replace(PAIRED, epoch=1004, has_unrecorded_run=True)
+    with pytest.raises(RestoreRefused, match="since the start was planned"):
+        nodes.carry_out(earlier)
+    plan = nodes.plan()
+    assert not nodes.done
+    nodes.carry_out(plan)
+    assert nodes.done[:2] == [f"{B} record", f"{A} declare 1004"]
+
+
+def test_the_start_reads_the_marks_once_and_flushes_each_removal(nodes: Nodes):
+    nodes.carry_out(nodes.plan())
+    commands = nodes.provider.commands(A)
+    assert sum(command.endswith(" show") for command in commands) == 1
+    removals = [(command, after) for command, after in pairwise(commands) if command.startswith("rm -f")]
+    assert [after.endswith(f"flush {Path(command.split()[-1]).parent}") for command, after in removals] == [True] * 2

@@ -1,103 +1,192 @@
-"""Nodes that start a cluster by themselves: whose copy is first, and that nobody begins without all of them."""
+"""Nodes that start a cluster by themselves: which copy goes first, and when nothing starts."""
 
 import asyncio
 import re
-from collections.abc import Callable
+import time
+from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
+from tests import clock
 from tests.fake_machines import FakeProvider, Step
+from tests.made import make
+from tests.stacks.pacemaker.test_pair_marks import AGREEMENTS, ALONE, DISPUTES, STANDBY
 from tests.stacks.pacemaker.views import CLUSTER, A, B
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Completed
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.controldata import ControlData
+from tuchanka.node.postgres.wal import Log
 from tuchanka.node.restore import on_boot
-from tuchanka.node.restore.on_boot import Reached, begin_together, best
+from tuchanka.node.restore.facts import CopySeen
+from tuchanka.node.restore.node_command import start_after_boot
+from tuchanka.node.restore.on_boot import BootRestorer
+from tuchanka.node.restore.ranking import Found
 from tuchanka.stacks.pacemaker.render.files import node_settings
 
-SYSTEM = "7581234567890123456"
-CONTROL = f"""\
-Database system identifier:           {SYSTEM}
-Database cluster state:               shut down
-Latest checkpoint location:           0/5000028
-Latest checkpoint's TimeLineID:       1
-Minimum recovery ending location:     0/0
-Min recovery ending loc's timeline:   0
-"""
-Answer = Callable[[int], str]
+
+def at(position: int, marks: Marks | None = None, *, timeline: int = 1, system: str = "7") -> CopySeen:
+    return CopySeen(ControlData("shut down", timeline, f"0/{position:X}", system), marks=marks)
 
 
-def test_what_a_server_shows_is_read_and_anything_else_is_not():
-    reached = Reached(3, 0x5000028, SYSTEM)
-    assert Reached.read(str(reached)) == reached
-    assert [Reached.read(text) for text in ("", "off", "7:x:1")] == [None] * 3
+class Nodes:
+    """Two nodes that run the real start at boot. ``shown`` has what each node's server answers."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.copies = {A: at(50), B: at(40)}
+        self.shown: dict[str, str] = {}
+        self.said: dict[str, list[str]] = {A: [], B: []}
+        self.started: dict[str, float] = {}
+        self.scores: dict[str, str] = {}
+        self.primary, self.refusal, self.has_other_wal = "", "No route to host", False
+        self.provider, self.plan = FakeProvider(self.answer), AsyncMock(return_value=())
+        make(self.provider, A, B)
+        monkeypatch.setattr(on_boot, "inspect_copy", AsyncMock(side_effect=lambda node, _: self.copies[node.name]))
+        monkeypatch.setattr(on_boot, "has_other_wal", AsyncMock(side_effect=lambda *_: self.has_other_wal))
+        monkeypatch.setattr(BootRestorer, "plan", self.plan)
+
+    def answer(self, step: Step) -> Completed:
+        node = step.machine
+        if "replication=true" in step.what:
+            return self.ask(B if node == A else A, step.what)
+        if "systemd-run" in step.what:
+            self.shown[node] = "\n".join(["5432", *re.findall(r"-c tuchanka\.\w+=(\S+)", step.what)])
+        elif step.what == f"systemctl stop {on_boot.SHOWN}":
+            self.shown.pop(node, None)
+        elif re.match("systemctl start .*pacemaker", step.what):
+            assert node not in self.shown
+            self.started[node], self.shown[node] = time.monotonic() - self.began, "5432"
+            self.primary = node if self.scores.get(node) == node else self.primary
+        elif scored := re.findall(r"--node (\S+) --name master-krogan2 --update", step.stdin):
+            (self.scores[node],) = scored
+            assert step.stdin.count("--delete") == 1
+        return Completed(int("is-active" in step.what and node not in self.started), "", "")
+
+    def ask(self, node: str, question: str) -> Completed:
+        if node not in self.shown:
+            return Completed(2, "", f"psql: error: {self.refusal}")
+        if "IDENTIFY_SYSTEM" in question:
+            return Completed(0, f"{self.copies[node].data.system}|1|0/40|", "")
+        if "transaction_read_only" in question:
+            return Completed(0, "off" if node == self.primary else "on", "")
+        return Completed(0, self.shown[node], "")
+
+    def boot(self, delays_s: dict[str, float]) -> None:
+        async def boot_node(node: str) -> None:
+            self.began = time.monotonic()
+            await asyncio.sleep(delays_s[node])
+            settings = node_settings(CLUSTER, node)
+            await start_after_boot(BootRestorer(self.provider.machine(node), settings, self.said[node].append))
+
+        async def boot_all() -> None:
+            async with asyncio.timeout(1000):
+                await asyncio.gather(*map(boot_node, delays_s))
+
+        clock.run(boot_all())
+
+    def give_copies(self, sole: Found, peer: Found) -> None:
+        for node, copy in ((B, sole), (A, peer)):
+            self.copies[node] = CopySeen(copy.data, log=copy.log, marks=copy.marks)
+        self.has_other_wal = len({sole.common, peer.common} - {""}) > 1
+
+
+@pytest.fixture
+def nodes(monkeypatch: pytest.MonkeyPatch) -> Nodes:
+    return Nodes(monkeypatch)
+
+
+@pytest.mark.parametrize(("position", "best"), [(40, A), (50, A), (60, B)])
+def test_no_node_starts_before_all_are_there_and_all_choose_the_same_copy(nodes: Nodes, position: int, best: str):
+    nodes.copies[B] = at(position)
+    nodes.boot({A: 0, B: 100})
+    assert nodes.scores == {A: best, B: best}
+    assert min(nodes.started[A], nodes.started[B]) > 100
+    assert nodes.said[A] == [f"waiting for {B}, which may have newer data", *nodes.said[B]]
+
+
+def test_a_copy_of_an_older_timeline_is_restored_after_the_start(nodes: Nodes):
+    nodes.copies[B] = at(40, timeline=2)
+    nodes.boot({A: 0, B: 0})
+    assert (nodes.scores, [*nodes.started], nodes.plan.await_count) == ({B: B}, [B], 1)
+
+
+@pytest.mark.parametrize("marks", [None, ALONE])
+def test_a_node_follows_a_running_primary_only_by_a_plan(nodes: Nodes, marks: Marks | None):
+    nodes.copies[A], nodes.shown[B], nodes.primary = at(50, marks), "5432", B
+    nodes.boot({A: 0})
+    assert (nodes.started, nodes.plan.await_count) == ({}, 1)
+
+
+@pytest.mark.parametrize("marks", [STANDBY, ALONE])
+def test_only_a_sole_copy_joins_a_cluster_without_a_primary_at_once(nodes: Nodes, marks: Marks):
+    nodes.copies[A], nodes.shown[B] = at(50, marks), "5432"
+    nodes.boot({A: 0})
+    assert (nodes.started[A] < 1, nodes.scores) == (marks.sole, {})
 
 
 @pytest.mark.parametrize(
-    ("copies", "first"),
-    [
-        ({A: (1, 50), B: (1, 40)}, A),
-        ({A: (1, 50), B: (2, 40)}, B),
-        ({A: (1, 50), B: (1, 50)}, B),
-    ],
-    ids=["further on", "a newer timeline", "level: at home"],
+    ("copy", "has_other_wal"),
+    [(at(40, system="8"), False), (at(40), True), (replace(at(96), log=Log("0/60", first="0/60")), False)],
+    ids=["another database", "two primaries", "pg_resetwal"],
 )
-def test_the_copy_with_all_commits_is_first(copies: dict[str, tuple[int, int]], first: str):
-    assert best({node: Reached(*one, SYSTEM) for node, one in copies.items()}, home=B) == first
+def test_copies_that_no_lsn_orders_are_left_to_an_administrator(nodes: Nodes, copy: CopySeen, has_other_wal: bool):
+    nodes.copies[B], nodes.has_other_wal = copy, has_other_wal
+    nodes.boot({A: 0, B: 20})
+    assert not nodes.started
+    assert all("either node may have the only copy" in said[-1] for said in nodes.said.values())
 
 
-def begin(monkeypatch: pytest.MonkeyPatch, other: Answer) -> tuple[str, list[str], FakeProvider]:
-    """Boot a node whose data ended at 0/5000028; ``other`` is what the other one's server shows at each look."""
-    monkeypatch.setattr(on_boot, "SEEN_S", 0)
-    monkeypatch.setattr(on_boot, "LOOK_S", 0.01)
-    looks = 0
-
-    def answer(step: Step) -> Completed:
-        nonlocal looks
-        if step.stdin.startswith("cd /\n") and "@@control" in step.stdin:
-            return Completed(0, f"@@control\n{CONTROL}@@wal\n", "")
-        if "is-active" in step.what:
-            return Completed(3, "", "")
-        if f"SHOW {on_boot.SETTING}" in step.what:
-            looks += 1
-            return Completed(0, other(looks), "")
-        if "IDENTIFY_SYSTEM" in step.what:
-            return Completed(0, f"{SYSTEM}|1|0/4000000|", "")
-        return Completed(0, "", "")
-
-    provider, said = FakeProvider(answer), list[str]()
-    machine = provider.machine(A)
-    machine.on = True
-    done = asyncio.run(begin_together(machine, node_settings(CLUSTER, A), said.append))
-    return done, said, provider
+@pytest.mark.parametrize("damage", [{"data": None}, {"half_rewound": True}, {"stray": True}])
+def test_unusable_data_is_not_shown(nodes: Nodes, damage: dict[str, object]):
+    nodes.copies[A] = replace(at(50, ALONE), **damage)
+    with pytest.raises(DeploymentError, match="no usable data"):
+        nodes.boot({A: 0})
 
 
-def test_nobody_begins_before_all_are_there_and_then_with_the_best(monkeypatch: pytest.MonkeyPatch):
-    done, said, provider = begin(monkeypatch, lambda look: f"5432\n1:{0x4000000}:{SYSTEM}" if look > 3 else "")
-    assert done == "begun"
-    assert said == [
-        f"waiting for {B}, which may have newer data",
-        f"krogan2: {A} has all commits, up to 0/5000028",
-    ]
-    ran = provider.commands(A)
-    shown = next(at for at, line in enumerate(ran) if f"{on_boot.SETTING}=1:{0x5000028}:{SYSTEM}" in line)
-    ended = next(at for at, line in enumerate(ran) if line == f"systemctl stop {on_boot.SHOWN}" and at > shown)
-    started = next(at for at, line in enumerate(ran) if "start corosync" in line)
-    assert shown < ended < started
-    scores = next(step.stdin for step in provider.steps if "crm_attribute" in step.stdin)
-    assert re.findall(r"--node (\S+) --name master-krogan2 (--\w+)", scores) == [(A, "--update"), (B, "--delete")]
+@pytest.mark.parametrize("late", [A, B])
+@pytest.mark.parametrize("case", DISPUTES)
+def test_a_contradicted_sole_copy_does_not_start(nodes: Nodes, case: str, late: str):
+    nodes.give_copies(*DISPUTES[case][:2])
+    nodes.refusal = "Connection refused"
+    nodes.boot({A: 0, B: 0, late: 40})
+    assert not nodes.started
+    assert all(f"{B} was running alone, but {A}" in said[-1] for said in nodes.said.values())
 
 
 @pytest.mark.parametrize(
-    ("shows", "why"),
-    [("5432", "runs"), (f"5432\n2:{0x4000000}:{SYSTEM}", "behind")],
-    ids=["the cluster runs there", "another was promoted since"],
+    "case", ["the standby is behind", "the same WAL", "before the promotion", "after the promotion"]
 )
-def test_who_is_behind_or_late_does_not_begin(monkeypatch: pytest.MonkeyPatch, shows: str, why: str):
-    done, _, provider = begin(monkeypatch, lambda _: shows)
-    assert done == why
-    assert not [line for line in provider.commands(A) if line.startswith("systemctl start")]
+def test_a_sole_copy_goes_first(nodes: Nodes, case: str):
+    nodes.give_copies(*AGREEMENTS[case])
+    nodes.boot({A: 0, B: 0})
+    assert (nodes.primary, {*nodes.scores.values()}) == (B, {B})
 
 
-def test_data_of_another_database_cluster_is_left_to_a_person(monkeypatch: pytest.MonkeyPatch):
-    with pytest.raises(DeploymentError, match="either node may have the only copy"):
-        begin(monkeypatch, lambda _: f"5432\n1:{0x4000000}:1")
+@pytest.mark.parametrize(
+    ("refusal", "wait_s"), [("No route to host", on_boot.SEEN_S), ("Connection refused", on_boot.BOOTING_S)]
+)
+def test_a_sole_copy_starts_without_its_peer(nodes: Nodes, refusal: str, wait_s: float):
+    nodes.copies[A], nodes.refusal = at(50, ALONE), refusal
+    nodes.boot({A: 0})
+    assert wait_s < nodes.started[A] < wait_s + 2
+
+
+@pytest.mark.parametrize(
+    "copy",
+    [at(30), at(60, STANDBY), at(30, ALONE), replace(at(40), log=Log("0/28"))],
+    ids=["less WAL", "more WAL", "sole", "level for that release"],
+)
+def test_a_node_of_an_earlier_release_chooses_the_same_copy(nodes: Nodes, copy: CopySeen):
+    nodes.copies[B], nodes.shown[A] = copy, "5432\n1:40:7"
+    nodes.boot({B: 0})
+    (position,) = re.findall(r"tuchanka\.reached=1:(\d+):7 ", " ".join(nodes.provider.commands(B)))
+    assert nodes.scores == {B: B if int(position) > 40 else A}
+
+
+def test_a_run_by_hand_is_recorded_and_the_signal_is_flushed_before_a_copy_is_shown(nodes: Nodes):
+    nodes.copies = {A: at(50, replace(STANDBY, has_unrecorded_run=True)), B: at(40, STANDBY)}
+    nodes.boot({A: 0, B: 0})
+    assert re.search(
+        r"(?s)krogan2 record\n.*standby.signal\nsync .*systemd-run", "\n".join(nodes.provider.commands(A))
+    )

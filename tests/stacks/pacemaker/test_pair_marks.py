@@ -13,7 +13,8 @@ from tuchanka.node.postgres.wal import NO_LOG
 from tuchanka.node.postgres.written import Tail
 from tuchanka.node.restore.pair_marks import choose_epoch, parse_marks
 from tuchanka.node.restore.plan import check
-from tuchanka.stacks.pacemaker.restore.cold_start import Found, make_cold_plan
+from tuchanka.node.restore.ranking import Found
+from tuchanka.stacks.pacemaker.restore.cold_start import make_cold_plan
 from tuchanka.topology.load import parse
 
 (CLUSTER,) = parse((ROOT / "examples/pair.toml").read_text(), "pair.toml").clusters
@@ -63,8 +64,8 @@ AGREEMENTS = {
 def test_a_contradicted_mark_is_refused_and_force_promotes_the_other_copy(case: str, sole: str, other: str):
     marked, newer, words = DISPUTES[case]
     cold = make_cold_plan(CLUSTER, {("krogan2", sole): marked, ("krogan2", other): newer})
-    assert (cold.best, cold.disputed) == ({"krogan2": other}, ("krogan2",))
-    assert "every acknowledged commit" not in cold.why["krogan2"]
+    assert (cold.best, cold.rankings["krogan2"].is_disputed) == ({"krogan2": other}, True)
+    assert "every acknowledged commit" not in cold.rankings["krogan2"].why
     with pytest.raises(RestoreRefused, match=f"{sole} was running alone, but {other} .*{words}.*compare.*--force"):
         cold.refuse_losses(CLUSTER.name)
 
@@ -73,7 +74,7 @@ def test_a_contradicted_mark_is_refused_and_force_promotes_the_other_copy(case: 
 def test_a_mark_that_fits_the_data_needs_no_question(case: str):
     marked, other = AGREEMENTS[case]
     cold = make_cold_plan(CLUSTER, {("krogan2", B): marked, ("krogan2", A): other})
-    assert (cold.best, cold.losses, cold.disputed) == ({"krogan2": B}, {}, ())
+    assert (cold.best, cold.losses, cold.rankings["krogan2"].is_disputed) == ({"krogan2": B}, {}, False)
 
 
 @pytest.mark.parametrize(
@@ -112,3 +113,22 @@ def test_only_force_discards_commits_that_may_have_been_acknowledged(marks: Mark
 @pytest.mark.parametrize(("marks", "tail"), [(PRIMARY, Tail(3, again=1)), (UNDATED, Tail(3)), (ALONE, Tail())])
 def test_wal_without_acknowledged_commits_is_discarded(marks: Marks, tail: Tail):
     assert check(with_tail(marks, tail), force=False) is None
+
+
+FAR = {"last": "1A2/5F000028", "written": "2027-01-31 09:00:00 UTC"}
+
+
+@pytest.mark.parametrize(
+    "copies",
+    [
+        *(case[:2] for case in DISPUTES.values()),
+        (at("0/5", ALONE), at(marks=STANDBY, timeline=12, **FAR)),
+        (Found(), at(marks=STANDBY, **FAR)),
+        (at("0/5", STANDBY, common="a"), at(marks=STANDBY, common="b", **FAR)),
+    ],
+)
+def test_a_refusal_has_at_most_300_characters(copies: tuple[Found, Found]):
+    cold = make_cold_plan(CLUSTER, {("krogan2", A): copies[0], ("krogan2", B): copies[1]})
+    with pytest.raises(RestoreRefused) as refused:
+        cold.rankings["krogan2"].refuse_doubt(CLUSTER.name)
+    assert len(f"tuchanka: error: {refused.value}") <= 300

@@ -3,18 +3,21 @@
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
 from tests import clock
 from tests.fake_machines import FakeProvider
 from tests.stacks.pacemaker.test_restore_method import BEHIND, DIVERGED, NODE
-from tests.stacks.pacemaker.views import healthy
+from tests.stacks.pacemaker.views import healthy, plan_for
 from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.cluster.state import ClusterState
-from tuchanka.node.restore.attempts import METHODS, Tried, carry_out_steps
-from tuchanka.node.restore.plan import RestoreStep, Seen, make_plan
+from tuchanka.node.restore.facts import METHODS, Seen
+from tuchanka.node.restore.local import LocalRestorer
+from tuchanka.node.restore.plan import RestoreStep
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
+from tuchanka.stacks.pacemaker.render.files import node_settings
 from tuchanka.stacks.pacemaker.restore import repair as restore
 from tuchanka.topology.load import load
 
@@ -26,32 +29,30 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
-class Played:
+class Played(LocalRestorer):
     """A node with this data, where some methods fail: as a command, or because the standby doesn't stream."""
 
     def __init__(self, seen: Seen, *, fails: set[str], mute: set[str], said: str = "") -> None:
+        super().__init__(AsyncMock(), node_settings(CLUSTER, NODE), lambda _: None)
         self.seen, self.fails, self.mute, self.said = seen, fails, mute, said
         self.done: list[str] = []
 
-    async def do(self, step: RestoreStep) -> None:
+    async def do_step(self, step: RestoreStep, _note: object) -> None:
         self.done.append(step.action)
         if step.action in self.fails:
             raise CommandFailed(NODE, step.action, 1, "it did not work")
 
-    async def plan(self, tried: Tried) -> tuple[RestoreStep, ...]:
-        seen = replace(self.seen, tried=tried.get("krogan2", frozenset()))
-        return make_plan((seen,), NODE, force=False)
+    async def plan(self) -> tuple[RestoreStep, ...]:
+        seen = replace(self.seen, tried=frozenset(self.failed_methods["krogan2"]))
+        return plan_for((seen,), NODE, force=False)
 
-    async def streams(self, _names: tuple[str, ...]) -> list[str]:
+    async def wait_for_standbys(self, _names: tuple[str, ...]) -> list[str]:
         last = [action for action in self.done if action in METHODS][-1]
         return ["krogan2"] if last in self.mute else []
 
-    async def last_words(self, _name: str) -> str:
-        return self.said
-
-    async def run(self) -> list[str]:
-        handed = {"do": self.do, "streams": self.streams, "plan_again": self.plan, "last_words": self.last_words}
-        await carry_out_steps(await self.plan({}), NODE, **handed)
+    async def run(self, *steps: RestoreStep) -> list[str]:
+        with patch("tuchanka.node.postgres.trial_start.last_words", AsyncMock(return_value=self.said)):
+            await self.carry_out(steps or await self.plan())
         return [action for action in self.done if action in {*METHODS, "recover"}]
 
 
@@ -86,6 +87,13 @@ async def test_what_the_server_complains_of_is_quoted_and_costs_no_copy_that_wou
     ):
         await played.run()
     assert "base-backup" not in played.done
+
+
+@pytest.mark.anyio
+async def test_running_work_is_awaited_before_a_new_plan():
+    played = Played(DIVERGED, fails=set(), mute=set())
+    assert await played.run(RestoreStep("attach", "krogan2", "attach")) == ["rewind"]
+    assert played.done[0] == "attach"
 
 
 @pytest.mark.anyio
@@ -138,7 +146,7 @@ def test_a_pacemaker_that_was_not_let_in_is_started_again(
     monkeypatch.setattr(restore, "start_node", start_node)
     provider = FakeProvider()
     lab: Any = SimpleNamespace(machine=provider.machine, topology=load(None))
-    assert clock.run(restore._streams(lab, CLUSTER, NODE, ("krogan2",), lambda _: None)) == []
+    assert clock.run(restore.RemoteRestorer(lab, CLUSTER, NODE).wait_for_standbys(["krogan2"])) == []
     assert started == [NODE] * starts
 
 

@@ -8,7 +8,8 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from tuchanka.node.restore.attempts import UNREADABLE, of_the_primary
+from tuchanka.node.restore.restorer import find_unreadable_file
+from tuchanka.stacks.pacemaker.restore.repair import UNREADABLE
 
 
 def unreadable(data: Path) -> str:
@@ -40,5 +41,5 @@ def test_a_file_that_the_server_can_not_read_is_named_and_a_disks_own_folder_is_
 
 def test_a_base_backup_that_fails_names_the_primarys_file() -> None:
     said = 'pg_basebackup: error: backup failed: ERROR:  could not open file "./x.bak": Permission denied\n'
-    assert of_the_primary(said) == "./x.bak"
-    assert not of_the_primary("pg_basebackup: error: could not create directory: Permission denied\n")
+    assert find_unreadable_file(said) == "./x.bak"
+    assert not find_unreadable_file("pg_basebackup: error: could not create directory: Permission denied\n")

@@ -5,11 +5,12 @@ from dataclasses import replace
 import pytest
 
 from tests.stacks.pacemaker.test_restore_method import BEHIND, DIVERGED, NODE
-from tests.stacks.pacemaker.views import changed
+from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.node.archive.contents import ArchiveSeen
 from tuchanka.node.postgres.wal import Segment
-from tuchanka.node.restore.attempts import Standby, StreamingWatch
-from tuchanka.node.restore.plan import Seen, choose, make_plan
+from tuchanka.node.restore.facts import NodeSeen, Seen, ServerSeen
+from tuchanka.node.restore.plan import choose
+from tuchanka.node.restore.restorer import StreamingWatch
 
 ARCHIVE = ArchiveSeen(
     frozenset({Segment(1, 3), Segment(1, 4), Segment(2, 5)}), backup="20261127-191051F", begins=Segment(1, 3)
@@ -69,7 +70,7 @@ def test_the_choice_and_its_reason(seen: Seen, method: str, why: str):
 
 
 def test_a_delta_restore_keeps_a_copy_of_what_it_changes():
-    steps = make_plan((NO_CHECKPOINT,), NODE, force=False)
+    steps = plan_for((NO_CHECKPOINT,), NODE, force=False)
     assert [step.action for step in steps] == [
         *("save-wal", "keep-copy", "delta", "forget-score", "clean-up", "start-cluster", "drop-old")
     ]
@@ -77,10 +78,17 @@ def test_a_delta_restore_keeps_a_copy_of_what_it_changes():
 
 
 def test_one_that_gets_on_without_streaming_is_not_given_up():
-    watch = StreamingWatch()
+    watch = StreamingWatch(("k",))
     for second in range(60):
-        watch.look(float(second), {"k": Standby(streams=False, answers=True, failed=False, position=f"0/{second}")})
+        watch.is_decided(second, NodeSeen(NODE, {"k": ServerSeen(in_recovery=True, position=f"0/{second}")}))
     assert (watch.waiting, watch.hopeless) == (["k"], [])
     for second in range(60, 81):
-        watch.look(float(second), {"k": Standby(streams=False, answers=True, failed=False, position="0/59")})
+        watch.is_decided(second, NodeSeen(NODE, {"k": ServerSeen(in_recovery=True, position="0/59")}))
     assert watch.hopeless == ["k"]
+
+
+@pytest.mark.parametrize("failed", [[], ["k"]])
+def test_a_server_that_does_not_answer_is_given_up_only_after_a_failure(failed: list[str]):
+    watch = StreamingWatch(("k",))
+    for second in (0, 60):
+        assert watch.is_decided(second, NodeSeen(NODE, {"k": ServerSeen()}, failed=failed)) == bool(failed)

@@ -6,11 +6,12 @@ from dataclasses import replace
 import pytest
 
 from tests.stacks.pacemaker.test_restore_method import BEHIND, DATA, DIVERGED, FORK, GIB, NODE
-from tests.stacks.pacemaker.views import changed
+from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.node.postgres.wal import Log
 from tuchanka.node.postgres.written import Tail
-from tuchanka.node.restore.plan import Mode, Room, Seen, choose, make_plan
+from tuchanka.node.restore.facts import Capabilities, Room, Seen
+from tuchanka.node.restore.plan import choose
 
 FOREIGN = changed(DIVERGED, data=replace(DATA, system="8", timeline=3), history={2: FORK})
 COPIED = changed(DIVERGED, tried=frozenset({"rewind"}))
@@ -29,7 +30,7 @@ COMMITS = Tail(2, 1000, last="2026-12-20 20:25:18")
     ],
 )
 def test_the_wal_that_only_this_copy_has_is_saved(seen: Seen, begins: list[str]):
-    assert [step.wal.begin for step in make_plan((seen,), NODE, force=True) if step.wal] == begins
+    assert [step.wal.begin for step in plan_for((seen,), NODE, force=True) if step.wal] == begins
 
 
 @pytest.mark.parametrize(
@@ -40,7 +41,6 @@ def test_the_wal_that_only_this_copy_has_is_saved(seen: Seen, begins: list[str])
         (changed(SAME_TIMELINE, log=Log("0/7000000")), "base-backup", "which the primary has not reached"),
         (SAME_TIMELINE, "restart", "the primary's history; [^;]* remain to be replayed"),
         (changed(BEHIND, primary_segments=None), "restart", "if the primary still has that WAL"),
-        (changed(DIVERGED, primary_segments=None), "base-backup", "has the access that pg_rewind needs"),
         (DIVERGED, "rewind", "both have the WAL .*"),
     ],
 )
@@ -61,7 +61,7 @@ def test_the_method_has_its_true_reason(seen: Seen, method: str, why: str):
     ],
 )
 def test_a_base_backup_says_what_becomes_of_the_old_data(seen: Seen, words: str):
-    (step,) = (step for step in make_plan((seen,), NODE, force=True) if step.action == "base-backup")
+    (step,) = (step for step in plan_for((seen,), NODE, force=True) if step.action == "base-backup")
     assert words in step.text
 
 
@@ -78,10 +78,34 @@ def test_a_base_backup_says_what_becomes_of_the_old_data(seen: Seen, words: str)
 )
 def test_a_refusal_has_the_facts_that_are_known(seen: Seen, words: str):
     with pytest.raises((DeploymentError, RestoreRefused), match=words):
-        make_plan((seen,), NODE, force=False)
+        plan_for((seen,), NODE, force=False)
 
 
 @pytest.mark.parametrize("mode", ["standby", "maintenance"])
-def test_no_data_is_replaced_on_a_node_that_would_not_start_it(mode: Mode):
+def test_no_data_is_replaced_on_a_node_that_would_not_start_it(mode: str):
     with pytest.raises(DeploymentError, match=f"it is in {mode}"):
-        make_plan((DIVERGED,), NODE, force=True, mode=mode)
+        plan_for((DIVERGED,), NODE, force=True, **{f"is_in_{mode}": True})
+    assert not plan_for((changed(DIVERGED, streaming=True),), NODE, force=True, **{f"is_in_{mode}": True})
+
+
+def test_a_rewind_needs_the_capability():
+    promoted = changed(LATER_TIMELINE, history={2: FORK})
+    for seen in (promoted, DIVERGED):
+        choice = choose(seen, Capabilities(can_rewind=False))
+        assert (choose(seen).method, choice.method) == ("rewind", "base-backup")
+    assert choice.why.endswith("only 'tuchanka restore' has the access that pg_rewind needs")
+
+
+@pytest.mark.parametrize("seen", [DIVERGED, COPIED, changed(BEHIND, tried=frozenset({"restart"}))])
+def test_only_a_restart_needs_no_administrator(seen: Seen):
+    unattended = Capabilities(is_attended=False)
+    assert plan_for((BEHIND,), NODE, force=False, capabilities=unattended)[0].action == "restart"
+    with pytest.raises(RestoreRefused, match="an administrator must decide"):
+        plan_for((seen,), NODE, force=False, capabilities=unattended)
+
+
+def test_a_running_step_names_its_action_without_the_evidence():
+    steps = {step.action: step for step in plan_for((changed(DIVERGED, tail=COMMITS),), NODE, force=False)}
+    assert steps["rewind"].summary == "krogan2: rewind the data to tuchanka2b with pg_rewind"
+    assert steps["rewind"].text.endswith(steps["rewind"].why)
+    assert steps["start-cluster"].summary == f"start the cluster on {NODE}"

@@ -6,12 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.stacks.pacemaker.views import changed
+from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.base.errors import DeploymentError
 from tuchanka.node.postgres.controldata import ControlData, lsn
 from tuchanka.node.postgres.wal import Log, Segment
-from tuchanka.node.restore.copy_facts import first_left, last_shared
-from tuchanka.node.restore.plan import CopySeen, PrimarySeen, Room, Seen, choose, make_plan
+from tuchanka.node.restore.copy_facts import find_readable_start, find_shared_end
+from tuchanka.node.restore.facts import CopySeen, PrimarySeen, Room, Seen
+from tuchanka.node.restore.plan import choose
 
 GIB = 1 << 30
 NODE = "tuchanka2a"
@@ -36,15 +37,15 @@ BEHIND = changed(DIVERGED, log=Log("0/5000010", (("0/4000028", "0/4000028"),)))
 @pytest.mark.parametrize(("reached", "timeline"), [("0/5000010", 1), (FORK, 1), ("0/5000050", 2)])
 def test_log_is_compared_on_the_timeline_that_has_it(reached: str, timeline: int):
     copy = CopySeen(replace(DATA, timeline=2, position=reached), history={1: FORK})
-    assert last_shared(copy, copy.data, DIVERGED.source) == (Segment(timeline, 5), lsn(reached))
+    assert find_shared_end(copy, copy.data, DIVERGED.source) == (Segment(timeline, 5), lsn(reached))
 
 
 def actions(seen: Seen) -> list[str]:
-    return [step.action for step in make_plan((seen,), NODE, force=False)]
+    return [step.action for step in plan_for((seen,), NODE, force=False)]
 
 
 def words(seen: Seen) -> str:
-    return "\n".join(step.text for step in make_plan((seen,), NODE, force=False))
+    return "\n".join(step.text for step in plan_for((seen,), NODE, force=False))
 
 
 # The standby of DIVERGED's primary, promoted by hand.
@@ -132,11 +133,10 @@ def test_without_room_for_both_the_old_data_goes_first():
 
 
 def test_the_others_keep_their_quorum():
-    running = changed(BEHIND, stack_running=True)
-    assert make_plan((running,), NODE, force=False, quorum_without=True)[0].action == "stop-cluster"
+    assert plan_for((BEHIND,), NODE, force=False, stack_running=True, can_stop=True)[0].action == "stop-cluster"
     with pytest.raises(DeploymentError, match="lose their quorum"):
-        make_plan((running,), NODE, force=False, quorum_without=False)
-    assert actions(BEHIND) == [s.action for s in make_plan((BEHIND,), NODE, force=False, quorum_without=False)]
+        plan_for((BEHIND,), NODE, force=False, stack_running=True, can_stop=False)
+    assert actions(BEHIND) == [s.action for s in plan_for((BEHIND,), NODE, force=False, can_stop=False)]
 
 
 POSITIONS = st.integers(0, 8 << 24).map(lambda number: f"0/{number:X}")
@@ -163,6 +163,6 @@ def test_data_that_diverged_is_never_merely_restarted(
 def test_what_a_copy_wrote_is_read_from_the_first_file_that_it_still_has():
     data, reached = ControlData("shut down", 2, "0/9000028"), 0x9000028
     files = tuple(Segment(2, number) for number in (3, 7, 8, 9, 10))
-    assert first_left(files, data, 0x3001000, reached) == 0x7000000
-    assert first_left(files, data, 0x8001000, reached) == 0x8001000
-    assert first_left((), data, 0x3001000, reached) == 0x3001000
+    assert find_readable_start(files, data, 0x3001000, reached) == 0x7000000
+    assert find_readable_start(files, data, 0x8001000, reached) == 0x8001000
+    assert find_readable_start((), data, 0x3001000, reached) == 0x3001000

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from tests.fake_machines import Answer, FakeProvider, Step
 from tests.stacks.pacemaker.views import A, B, healthy, seen
 from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
+from tuchanka.base.instance_paths import PGPASS
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
@@ -23,7 +24,8 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.node.postgres.controldata import position_text
 from tuchanka.node.postgres.wal import Segment, segment_name
 from tuchanka.node.restore import node_command
-from tuchanka.node.restore.attempts import METHODS
+from tuchanka.node.restore.facts import METHODS
+from tuchanka.node.restore.local import LocalRestorer
 from tuchanka.node.restore.node_state import find_primary, read_settings, write_settings
 from tuchanka.node.restore.plan import RestoreStep
 from tuchanka.services.node_package import LINK
@@ -169,13 +171,13 @@ def from_outside(copy: Copy, *, force: bool) -> tuple[RestoreStep, ...] | str:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(repair, "observe", observe)
-        return outcome(lambda: asyncio.run(repair.plan(lab, CLUSTER, NODE, None, force=force)))
+        return outcome(lambda: asyncio.run(repair.RemoteRestorer(lab, CLUSTER, NODE, force=force).plan()))
 
 
 def on_the_node(copy: Copy, *, force: bool) -> tuple[RestoreStep, ...] | str:
     machine = FakeProvider(copy.answer).machine(NODE)
     machine.on = True
-    return outcome(lambda: asyncio.run(node_command.plan(machine, SETTINGS, ["krogan2"], force=force)))
+    return outcome(lambda: asyncio.run(LocalRestorer(machine, SETTINGS, print, force=force).plan()))
 
 
 def method(steps: tuple[RestoreStep, ...]) -> str:
@@ -271,7 +273,7 @@ class Acted:
 
     def run(self, *, force: bool = False, dry_run: bool = False) -> list[str]:
         work = node_command.restore(
-            self.machine, SETTINGS, ["krogan2"], self.said.append, force=force, dry_run=dry_run
+            LocalRestorer(self.machine, SETTINGS, self.said.append, force=force), dry_run=dry_run
         )
         asyncio.run(work)
         return self.provider.commands()
@@ -287,6 +289,8 @@ def test_the_old_data_is_deleted_only_once_the_standby_streams():
     )
     cleaned = next(number for number, command in enumerate(commands) if "crm_resource --cleanup" in command)
     assert swap < started < cleaned < gone
+    assert f"flush {PGPASS} {DATA}" in commands[-1]
+    assert any("flush /var/lib/tuchanka/identity" in command for command in commands[swap:started])
     assert acted.said[-1] == "krogan2: streams"
 
 
@@ -303,11 +307,13 @@ def test_a_base_backup_that_fails_ends_it_with_everything_as_it_was():
 
 
 def test_a_restart_that_does_not_stream_is_followed_by_a_base_backup(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("tuchanka.node.restore.attempts.STREAM_S", 0.0)
+    monkeypatch.setattr("tuchanka.node.restore.restorer.STREAM_S", 0.0)
     acted = Acted(Copy(timeline=2, state="in archive recovery"), streams_after=("pg_basebackup",))
     acted.run()
     assert [text for text in acted.said if "keep the data as it is" in text]
-    assert [text for text in acted.said if "the standby did not stream after a restart" in text]
+    assert f"krogan2: copy the data from {PRIMARY}" in acted.said
+    logged = [command for command in acted.provider.commands() if command.startswith("logger")]
+    assert "the standby did not stream after a restart" in logged[-1]
     assert acted.said[-1] == "krogan2: streams"
 
 

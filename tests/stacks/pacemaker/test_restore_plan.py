@@ -4,11 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.stacks.pacemaker.views import changed
+from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.node.postgres.controldata import ControlData
 from tuchanka.node.postgres.written import Tail
-from tuchanka.node.restore.plan import CopySeen, PrimarySeen, Room, Seen, make_plan
+from tuchanka.node.restore.facts import CopySeen, PrimarySeen, Room, Seen
 
 NODE = "tuchanka2a"
 # After a failover: the node was the primary of timeline 1, and wrote 0x100 bytes more than the new one received.
@@ -19,12 +19,12 @@ LOST = Seen(
     primary="tuchanka2b",
     source=PrimarySeen(2, "0/6000000", {1: "0/5000048"}, "", ()),
 )
-STREAMS = changed(LOST, streaming=True, stack_running=True)
+STREAMS = changed(LOST, streaming=True)
 SECOND = changed(LOST, instance="krogan3")
 
 
-def actions(*seen: Seen, force: bool = False) -> list[tuple[str, str]]:
-    return [(step.action, step.instance) for step in make_plan(seen, NODE, force=force)]
+def actions(*seen: Seen, force: bool = False, is_running: bool = False) -> list[tuple[str, str]]:
+    return [(step.action, step.instance) for step in plan_for(seen, NODE, force=force, stack_running=is_running)]
 
 
 def data(timeline: int, position: str) -> Seen:
@@ -50,21 +50,21 @@ EXPLAINED = {
 
 
 def test_nothing_to_do_where_it_streams():
-    assert make_plan((STREAMS,), NODE, force=False) == ()
-    assert make_plan((STREAMS,), NODE, force=True) == ()
+    assert plan_for((STREAMS,), NODE, force=False) == ()
+    assert plan_for((STREAMS,), NODE, force=True, stack_running=True, can_stop=False) == ()
 
 
 def test_the_steps_and_their_order():
     copy = [("save-wal", "krogan2"), ("base-backup", "krogan2"), ("forget-score", "krogan2"), ("clean-up", "krogan2")]
     end = [("start-cluster", ""), ("drop-old", "krogan2")]
     assert actions(LOST) == [*copy, *end]
-    assert actions(changed(LOST, stack_running=True)) == [("stop-cluster", ""), *copy, *end]
+    assert actions(LOST, is_running=True) == [("stop-cluster", ""), *copy, *end]
     assert actions(changed(LOST, server_runs=True))[0] == ("stop-server", "krogan2")
+    assert ("stop-server", "krogan2") not in actions(changed(LOST, server_runs=True), is_running=True)
 
 
 def test_only_what_is_broken_is_copied():
-    running = changed(SECOND, stack_running=True)
-    found = actions(STREAMS, running)
+    found = actions(STREAMS, SECOND, is_running=True)
     assert found[0] == ("stop-cluster", "")
     assert {instance for _, instance in found[1:]} == {"krogan3", ""}
     assert [instance for action, instance in actions(LOST, SECOND) if action == "base-backup"] == [
@@ -75,7 +75,7 @@ def test_only_what_is_broken_is_copied():
 
 def test_the_words_say_what_is_discarded():
     def words(seen: Seen) -> str:
-        return next(step.text for step in make_plan((seen,), NODE, force=True) if step.action == "base-backup")
+        return next(step.text for step in plan_for((seen,), NODE, force=True) if step.action == "base-backup")
 
     assert "copy the data from tuchanka2b" in words(LOST)
     assert "at least 256 bytes" in words(LOST)
@@ -93,13 +93,13 @@ def test_explained_data_is_replaced(seen: Seen):
 @pytest.mark.parametrize("seen", UNEXPLAINED.values(), ids=UNEXPLAINED)
 def test_unexplained_data_is_kept_unless_forced(seen: Seen):
     with pytest.raises(RestoreRefused, match=r"^tuchanka2a: krogan2: .*only copy.*; save .*--force$"):
-        make_plan((seen,), NODE, force=False)
+        plan_for((seen,), NODE, force=False)
     assert ("base-backup", "krogan2") in actions(seen, force=True)
 
 
 def test_what_would_go_is_counted():
     with pytest.raises(RestoreRefused) as refused:
-        make_plan((changed(LOST, tail=AGAIN),), NODE, force=False)
+        plan_for((changed(LOST, tail=AGAIN),), NODE, force=False)
     assert str(refused.value) == (
         "tuchanka2a: krogan2: it was started again after the failover, and took 2 transactions with 1000 rows, "
         "the last at 2026-12-20 20:25:18 UTC (256 B of WAL), so it may have the only copy of some commits; save its "
@@ -107,21 +107,21 @@ def test_what_would_go_is_counted():
     )
     running = changed(LOST, tail=AGAIN, server_runs=True, takes_writes=True)
     with pytest.raises(RestoreRefused, match=r"outside the cluster, and it was started again .* stop that server"):
-        make_plan((running,), NODE, force=True)
+        plan_for((running,), NODE, force=True)
 
 
 @pytest.mark.parametrize("force", [False, True])
 @pytest.mark.parametrize("other", [(), (SECOND,), (STREAMS,)])
 def test_the_primary_is_never_touched(force: bool, other: tuple[Seen, ...]):
-    held = changed(LOST, instance="krogan1a", primary=NODE, stack_running=True)
+    held = changed(LOST, instance="krogan1a", primary=NODE)
     with pytest.raises(RestoreRefused, match="holds the primary of krogan1a; run a switchover first"):
-        make_plan((*other, held), NODE, force=force)
+        plan_for((*other, held), NODE, force=force)
 
 
 @pytest.mark.parametrize("force", [False, True])
 def test_without_a_primary_there_is_nothing_to_copy(force: bool):
     with pytest.raises(DeploymentError, match="krogan2 has no primary"):
-        make_plan((changed(LOST, primary=None),), NODE, force=force)
+        plan_for((changed(LOST, primary=None),), NODE, force=force)
 
 
 METHODS = ("restart", "rewind", "base-backup")
@@ -135,7 +135,6 @@ ANYTHING = st.builds(
     node=st.just(NODE),
     primary=st.sampled_from([None, NODE, "tuchanka2b"]),
     streaming=st.booleans(),
-    stack_running=st.booleans(),
     copy=st.builds(
         CopySeen, st.none() | st.builds(ControlData, st.just("in production"), st.integers(1, 4), POSITIONS)
     ),
@@ -150,10 +149,16 @@ ANYTHING = st.builds(
 )
 
 
-@given(st.lists(ANYTHING, min_size=1, max_size=3, unique_by=lambda seen: seen.instance).map(tuple), st.booleans())
-def test_whatever_is_seen_the_primary_and_what_streams_are_left_alone(seen: tuple[Seen, ...], force: bool):
+@given(
+    st.lists(ANYTHING, min_size=1, max_size=3, unique_by=lambda seen: seen.instance).map(tuple),
+    st.booleans(),
+    st.booleans(),
+)
+def test_whatever_is_seen_the_primary_and_what_streams_are_left_alone(
+    seen: tuple[Seen, ...], force: bool, is_running: bool
+):
     try:
-        steps = make_plan(seen, NODE, force=force)
+        steps = plan_for(seen, NODE, force=force, stack_running=is_running)
     except (DeploymentError, RestoreRefused):
         return
     restored = [step.instance for step in steps if step.action in METHODS]
@@ -174,23 +179,35 @@ def test_whatever_is_seen_the_primary_and_what_streams_are_left_alone(seen: tupl
 
 
 def test_a_copy_that_was_given_up_is_restored_beside_a_primary_of_another_instance():
-    broken = changed(LOST, data=None, stack_running=True, room=Room(free=3 << 30, primary=1 << 30))
-    steps = make_plan((broken,), NODE, force=False, primaries=["krogan3"], given_up=["krogan2"])
+    broken = changed(LOST, data=None, room=Room(free=3 << 30, primary=1 << 30))
+    steps = plan_for(
+        (broken,), NODE, force=False, primaries=["krogan3"], stack_running=True, can_stop=False, failed=["krogan2"]
+    )
     assert [step.action for step in steps] == ["base-backup", "forget-score", "clean-up"]
-    own = changed(LOST, instance="krogan3", primary=NODE, stack_running=True)
-    assert make_plan((broken, own), NODE, force=False, given_up=["krogan2"]) == steps
+    own = changed(LOST, instance="krogan3", primary=NODE)
+    assert plan_for((broken, own), NODE, force=False, stack_running=True, can_stop=False, failed=["krogan2"]) == steps
     # Without data it isn't started either, and counts no failure.
-    assert make_plan((broken,), NODE, force=False, primaries=["krogan3"]) == steps
+    assert plan_for((broken,), NODE, force=False, primaries=["krogan3"]) == steps
 
 
 def test_a_copy_of_unknown_size_does_not_fill_the_disk_of_another_instances_primary():
-    broken = changed(LOST, data=None, stack_running=True, room=Room(free=3 << 30))
+    broken = changed(LOST, data=None, room=Room(free=3 << 30))
     with pytest.raises(RestoreRefused, match=r"the size of the data is unknown.*krogan3; .*--force$"):
-        make_plan((broken,), NODE, force=False, primaries=["krogan3"], given_up=["krogan2"])
-    forced = make_plan((broken,), NODE, force=True, primaries=["krogan3"], given_up=["krogan2"])
+        plan_for(
+            (broken,),
+            NODE,
+            force=False,
+            primaries=["krogan3"],
+            stack_running=True,
+            can_stop=False,
+            failed=["krogan2"],
+        )
+    forced = plan_for(
+        (broken,), NODE, force=True, primaries=["krogan3"], stack_running=True, can_stop=False, failed=["krogan2"]
+    )
     assert "base-backup" in [step.action for step in forced]
     # Where the node holds no primary, a disk that turns out to be full harms nobody.
-    assert ("base-backup", "krogan2") in actions(changed(broken, stack_running=False))
+    assert ("base-backup", "krogan2") in actions(broken)
 
 
 @pytest.mark.parametrize(
@@ -200,6 +217,8 @@ def test_a_copy_of_unknown_size_does_not_fill_the_disk_of_another_instances_prim
 def test_what_pacemaker_may_start_or_runs_is_not_restored_beside_a_primary(
     primaries: list[str], given_up: list[str], *, runs: bool
 ):
-    broken = changed(LOST, stack_running=True, server_runs=runs)
+    broken = changed(LOST, server_runs=runs)
     with pytest.raises(RestoreRefused, match="holds the primary"):
-        make_plan((broken,), NODE, force=False, primaries=primaries, given_up=given_up)
+        plan_for(
+            (broken,), NODE, force=False, primaries=primaries, stack_running=True, can_stop=False, failed=given_up
+        )

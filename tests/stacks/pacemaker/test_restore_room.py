@@ -7,13 +7,14 @@ import pytest
 
 from tests.stacks.pacemaker.test_restore_node import Copy, on_the_node
 from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
-from tests.stacks.pacemaker.views import changed
+from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.node.postgres.controldata import position_text
 from tuchanka.node.postgres.work_unit import limit_rate
-from tuchanka.node.restore.copy_facts import read_copy, with_expected_wal
-from tuchanka.node.restore.plan import RestoreStep, Room, make_plan
+from tuchanka.node.restore.copy_facts import add_expected_wal, read_copy
+from tuchanka.node.restore.facts import ALL_CAPABILITIES, Room
+from tuchanka.node.restore.plan import RestoreStep
 
 FULL = Copy(half_rewound=True, size=100 << 20, free=1 << 20)
 
@@ -39,16 +40,16 @@ def test_the_disk_of_a_tablespace_needs_room_as_well(free: int, outcome: list[st
         with pytest.raises(
             DeploymentError, match=r"the copy in /srv/fast needs 4\.0 GiB; only 3\.0 GiB is available"
         ):
-            make_plan((seen,), NODE, force=False)
+            plan_for((seen,), NODE, force=False)
         return
-    steps = [step.action for step in make_plan((seen,), NODE, force=False)]
+    steps = [step.action for step in plan_for((seen,), NODE, force=False)]
     assert [action for action in steps if action in {"delete-data", "base-backup"}] == outcome
 
 
 def test_tablespaces_that_outlived_their_data_directory_are_kept_until_the_standby_streams():
     fast = Room(data=2 << 30, free=1 << 40, primary=2 << 30, location="/srv/fast")
     seen = changed(LOST, data=None, room=Room(free=1 << 40, primary=1 << 20, others=(fast,)))
-    assert make_plan((seen,), NODE, force=False)[-1].action == "drop-old"
+    assert plan_for((seen,), NODE, force=False)[-1].action == "drop-old"
 
 
 def test_what_a_broken_copy_has_left_counts_as_free():
@@ -71,8 +72,8 @@ def test_the_wal_that_arrives_during_the_copy_needs_room(
         return position_text(now * (10 << 20))
 
     seen = changed(LOST, room=Room(free=110 << 30, primary=100 << 30))
-    assert make_plan((seen,), NODE, force=False)
+    assert plan_for((seen,), NODE, force=False)
     with limit_rate(limit):
-        seen = asyncio.run(with_expected_wal(seen, InstancePaths(17, seen.instance), ask_position))
+        seen = asyncio.run(add_expected_wal(seen, InstancePaths(17, seen.instance), ask_position, ALL_CAPABILITIES))
     with pytest.raises(DeploymentError, match=rf"needs 100\.0 GiB, and about {gibibytes}\.0 GiB of WAL arrives"):
-        make_plan((seen,), NODE, force=False)
+        plan_for((seen,), NODE, force=False)

@@ -1,11 +1,13 @@
 """What a healthy tuchanka2 shows, to be changed in one place by each test."""
 
+from collections.abc import Sequence
 from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
 
 from tuchanka.node.crm import CrmView, parse
-from tuchanka.node.restore.plan import CopySeen, Seen
+from tuchanka.node.restore.facts import ALL_CAPABILITIES, Capabilities, CopySeen, NodeSeen, Seen, ServerSeen
+from tuchanka.node.restore.plan import RestoreStep, make_plan
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport
 from tuchanka.topology.load import load
 
@@ -54,5 +56,22 @@ def changed(seen: Seen, **changes: Any) -> Seen:
     own = {field.name for field in fields(CopySeen)}
     of_copy = {name: changes.pop(name) for name in own & changes.keys()}
     known = {f"primary_{name}": name for name in ("timeline", "position", "history", "system", "segments")}
+    known["archive"] = "archive"
     of_source = {known[name]: changes.pop(name) for name in known.keys() & changes.keys()}
     return replace(seen, copy=replace(seen.copy, **of_copy), source=replace(seen.source, **of_source), **changes)
+
+
+def plan_for(
+    copies: Sequence[Seen],
+    node: str,
+    *,
+    force: bool,
+    primaries: Sequence[str] = (),
+    capabilities: Capabilities = ALL_CAPABILITIES,
+    **state: Any,
+) -> tuple[RestoreStep, ...]:
+    """Plan for a node that also has the ``primaries`` of other instances; ``state`` has fields of ``NodeSeen``."""
+    servers = {seen.instance: ServerSeen(seen.primary) for seen in copies} | dict.fromkeys(
+        primaries, ServerSeen(node)
+    )
+    return make_plan(copies, NodeSeen(node, servers, **state), force=force, capabilities=capabilities)

@@ -13,7 +13,7 @@ import socket
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from tuchanka.node.corosync import Corosync, CorosyncUnavailable
@@ -22,7 +22,7 @@ from tuchanka.node.pair.election import Election, Role
 from tuchanka.node.pair.firewall import Firewall
 from tuchanka.node.pair.local_copy import LocalCopy
 from tuchanka.node.pair.local_server import LocalServer
-from tuchanka.node.pair.marks import Marks
+from tuchanka.node.pair.marks import EPOCH_LEAP, Marks
 from tuchanka.node.pair.own_vote import OwnVote
 from tuchanka.node.pair.settings import PairFiles, Settings, find_settings_file, read_settings
 from tuchanka.node.systemd import notify_systemd
@@ -228,8 +228,11 @@ def restart_keeper(settings: Settings, copy: LocalCopy, corosync: Corosync) -> N
 
 
 def change_marks(copy: LocalCopy, verb: str, epoch: int = 0) -> Marks:
-    """Carry out a verb, and return the marks. Even ``show`` records a run by hand, which a start would hide."""
-    if verb == "show":
+    """Carry out a verb, and return the marks. ``show`` writes nothing, and returns what ``record`` would write."""
+    if verb == "show" and copy.has_unwatched_run():
+        epoch = copy.read_epoch() + EPOCH_LEAP
+        return replace(copy.read_marks(), epoch=epoch, watched_timeline=0, has_unrecorded_run=True)
+    if verb == "record":
         copy.note_unwatched_run()
     elif verb == "declare":
         copy.record_epoch(epoch)
@@ -237,7 +240,7 @@ def change_marks(copy: LocalCopy, verb: str, epoch: int = 0) -> Marks:
             copy.record_complete()
         copy.set_sole(sole=True)
         copy.record_complete()
-    elif copy.is_sole():
+    elif verb == "resign" and copy.is_sole():
         copy.record_watched_run(0)
         copy.set_sole(sole=False)
     return copy.read_marks()
@@ -247,7 +250,7 @@ def main() -> int:
     """Run the program, and return its exit status."""
     parser = argparse.ArgumentParser(prog="pair-keeper", description="Keeps one copy of a synchronous pair.")
     parser.add_argument("instance")
-    parser.add_argument("verb", nargs="?", choices=("show", "declare", "resign", "restart"))
+    parser.add_argument("verb", nargs="?", choices=("show", "record", "declare", "resign", "restart"))
     parser.add_argument("epoch", nargs="?", type=int, default=0, help="the epoch that declare records")
     arguments = parser.parse_args()
     logging.basicConfig(level=logging.INFO, format=f"{arguments.instance}: %(message)s")

@@ -89,14 +89,18 @@ class LocalCopy:
         """Record that the present server writes this timeline under the pair's rules; 0 if it writes none."""
         self._write_evidence(self.files.watched, f"{timeline} {self.read_start_time()}\n")
 
-    def note_unwatched_run(self) -> None:
-        """Begin a new epoch if the stopped copy was last run as a primary by hand, which outdates the peer's mark."""
+    def has_unwatched_run(self) -> bool:
+        """Say whether the stopped copy was last run as a primary by hand, and that is not recorded yet."""
         timeline, started = self.read_watched_run()
         if timeline is None or self.is_sole() or self.is_standby() or self.find_postmaster():
-            return
+            return False
         if FIRST_AID in self._read("postmaster.opts", OPTIONS_BYTES):
-            return
-        if self.is_complete() and self.read_start_time() > started:
+            return False
+        return self.is_complete() and self.read_start_time() > started
+
+    def note_unwatched_run(self) -> None:
+        """Begin a new epoch after a run by hand, which outdates the peer's mark."""
+        if self.has_unwatched_run():
             LOG.warning("this copy has been a primary outside the cluster")
             self.record_epoch(self.read_epoch() + EPOCH_LEAP)
             self.record_watched_run(0)

@@ -14,6 +14,7 @@ class Marks:
     peer records that epoch, so a mark that returns from a snapshot is older than the peer's epoch.
     ``watched_timeline`` is the timeline that this copy has written as a primary under its keeper, or 0.
     Both are ``None`` for a keeper of a release that does not record them.
+    ``has_unrecorded_run``: both include a run outside the cluster that their files do not have yet.
     """
 
     sole: bool = False
@@ -21,6 +22,7 @@ class Marks:
     known: bool = False
     epoch: int | None = None
     watched_timeline: int | None = None
+    has_unrecorded_run: bool = False
 
     @property
     def must_lead(self) -> bool:

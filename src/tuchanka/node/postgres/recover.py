@@ -5,12 +5,19 @@ the node is fenced for that.
 """
 
 import contextlib
+from collections.abc import Awaitable, Callable
 
 from tuchanka.base.errors import CommandFailed, TuchankaError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.controldata import least_settings
+
+
+async def make_standby(machine: Runner, paths: InstancePaths) -> None:
+    """Make sure that the server starts as a standby, also by hand and after a power cut."""
+    await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")
+    await machine.run(["sync", paths.data], user="postgres")
 
 
 async def recover(machine: Runner, paths: InstancePaths) -> None:
@@ -21,10 +28,10 @@ async def recover(machine: Runner, paths: InstancePaths) -> None:
     Raises:
         CommandFailed, DeadlineExceeded: it didn't become consistent.
     """
-    await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")
+    await make_standby(machine, paths)
     await pg_ctl.stop(machine, paths, check=False)  # one that an interrupted recovery left
     try:
-        await _start(machine, paths)
+        await start_standby(machine, paths, pg_ctl.start)
     except TuchankaError:
         with contextlib.suppress(TuchankaError):
             await pg_ctl.stop(machine, paths)
@@ -32,13 +39,15 @@ async def recover(machine: Runner, paths: InstancePaths) -> None:
     await pg_ctl.stop(machine, paths)
 
 
-async def _start(machine: Runner, paths: InstancePaths) -> None:
-    """Start it; if that fails, with what the WAL was written with: ``max_connections`` may be lower by now."""
+async def start_standby(
+    machine: Runner, paths: InstancePaths, start: Callable[..., Awaitable[None]], settings: str = ""
+) -> None:
+    """Start the server; if that fails, with the limits that its WAL needs: ``max_connections`` may be lower now."""
     try:
-        await pg_ctl.start(machine, paths)
+        await start(machine, paths, settings=settings)
     except CommandFailed:
         control = await machine.run(["env", "LC_ALL=C", f"{paths.programs}/pg_controldata", paths.data], check=False)
-        settings = " ".join(f"-c {name}={value}" for name, value in least_settings(control.stdout).items())
-        if not settings:
+        limits = " ".join(f"-c {name}={value}" for name, value in least_settings(control.stdout).items())
+        if not limits:
             raise
-        await pg_ctl.start(machine, paths, settings=settings)
+        await start(machine, paths, settings=f"{settings} {limits}".strip())

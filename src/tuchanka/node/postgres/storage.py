@@ -35,6 +35,11 @@ async def make_parents(machine: Runner, paths: InstancePaths) -> None:
     await run_as_root(machine, "data", map(parent_of, paths.storage))
 
 
+def flush_command(*paths: str) -> list[str]:
+    """Return the command that makes these files and directories durable, as far as they exist and can be read."""
+    return ["sh", "-ec", 'for path; do [ ! -r "$path" ] || sync "$path"; done', "flush", *paths]
+
+
 async def remove(machine: Runner, *paths: str) -> None:
     """Delete files and directories as postgres."""
     await run_long(machine, ["rm", "-rf", "--", *paths], user=OWNER, what="the deletion")

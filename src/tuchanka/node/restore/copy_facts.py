@@ -1,4 +1,4 @@
-"""What the files of a copy show: its control data, its log, the room beside it, and what a restore left there.
+"""What the files of a copy show: its control data, its WAL, its free space, and what a restore left there.
 
 Asked by commands on the copy's machine, from outside or by the machine itself.
 """
@@ -26,8 +26,9 @@ from tuchanka.node.postgres.wal import (
     segments,
 )
 from tuchanka.node.postgres.written import NO_TAIL, STOPPED_BYTES, Tail, written_after
+from tuchanka.node.restore.facts import Capabilities, CopySeen, PrimarySeen, Room, Seen
 from tuchanka.node.restore.pair_marks import KEEPER, parse_marks
-from tuchanka.node.restore.plan import CopySeen, PrimarySeen, Room, Seen, choose
+from tuchanka.node.restore.plan import choose
 
 # Where a folder isn't there yet, its disk is that of the nearest one above that is.
 NEAREST = 'nearest() { there=$1; while [ ! -e "$there" ]; do there=${there%/*}; there=${there:-/}; done; }'
@@ -45,7 +46,7 @@ done
 )
 
 
-def script(paths: InstancePaths) -> str:
+def render_script(paths: InstancePaths) -> str:
     """Return the shell script that shows a copy's files; its sections begin with ``@@``."""
     show_marks = f"{' '.join(KEEPER)} {paths.instance} show || echo {{}}"  # marks that can't be read prove nothing
     sections = {
@@ -67,9 +68,9 @@ def script(paths: InstancePaths) -> str:
 
 
 def read_copy(text: str, *, where: str) -> CopySeen:
-    """Read the script's output; the log is still to be read.
+    """Read the script's output; the WAL is still to be read.
 
-    The timeline is that of the newest file of the log: a standby may have received it before it was needed to say so.
+    The timeline is that of the newest file of the WAL: a standby may have received it before it was needed to say so.
     """
     sections = read_sections(text)
     data = parse_controldata(sections["control"], where=where) if sections.get("control") else None
@@ -90,18 +91,18 @@ def read_copy(text: str, *, where: str) -> CopySeen:
         marks=parse_marks(sections["pair"]) if sections.get("pair") else None,
         server_runs=bool(sections.get("server")),
         written=" ".join(sections.get("written", "").split()[5:8]),
-        history=_history(sections.get("history", ""), data),
+        history=_read_history(sections.get("history", ""), data),
     )
 
 
-def _history(text: str, data: ControlData | None) -> dict[int, str]:
+def _read_history(text: str, data: ControlData | None) -> dict[int, str]:
     """Read the name and the content of the newest history file, if it is that of the data's timeline."""
     name, _, content = text.partition("\n")
     mine = data is not None and name.endswith(f"/{data.timeline:08X}.history")
     return parse_history(content) if mine else {}
 
 
-async def look_at_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
+async def inspect_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
     """Look at the files of a copy, whether or not its server runs.
 
     Raises:
@@ -109,14 +110,14 @@ async def look_at_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
     """
     await storage.run_as_root(machine, "mount", paths.storage)
     done = await run_long(
-        machine, ["sh"], stdin=script(paths).encode(), what="the inspection of the data directory", check=False
+        machine, ["sh"], stdin=render_script(paths).encode(), what="the inspection of the data directory", check=False
     )
     seen = read_copy(done.stdout, where=machine.name)
-    return replace(seen, log=await read_log(machine, paths, seen))
+    return replace(seen, log=await scan_wal(machine, paths, seen))
 
 
-async def read_log(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log:
-    """Read the records of the newest timeline; an empty log where that isn't possible."""
+async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log:
+    """Read the records of the newest timeline; an empty WAL where that isn't possible."""
     data = seen.data
     ours = sorted(segment.number for segment in seen.segments if data and segment.timeline == data.timeline)
     if data is None or not ours:
@@ -133,27 +134,27 @@ async def read_log(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log
     return parse_waldump(done.stdout)
 
 
-async def has_other_log(
-    machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen | None, address: str, port: int
+async def has_other_wal(
+    machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen, address: str, port: int
 ) -> bool:
     """Whether the copy's timeline is another one than the primary's of that number.
 
-    Two servers may have been promoted to the same one, or have gone on with it. The last of the log that both should
+    Two servers may have been promoted to the same one, or have gone on with it. The last of the WAL that both should
     have is compared; where the primary no longer has it, that isn't known.
     """
     data = copy.data
-    if primary is None or data is None or copy.half_rewound or data.system != primary.system:
+    if data is None or copy.half_rewound or data.system != primary.system:
         return False
     if any(primary.history.get(timeline, left) != left for timeline, left in copy.history.items()):
         return True
-    segment, end = last_shared(copy, data, primary)
+    segment, end = find_shared_end(copy, data, primary)
     if segment not in copy.segments:
         return False
     return await replicator.differs(machine, paths, address, port, segment, end, data.segment_bytes)
 
 
-def last_shared(copy: CopySeen, data: ControlData, primary: PrimarySeen) -> tuple[Segment, int]:
-    """Return where the log ends that a copy and the primary should both have: the file, and the position in bytes.
+def find_shared_end(copy: CopySeen, data: ControlData, primary: PrimarySeen) -> tuple[Segment, int]:
+    """Return where the WAL ends that a copy and the primary should both have: the file, and the position in bytes.
 
     Of a timeline that a standby has only begun to receive there may be a file, with nothing in it yet.
     """
@@ -163,8 +164,8 @@ def last_shared(copy: CopySeen, data: ControlData, primary: PrimarySeen) -> tupl
     return Segment(next(older, data.timeline), end // data.segment_bytes), end
 
 
-async def hash_log(machine: Runner, paths: InstancePaths, data: ControlData, end: int) -> str:
-    """Return a hash of the copy's log before a position (in bytes); empty where it doesn't have it."""
+async def hash_wal(machine: Runner, paths: InstancePaths, data: ControlData, end: int) -> str:
+    """Return a hash of the copy's WAL before a position (in bytes); empty where it doesn't have it."""
     file = segment_name(Segment(data.timeline, end // data.segment_bytes), data.segment_bytes)
     begin = max(end % data.segment_bytes - replicator.COMPARED_BYTES, 0)
     script = '[ -e "$1" ] && [ "$3" -gt 0 ] && tail -c "+$(($2 + 1))" "$1" | head -c "$3" | sha256sum'
@@ -172,34 +173,36 @@ async def hash_log(machine: Runner, paths: InstancePaths, data: ControlData, end
     return (await machine.run(["sh", "-c", script, "hash", *told], check=False)).stdout.partition(" ")[0]
 
 
-async def look_at_tail(machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen | None) -> Tail:
+async def count_own_commits(machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen) -> Tail:
     """Count what the copy has of its own, after the primary had left its timeline, or it the primary's."""
     data = copy.data
-    left = primary.history.get(data.timeline, copy.history.get(primary.timeline)) if primary and data else None
+    left = primary.history.get(data.timeline, copy.history.get(primary.timeline)) if data else None
     reached = max(lsn(data.position) if data else 0, lsn(copy.log.last or "0/0"))
-    if primary is None or data is None or left is None or reached < lsn(left):
+    if data is None or left is None or reached < lsn(left):
         return NO_TAIL
-    # Who was given a new log by pg_resetwal was stopped for that, and had no failover to explain what came later.
+    # Who was given a new WAL by pg_resetwal was stopped for that, and had no failover to explain what came later.
     reset = lsn(copy.log.first or "0/0") > lsn(left)
     stops = (lsn(record) for record, redo in copy.log.checkpoints if lsn(record) == lsn(redo))
     stopped = reset or any(0 <= lsn(left) - stop <= STOPPED_BYTES for stop in stops)
     later = [when for timeline, when in sorted(primary.began.items()) if timeline > data.timeline]
     since = later[0] if later and not reset else ""
-    begin = first_left(copy.segments, data, lsn(left), reached)
+    begin = find_readable_start(copy.segments, data, lsn(left), reached)
     tail = await written_after(machine, paths, data.timeline, position_text(begin), stopped=stopped, since=since)
     return replace(tail, cut=begin > lsn(left) and not reset)
 
 
-def first_left(found: Iterable[Segment], data: ControlData, position: int, reached: int) -> int:
-    """Return from where on the log can be read: from the position, or, where that file is gone, from the next one."""
+def find_readable_start(found: Iterable[Segment], data: ControlData, position: int, reached: int) -> int:
+    """Return from where on the WAL can be read: from the position, or, where that file is gone, from the next one."""
     run = newest_run(found, data.timeline, reached, data.segment_bytes)
     return max(position, run.number * data.segment_bytes) if run else position
 
 
-async def look_at_room(machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen | None) -> Room:
-    """Return the room for a copy of the primary, on each disk that it needs."""
-    room = _room(copy, primary)
-    if primary is None or not (primary.tablespaces or paths.wal):
+async def measure_free_space(machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen) -> Room:
+    """Return the free space for a copy of the primary, on each disk that it needs."""
+    room = replace(copy.room, primary=primary.bytes)
+    if copy.data and not primary.bytes:
+        room = replace(room, primary=room.data, estimated=True)
+    if not (primary.tablespaces or paths.wal):
         return room
     parent, _, name = paths.data.rpartition("/")
     beside = {**primary.tablespaces, **({paths.wal: 0} if paths.wal else {})}
@@ -215,26 +218,23 @@ async def look_at_room(machine: Runner, paths: InstancePaths, copy: CopySeen, pr
             room = replace(room, free=room.free + left)
             room = replace(room, data=room.data + used, primary=room.primary + (0 if primary.bytes else used))
             continue
-        one = others.get(disk, Room(free=free, estimated=not primary.bytes, location=location))
-        one = replace(one, free=one.free + left, location=location if location == paths.wal else one.location)
-        others[disk] = replace(one, data=one.data + used, primary=one.primary + (needed if primary.bytes else used))
+        space = others.get(disk, Room(free=free, estimated=not primary.bytes, location=location))
+        space = replace(space, free=space.free + left, location=location if location == paths.wal else space.location)
+        others[disk] = replace(
+            space, data=space.data + used, primary=space.primary + (needed if primary.bytes else used)
+        )
         room = replace(room, primary=room.primary - (needed if primary.bytes else 0))
     return replace(room, others=tuple(others.values()))
 
 
-async def with_expected_wal(seen: Seen, paths: InstancePaths, ask_position: Callable[[], Awaitable[str]]) -> Seen:
+async def add_expected_wal(
+    seen: Seen, paths: InstancePaths, ask_position: Callable[[], Awaitable[str]], capabilities: Capabilities
+) -> Seen:
     """Return what was seen with the WAL that would arrive during a base backup, if the plan needs one."""
-    if seen.streaming or seen.primary in {None, seen.node} or choose(seen).method != "base-backup":
+    if choose(seen, capabilities).method != "base-backup":
         return seen
     room = seen.copy.room
     wal = await estimate_wal(room.primary + sum(other.primary for other in room.others), ask_position)
     others = tuple(replace(other, wal=wal) if other.location == paths.wal else other for other in room.others)
     on_own_disk = any(other.location == paths.wal for other in others)
     return replace(seen, copy=replace(seen.copy, room=replace(room, others=others, wal=0 if on_own_disk else wal)))
-
-
-def _room(copy: CopySeen, found: PrimarySeen | None) -> Room:
-    """Return the room with what a copy of the primary takes; what the primary doesn't say, a whole copy here does."""
-    if found is None or found.bytes or copy.data is None:
-        return replace(copy.room, primary=found.bytes if found else 0)
-    return replace(copy.room, primary=copy.room.data, estimated=True)

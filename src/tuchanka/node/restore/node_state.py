@@ -11,27 +11,18 @@ Source: PostgreSQL, "Streaming Replication Protocol" (``SHOW``, ``IDENTIFY_SYSTE
 import json
 import shlex
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, UnknownName
 from tuchanka.base.instance_paths import PGPASS, InstancePaths
-from tuchanka.base.quorum import QuorumState
 from tuchanka.base.runner import Runner
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
 from tuchanka.node.crm import CrmView, parse, read_quorum
-from tuchanka.node.postgres.controldata import parse_history
-from tuchanka.node.postgres.identity import refuse_other_server
+from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.psql import AS_POSTGRES, command
 from tuchanka.node.postgres.replicator import tablespaces
-from tuchanka.node.restore.copy_facts import (
-    has_other_log,
-    look_at_copy,
-    look_at_room,
-    look_at_tail,
-    with_expected_wal,
-)
-from tuchanka.node.restore.plan import NO_PRIMARY, Method, Mode, PrimarySeen, Seen
+from tuchanka.node.restore.facts import NodeSeen, PrimarySeen, ServerSeen
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,58 +90,8 @@ ASK_S = 8.0
 SQL = "select pg_is_in_recovery(), (select status from pg_stat_wal_receiver), pg_last_wal_replay_lsn()"
 
 
-@dataclass(frozen=True, slots=True)
-class Server:
-    """The node's own server of an instance; ``in_recovery`` is ``None`` where it doesn't answer."""
-
-    in_recovery: bool | None = None
-    streams: bool = False
-    position: str = ""
-
-
-NO_SERVER = Server()
-
-
-@dataclass(frozen=True, slots=True)
-class Here:
-    """The node as it sees itself; without a cluster stack it sees nothing of the cluster (``crm`` is ``None``)."""
-
-    node: str
-    stack_running: bool
-    crm: CrmView | None
-    quorum: QuorumState
-    servers: dict[str, Server]
-    timed_out: frozenset[str] = frozenset()
-
-    def is_unknown(self, instance: str) -> bool:
-        """Say whether a probe without an answer leaves open if the instance's copy needs a restore."""
-        if self.timed_out & {"stack", "crm", "quorum"}:
-            return True
-        is_started = self.crm is not None and (instance, self.node) in self.crm.roles
-        return f"sql {instance}" in self.timed_out and is_started and instance not in self.failed
-
-    @property
-    def primaries(self) -> list[str]:
-        """The instances whose primary Pacemaker keeps here."""
-        roles = self.crm.roles if self.crm else {}
-        return [name for name in self.servers if roles.get((name, self.node)) == "Promoted"]
-
-    @property
-    def failed(self) -> list[str]:
-        """The resources of which Pacemaker counts failures here."""
-        return [name for name, node in (self.crm.fail_counts if self.crm else ()) if node == self.node]
-
-    @property
-    def mode(self) -> Mode:
-        """Why Pacemaker would start nothing here."""
-        node = self.crm.nodes.get(self.node) if self.crm else None
-        if node and node.standby:
-            return "standby"
-        return "maintenance" if self.crm and (self.crm.maintenance or (node and node.maintenance)) else ""
-
-
-def script(settings: NodeSettings) -> str:
-    """Return the shell script that shows all of ``Here``."""
+async def observe_node(machine: Runner, settings: NodeSettings) -> NodeSeen:
+    """Ask the node's own cluster stack and servers."""
     sections = {
         "stack": limited(3, "systemctl is-active corosync pacemaker"),
         "quorum": limited(3, "corosync-quorumtool -s"),
@@ -159,70 +100,36 @@ def script(settings: NodeSettings) -> str:
         f"sql {kept.name}": limited(5, f"{AS_POSTGRES} {shlex.join(command(kept.port))} <<'END'\n{SQL}\nEND")
         for kept in settings.instances
     }
-    return side_by_side({name: f"{probe}\n{MARK_TIMEOUT}" for name, probe in sections.items()})
+    script = side_by_side({name: f"{probe}\n{MARK_TIMEOUT}" for name, probe in sections.items()})
+    done = await machine.run(["sh"], stdin=script.encode(), timeout=LOOK_S, check=False)
+    return read_node(settings, read_sections(done.stdout))
 
 
-def read_here(settings: NodeSettings, text: str) -> Here:
-    """Read what the script wrote."""
-    sections = read_sections(text)
-    return Here(
-        node=settings.node,
+def read_node(settings: NodeSettings, sections: Mapping[str, str]) -> NodeSeen:
+    """Read the answers of the probes; without a running stack, the node knows nothing of the cluster. Pure."""
+    node, crm = settings.node, parse(sections.get("crm", "")) or CrmView()
+    member, failed = crm.nodes.get(node), [name for name, place in crm.fail_counts if place == node]
+    is_stack_silent = any(TIMED_OUT in sections.get(probe, "") for probe in ("stack", "crm", "quorum"))
+    servers, backlog = {}, {}
+    for name in (kept.name for kept in settings.instances):
+        answer, role = sections.get(f"sql {name}", ""), crm.roles.get((name, node))
+        recovery, receiver, position, *_ = f"{answer}||".split("|")
+        is_silent = TIMED_OUT in answer and role is not None and name not in failed
+        primary, streams = node if role == "Promoted" else None, receiver == "streaming"
+        in_recovery = {"t": True, "f": False}.get(recovery)
+        servers[name] = ServerSeen(primary, in_recovery, streams, streams, position, is_stack_silent or is_silent)
+        if position and not streams and TIMED_OUT not in answer:
+            backlog[name] = -lsn(position)
+    return NodeSeen(
+        node,
+        servers,
         stack_running=sections.get("stack", "").split() == ["active", "active"],
-        crm=parse(sections.get("crm", "")),
-        quorum=read_quorum(sections.get("quorum", ""), witness=settings.witness),
-        servers={kept.name: _server(sections.get(f"sql {kept.name}", "")) for kept in settings.instances},
-        timed_out=frozenset(name for name, body in sections.items() if TIMED_OUT in body),
+        can_stop=read_quorum(sections.get("quorum", ""), witness=settings.witness).spares(1),
+        failed=failed,
+        is_in_standby=bool(member and member.standby),
+        is_in_maintenance=crm.maintenance or bool(member and member.maintenance),
+        backlog=backlog,
     )
-
-
-def _server(text: str) -> Server:
-    in_recovery, separator, rest = text.partition("|")
-    receiver, _, position = rest.partition("|")
-    return Server(in_recovery == "t", receiver == "streaming", position) if separator else NO_SERVER
-
-
-async def look_here(machine: Runner, settings: NodeSettings) -> Here:
-    """Look at the node itself."""
-    done = await machine.run(["sh"], stdin=script(settings).encode(), timeout=LOOK_S, check=False)
-    return read_here(settings, done.stdout)
-
-
-async def look_at_instance(
-    machine: Runner, settings: NodeSettings, kept: KeptInstance, here: Here, tried: Mapping[str, frozenset[Method]]
-) -> Seen:
-    """See one instance here, and then on its primary, so that the primary can only seem further on."""
-    if here.is_unknown(kept.name):
-        what = f"the state of {kept.name} is unknown: Pacemaker or PostgreSQL did not answer in time"
-        raise DeploymentError(what, where=settings.node, hint="check the node's load, then repeat the command")
-    await refuse_other_server(machine, kept.paths, kept.port)
-    copy = await look_at_copy(machine, kept.paths)
-    server = here.servers.get(kept.name, NO_SERVER)
-    streaming = bool(server.in_recovery) and server.streams
-    primary: str | None = None
-    found: PrimarySeen | None = None
-    if kept.name in here.primaries:
-        primary = settings.node
-    elif not streaming:
-        primary = await find_primary(machine, settings, kept)
-        found = await look_at_primary(machine, kept, primary) if primary else None
-    seen = Seen(
-        kept.name,
-        settings.node,
-        replace(copy, room=await look_at_room(machine, kept.paths, copy, found)),
-        primary,
-        found or NO_PRIMARY,
-        streaming=streaming,
-        stack_running=here.stack_running,
-        takes_writes=server.in_recovery is False,
-        tried=tried.get(kept.name, frozenset()),
-        tail=await look_at_tail(machine, kept.paths, copy, found),
-        other_log=await has_other_log(machine, kept.paths, copy, found, kept.others.get(str(primary), ""), kept.port),
-    )
-
-    async def ask_position() -> str:
-        return (await look_at_primary(machine, kept, str(primary))).position
-
-    return await with_expected_wal(seen, kept.paths, ask_position)
 
 
 async def find_primary(machine: Runner, settings: NodeSettings, kept: KeptInstance) -> str | None:
@@ -242,8 +149,8 @@ async def find_primary(machine: Runner, settings: NodeSettings, kept: KeptInstan
     return found[0] if found else None
 
 
-async def look_at_primary(machine: Runner, kept: KeptInstance, primary: str) -> PrimarySeen:
-    """Ask the primary how far it is, and where it comes from.
+async def inspect_peer(machine: Runner, kept: KeptInstance, primary: str) -> PrimarySeen:
+    """Ask a peer's server for its LSN and its history.
 
     Raises:
         DeploymentError: it doesn't say.

@@ -1,236 +1,217 @@
-"""Starts a cluster without a person when its nodes have booted (``start_on_boot``): ``restore --on-boot`` on each.
+"""Starts a cluster without an administrator (``start_on_boot``): each node runs ``restore --on-boot``.
 
-Where the cluster serves, the node joins it, if its data needs no more than a restart. Where none does, the newest
-data may be on a node that isn't there yet. So each shows the others what its copies have, and no node begins before
-all of them are seen: then all choose the same copy, and begin together.
-
-A copy is shown by its own server, which runs as a standby outside of the cluster: a setting says how far the data
-went when it was started. Who may replicate may ask for that, so it needs no way between the nodes that isn't there.
-The server ends as soon as corosync is started.
+A node joins a running cluster if its data needs only a restart. Otherwise a missing node may have the newest data, so
+the nodes meet first: each runs its copies as standbys outside the cluster, with settings that describe the data, and
+reads its peers' settings over the replication protocol. All nodes then compute the same ranking, and start together.
+A node that has only sole copies of pairs waits for its peer just long enough to learn that a mark is outdated.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
-from contextlib import suppress
-from dataclasses import dataclass
-from typing import Literal
+import json
+import re
+from dataclasses import asdict, fields, replace
+from functools import partial
+from typing import Any
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.instance_paths import START_AGREED
-from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.node.pair.marks import Marks
-from tuchanka.node.pair.settings import PairFiles
-from tuchanka.node.postgres import pg_ctl
-from tuchanka.node.postgres.controldata import lsn, position_text
+from tuchanka.node.postgres import pg_ctl, replicator
+from tuchanka.node.postgres.controldata import ControlData, position_text
 from tuchanka.node.postgres.long_work import wait_for_servers
-from tuchanka.node.restore.copy_facts import has_other_log, look_at_copy
-from tuchanka.node.restore.node_state import (
-    KeptInstance,
-    NodeSettings,
-    ask,
-    find_primary,
-    look_at_primary,
-)
-from tuchanka.node.restore.pair_marks import read_marks
-from tuchanka.node.restore.plan import CopySeen
+from tuchanka.node.postgres.recover import make_standby, recover, start_standby
+from tuchanka.node.postgres.wal import Log
+from tuchanka.node.restore.copy_facts import has_other_wal, inspect_copy
+from tuchanka.node.restore.facts import CopySeen
+from tuchanka.node.restore.local import LocalRestorer
+from tuchanka.node.restore.node_state import KeptInstance, ask, find_primary, inspect_peer
+from tuchanka.node.restore.pair_marks import record_run_by_hand
+from tuchanka.node.restore.ranking import Found, Ranking, is_started_first, rank_copies
 from tuchanka.node.restore.scores import keep_scores
 
 ON_BOOT = "tuchanka-on-boot.service"
-"""The unit that runs this."""
 SHOWN = "tuchanka-shown-*.service"
-"""Those of the servers that run meanwhile."""
-SETTING = "tuchanka.reached"
-EPOCH_SETTING = "tuchanka.epoch"
-"""The epoch of a synchronous pair's complete copy."""
-START_S = 90.0
+"""The units of the servers that show their copies; systemd stops them when Corosync starts."""
+REACHED, DETAILS = "tuchanka.reached", "tuchanka.details"
+"""The settings that describe a copy. A node of an earlier release shows and reads only the first."""
 LOOK_S = 0.5
-# Who still waits for a node that is off takes so long until its next look.
 SEEN_S = 8.0
-# A node that is gone for longer is none to wait for without a person.
-WAIT_S = 30 * 86400.0
+"""A peer needs up to this time for its next look, if it is still waiting for a node that is off."""
+BOOTING_S = 60.0
+"""A sole copy waits up to this time for the server of a peer whose machine is up."""
+FAILOVER_S, COLD_START_S, MEETING_S = 30.0, 600.0, 30 * 86400.0
+Answers = dict[str, dict[str, list[str]]]
+"""Instance → peer whose server answers → the values of its settings; none if the cluster runs that server."""
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class Reached:
-    """How far a copy went: a newer timeline counts more than any position (in bytes). ``system``: what it is of."""
+def encode_copy(copy: Found) -> list[str]:
+    """Return the values of both settings. In the first, a sole copy has the highest LSN, and so ranks first."""
+    timeline, end = copy.reached
+    details = json.dumps({"end": end, "last": copy.log.last, "first": copy.log.first, **asdict(copy.marks)})
+    position = 2**64 - 1 if copy.marks.must_lead else end
+    return [f"{timeline}:{position}:{copy.data and copy.data.system}", details.encode().hex()]
 
-    timeline: int
-    position: int
-    system: str
 
-    def __str__(self) -> str:
-        return f"{self.timeline}:{self.position}:{self.system}"
+def decode_copy(values: list[str]) -> Found:
+    """Read the result of ``encode_copy`` or its first value; details that a later release adds are ignored."""
+    timeline, position, system = values[0].split(":")
+    details: dict[str, Any] = {"end": int(position), "last": "", "first": ""}
+    if values[1:]:
+        details = json.loads(bytes.fromhex(values[1]))
+    data = ControlData("shut down in recovery", int(timeline), position_text(details["end"]), system)
+    marks = Marks(**{field.name: details[field.name] for field in fields(Marks) if field.name in details})
+    return Found(data, Log(details["last"], first=details["first"]), marks=marks)
 
-    @classmethod
-    def of(cls, copy: CopySeen) -> "Reached | None":
-        """Return that of a copy; ``None`` where its data can't be trusted, or were promoted by hand."""
+
+class BootRestorer(LocalRestorer):
+    """The restore of a node that has booted."""
+
+    capabilities = replace(LocalRestorer.capabilities, is_attended=False)
+
+    async def start_after_boot(self) -> None:
+        """Start the cluster alone, start it together with the other nodes, or join them.
+
+        Raises:
+            RestoreRefused: an administrator has to decide.
+            TuchankaError: another attempt may succeed.
+        """
+        await self._stop_showing()
+        if await self._is_started():
+            return
+        copies = {kept.name: await self._inspect_own(kept) for kept in self.instances}
+        is_sole = bool(copies) and all(copy.marks and copy.marks.must_lead for copy in copies.values())
+        rankings = await self._meet(copies, is_sole=is_sole)
+        await self._stop_showing()
+        if await self._is_started():
+            return
+        if rankings is not None and is_started_first(self.node, rankings):
+            nodes = {kept.name: (self.node, *kept.others) for kept in self.instances}
+            await keep_scores(self.machine, nodes, {ranking.instance: ranking.best for ranking in rankings})
+            await self.start_cluster()
+            await self.machine.run(["install", "-D", "/dev/null", START_AGREED])
+        elif is_sole and not any(await self._find_primaries()):
+            self.say("starting the cluster, because this node was running alone and has every acknowledged commit")
+            await self._recover_copies()
+            await self.start_cluster()
+        else:
+            await self._join(is_stale=rankings is not None)
+
+    async def _inspect_own(self, kept: KeptInstance) -> CopySeen:
+        copy = await inspect_copy(self.machine, kept.paths)
         if copy.data is None or copy.half_rewound or copy.stray:
-            return None
-        end = max(lsn(copy.data.position), lsn(copy.log.last or "0/0"))
-        return cls(copy.data.timeline, end, copy.data.system)
-
-    @classmethod
-    def read(cls, text: str) -> "Reached | None":
-        """Read what a server shows; ``None`` where that is something else."""
-        timeline, _, rest = text.partition(":")
-        position, _, system = rest.partition(":")
-        return cls(int(timeline), int(position), system) if timeline.isdecimal() and position.isdecimal() else None
-
-
-def best(copies: Mapping[str, Reached], home: str) -> str:
-    """Return the node whose copy has all commits, of equal ones that on the instance's home. Pure."""
-    return max(sorted(copies), key=lambda node: (copies[node], node == home))
-
-
-@dataclass(frozen=True, slots=True)
-class Others:
-    """What the other nodes' servers of an instance show: ``copies`` outside of the cluster, or that it ``runs``."""
-
-    copies: Mapping[str, Reached]
-    runs: bool
-
-
-async def look_at_others(machine: Runner, kept: KeptInstance) -> Others:
-    """Ask the servers on the other nodes; one that shows no data of its own is the cluster's."""
-    asked = [ask(machine, kept, node, "SHOW port", f"SHOW {SETTING}") for node in kept.others]
-    answers = dict(zip(kept.others, await together(*asked), strict=True))
-    copies = {node: found for node, answer in answers.items() if (found := Reached.read(answer.partition("\n")[2]))}
-    return Others(copies, runs=any(answers[node] and node not in copies for node in answers))
-
-
-Begun = Literal["begun", "runs", "behind"]
-"""``runs``: the cluster does, on another node. ``behind``: a copy here is of an older timeline than the best."""
-
-
-async def may_start_alone(machine: Runner, settings: NodeSettings) -> bool:
-    """Say whether every instance is a synchronous pair whose sole copy is here, and that has no primary.
-
-    Raises:
-        DeploymentError: the other node shows that the mark is outdated.
-    """
-    for kept in settings.instances:
-        is_sole = (await machine.run(["test", "-e", PairFiles(kept.name).sole], check=False)).status == 0
-        if not is_sole or await find_primary(machine, settings, kept):
-            return False
-    await together(*(_refuse_outdated_mark(machine, settings, kept) for kept in settings.instances))
-    return bool(settings.instances)
-
-
-async def _refuse_outdated_mark(machine: Runner, settings: NodeSettings, kept: KeptInstance) -> None:
-    """Compare the epochs, if the peer has booted already or is about to show its copy."""
-    peer, epoch = next(iter(kept.others)), "0"
-    with suppress(DeadlineExceeded):  # a sole copy does not need its peer
-        epoch = await wait_until(
-            lambda: ask(machine, kept, peer, f"SHOW {EPOCH_SETTING}"),
-            deadline_s=SEEN_S,
-            interval_s=LOOK_S,
-            what=f"the epoch of {peer}",
-        )
-    if (await read_marks(machine, kept.name)).is_outdated_by(Marks(complete=True, epoch=int(epoch))):
-        raise DeploymentError(
-            f"{kept.name} was running alone on this node, but {peer} has been in service since then",
-            where=settings.node,
-            hint=f"run 'tuchanka restore {settings.cluster}', which inspects both nodes",
-        )
-
-
-async def begin_together(machine: Runner, settings: NodeSettings, say: Callable[[str], None]) -> Begun:
-    """Wait until every copy was seen, and begin with the best; say whether that was done, or why not.
-
-    Raises:
-        DeploymentError: a copy can't be trusted, or two of them were primaries.
-    """
-    found = {kept.name: await look_at_copy(machine, kept.paths) for kept in settings.instances}
-    mine = {name: reached for name, copy in found.items() if (reached := Reached.of(copy))}
-    for kept in settings.instances:
-        if kept.name not in mine:
             what = f"{kept.name} has no usable data on this node to start the cluster with"
-            raise DeploymentError(
-                what, where=settings.node, hint=f"run 'tuchanka restore {settings.cluster}', which inspects all nodes"
-            )
-        if not (await look_at_others(machine, kept)).runs:
-            await _show(machine, kept, mine[kept.name], found[kept.name].marks or Marks())
-    missing: list[str] = []
-    seen: dict[str, Others] = {}
+            hint = f"run 'tuchanka restore {self.settings.cluster}', which inspects all nodes"
+            raise DeploymentError(what, where=self.node, hint=hint)
+        await record_run_by_hand(self.machine, kept.name, copy.marks or Marks())
+        return copy
 
-    async def settled() -> bool:
-        nonlocal missing
-        seen.update({kept.name: await look_at_others(machine, kept) for kept in settings.instances})
-        away = {node for kept in settings.instances for node in kept.others if node not in seen[kept.name].copies}
-        if not away or any(one.runs for one in seen.values()) or await started(machine):
-            return True
-        if sorted(away) != missing:
-            missing = sorted(away)
-            say(f"waiting for {', '.join(missing)}, which may have newer data")
-        return False
+    async def _is_peer_booting(self) -> bool:
+        peers = [(address, kept.port) for kept in self.instances for address in kept.others.values()]
+        refusals = await together(*(replicator.refusal(self.machine, *peer) for peer in peers))
+        return any(re.search("Connection refused|the database system is", refusal) for refusal in refusals)
 
-    await wait_until(settled, deadline_s=WAIT_S, interval_s=LOOK_S, what=f"a start of {settings.cluster}")
-    if any(one.runs for one in seen.values()) or await started(machine):
-        return "runs"
-    chosen, behind = {}, False
-    for kept in settings.instances:
-        copies = {settings.node: mine[kept.name], **seen[kept.name].copies}
-        await _must_be_one(machine, settings, kept, found[kept.name], copies)
-        first = chosen[kept.name] = best(copies, kept.home)
-        say(f"{kept.name}: {first} has all commits, up to {position_text(copies[first].position)}")
-        behind = behind or mine[kept.name].timeline < copies[first].timeline
-    await asyncio.sleep(SEEN_S)
-    await stop_showing(machine, settings)
-    if behind:  # it may have commits that the others lack, and is restored when they serve
-        return "behind"
-    await keep_scores(machine, {kept.name: (settings.node, *kept.others) for kept in settings.instances}, chosen)
-    await start(machine, settings)
-    await machine.run(["install", "-D", "/dev/null", START_AGREED])
-    return "begun"
+    async def _meet(self, copies: dict[str, CopySeen], *, is_sole: bool) -> list[Ranking] | None:
+        """Show the copies, and rank them with the peers'; ``None`` if the cluster runs, or no peer was awaited."""
+        answers, awaited = await self._ask_peers(), ""
 
+        def list_missing() -> str:
+            peers = {peer for kept in self.instances for peer in kept.others if peer not in answers[kept.name]}
+            return ", ".join(sorted(peers))
 
-async def _must_be_one(
-    machine: Runner, settings: NodeSettings, kept: KeptInstance, copy: CopySeen, copies: Mapping[str, Reached]
-) -> None:
-    """Refuse copies of which no number says which is newer.
+        async def is_cluster_running() -> bool:
+            return any([] in peers.values() for peers in answers.values()) or await self._is_started()
 
-    Raises:
-        DeploymentError: two were primaries at the same time.
-    """
-    for node in kept.others:
-        other = await look_at_primary(machine, kept, node)
-        parted = await has_other_log(machine, kept.paths, copy, other, kept.others[node], kept.port)
-        if parted or copies[node].system != copies[settings.node].system:
-            raise DeploymentError(
-                (
-                    f"{kept.name} was a primary here and on {node}, "
-                    "so either node may have the only copy of some commits"
-                ),
-                where=settings.node,
-                hint=f"run 'tuchanka restore {settings.cluster}', which asks which node becomes the primary",
-            )
+        async def is_over() -> bool:
+            nonlocal answers, awaited
+            # This order lets no peer pass unseen whose server has just begun to answer.
+            waited_s = clock() - began
+            is_due = is_sole and waited_s > SEEN_S and (waited_s > BOOTING_S or not await self._is_peer_booting())
+            answers = await self._ask_peers()
+            if is_due or not list_missing() or await is_cluster_running():
+                return True
+            if awaited != list_missing():
+                awaited = list_missing()
+                self.say(f"waiting for {awaited}, which may have newer data")
+            return False
 
+        if await is_cluster_running():
+            return None
+        await together(*(self._show(kept, copies[kept.name]) for kept in self.instances))
+        clock = asyncio.get_running_loop().time
+        began = clock()
+        await wait_until(is_over, deadline_s=MEETING_S, interval_s=LOOK_S, what="the other nodes")
+        if await is_cluster_running():
+            return None
+        rankings = [await self._rank(kept, copies[kept.name], answers[kept.name]) for kept in self.instances]
+        for ranking in rankings:
+            ranking.refuse_doubt(self.settings.cluster)
+        if list_missing():
+            return None
+        for ranking in rankings:
+            self.say(f"{ranking.instance}: {ranking.best} goes first: {ranking.why}")
+        await asyncio.sleep(SEEN_S)
+        return rankings
 
-async def started(machine: Runner) -> bool:
-    """Say whether the cluster has been started here."""
-    return (await machine.run(["systemctl", "is-active", "--quiet", "corosync"], check=False)).status == 0
+    async def _rank(self, kept: KeptInstance, own: CopySeen, shown: dict[str, list[str]]) -> Ranking:
+        """Rank the copies. To agree with a node of an earlier release, use only the facts that it has."""
+        copies = {self.node: replace(Found.from_files(own), common=self.node)}
+        for peer, values in shown.items():
+            server = await inspect_peer(self.machine, kept, peer)
+            is_foreign = own.data is not None and own.data.system != server.system
+            differs = await has_other_wal(self.machine, kept.paths, own, server, kept.others[peer], kept.port)
+            copies[peer] = replace(decode_copy(values), common=peer if is_foreign or differs else self.node)
+        if not copies[self.node].marks.must_lead and any(len(values) == 1 for values in shown.values()):
+            for node, copy in copies.items():
+                copies[node] = replace(decode_copy(encode_copy(copy)[:1]), common=copy.common)
+        return rank_copies(kept.name, dict(sorted(copies.items())), kept.home, is_pair=own.marks is not None)
 
+    async def _join(self, *, is_stale: bool) -> None:
+        """Wait for the primaries, and follow them. A cluster does not wait for the data of a stale node."""
 
-async def start(machine: Runner, settings: NodeSettings) -> None:
-    """Start the cluster here; what runs outside of it ends before."""
-    await machine.run(["systemctl", "start", *settings.services], timeout=START_S)
+        async def has_primaries() -> bool:
+            return all(await self._find_primaries())
 
+        try:
+            deadline_s = COLD_START_S if is_stale else FAILOVER_S
+            await wait_until(has_primaries, deadline_s=deadline_s, interval_s=1, what="a primary")
+        except DeadlineExceeded:
+            if is_stale:
+                raise
+            self.say("joining the cluster, which has no primary and may be waiting for this node's data")
+            await self._recover_copies()
+            await self.start_cluster()
+            return
+        await self.carry_out(await self.plan())
 
-async def _show(machine: Runner, kept: KeptInstance, reached: Reached, marks: Marks) -> None:
-    epoch = marks.epoch if marks.complete else 0
-    await machine.run(["touch", f"{kept.paths.data}/standby.signal"], user="postgres")
-    ends = [f"{relation}=corosync.service" for relation in ("Conflicts", "Before")]
-    await pg_ctl.start_to_stay(
-        machine,
-        kept.paths,
-        settings=f"-c {SETTING}={reached} -c {EPOCH_SETTING}={epoch or 0}",
-        properties=ends,
-        name=SHOWN.replace("*", kept.name),
-    )
+    async def _recover_copies(self) -> None:
+        for kept in self.instances:
+            if (data := (await inspect_copy(self.machine, kept.paths)).data) and data.crashed:
+                await recover(self.machine, kept.paths)
 
+    async def _find_primaries(self) -> list[str | None]:
+        return [await find_primary(self.machine, self.settings, kept) for kept in self.instances]
 
-async def stop_showing(machine: Runner, settings: NodeSettings) -> None:
-    """Stop the servers that run outside of the cluster; safe to repeat."""
-    data = [kept.paths.data for kept in settings.instances]
-    await wait_for_servers(machine, ["systemctl", "stop", SHOWN], data, what="the stop of the servers", check=False)
+    async def _ask_peers(self) -> Answers:
+        answers, questions = {}, [f"SHOW {name}" for name in ("port", REACHED, DETAILS)]
+        for kept in self.instances:
+            texts = await together(*(ask(self.machine, kept, peer, *questions) for peer in kept.others))
+            answers[kept.name] = {
+                peer: text.split()[1:] for peer, text in zip(kept.others, texts, strict=True) if text
+            }
+        return answers
+
+    async def _is_started(self) -> bool:
+        return (await self.machine.run(["systemctl", "is-active", "--quiet", "corosync"], check=False)).status == 0
+
+    async def _show(self, kept: KeptInstance, copy: CopySeen) -> None:
+        reached, details = encode_copy(Found.from_files(copy))
+        settings, unit = f"-c {REACHED}={reached} -c {DETAILS}={details}", SHOWN.replace("*", kept.name)
+        ends = [f"{relation}=corosync.service" for relation in ("Conflicts", "Before")]
+        await make_standby(self.machine, kept.paths)
+        start = partial(pg_ctl.start_to_stay, properties=ends, name=unit)
+        await start_standby(self.machine, kept.paths, start, settings)
+
+    async def _stop_showing(self) -> None:
+        stop, data = ["systemctl", "stop", SHOWN], [kept.paths.data for kept in self.instances]
+        await wait_for_servers(self.machine, stop, data, what="the stop of the servers", check=False)

@@ -10,20 +10,6 @@ from tuchanka.node.pair.settings import PROGRAM
 KEEPER = ("python3", "-IB", PROGRAM)
 
 
-def find_lost_copy(marks: Mapping[str, Marks | None], best: str) -> str:
-    """Return the node whose acknowledged commits are lost if ``best`` is promoted; empty if none can be. Pure.
-
-    ``marks`` has ``None`` for a node that cannot be reached.
-    """
-    own = marks[best] or Marks()
-    if own.must_lead or not any(found is None or found.known for found in marks.values()):
-        return ""
-    for node, found in marks.items():
-        if found is None or found.sole or (node != best and not found.known):
-            return node
-    return "" if any(found and found.complete for found in marks.values()) else best
-
-
 def choose_epoch(marks: Mapping[str, Marks], best: str, *, is_forced: bool) -> int:
     """Return the epoch in which ``best`` is declared the sole copy; 0 until both keepers record epochs. Pure."""
     newest = max(found.epoch or 0 for found in marks.values())
@@ -42,9 +28,16 @@ async def read_marks(machine: Runner, instance: str) -> Marks:
     return parse_marks((await machine.run([*KEEPER, instance, "show"])).stdout)
 
 
-async def declare_sole(machines: Sequence[Runner], instance: str, best: str, *, is_forced: bool) -> None:
+async def record_run_by_hand(machine: Runner, instance: str, marks: Marks) -> None:
+    """Record a run outside the cluster, if the marks show one: the server's next start removes its traces."""
+    if marks.has_unrecorded_run:
+        await machine.run([*KEEPER, instance, "record"])
+
+
+async def declare_sole(
+    machines: Sequence[Runner], instance: str, best: str, marks: Mapping[str, Marks], *, is_forced: bool
+) -> None:
     """Make one node's copy the sole copy. The other copy resigns last, so that an interruption hides no claim."""
-    marks = {machine.name: await read_marks(machine, instance) for machine in machines}
     epoch = choose_epoch(marks, best, is_forced=is_forced)
     declare = ["declare", str(epoch)] if epoch else ["declare"]
     for machine in sorted(machines, key=lambda machine: machine.name != best):

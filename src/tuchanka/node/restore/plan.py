@@ -1,152 +1,17 @@
-"""How a failed copy is made a standby again, why so, and whether that may be done: a function of what was seen."""
+"""Plans how failed copies become standbys again, and refuses what could destroy the only copy of a commit. Pure."""
 
-from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from typing import Literal
 
 from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.base.sizes import size
-from tuchanka.node.archive.contents import ArchiveSeen
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.controldata import ControlData, lsn, position_text
-from tuchanka.node.postgres.copy_space import RESERVE_BYTES
 from tuchanka.node.postgres.discarded_wal import DiscardedWal
-from tuchanka.node.postgres.wal import NO_LOG, Log, Segment, common_redo, holds, newest_run, segment_name
-from tuchanka.node.postgres.written import NO_TAIL, Tail
-
-Method = Literal["restart", "rewind", "delta", "base-backup"]
-# Beyond this a local copy of the data, to keep it, costs about what pg_rewind saves.
-KEEP_COPY_BYTES = 1 << 30
-
-
-@dataclass(frozen=True, slots=True)
-class Room:
-    """Bytes: of the node's data, free where it lies, and of the primary's data. Zeroes where it isn't known.
-
-    ``estimated``: what the primary's data takes is taken from the node's own copy. ``others`` are the disks that have
-    only tablespaces or the WAL, one of them at ``location``. ``free`` includes what a broken copy has left, which the
-    next copy deletes first. ``wal`` is expected to arrive on this disk during a copy.
-    """
-
-    data: int = 0
-    free: int = 0
-    primary: int = 0
-    estimated: bool = False
-    location: str = ""
-    others: tuple["Room", ...] = ()
-    wal: int = 0
-
-    @property
-    def reserve(self) -> int:
-        """What has to stay free beside the copy; nothing is written to a disk with only tablespaces meanwhile."""
-        return self.wal + (0 if self.location else RESERVE_BYTES)
-
-    @property
-    def all_data(self) -> int:
-        """The node's data with its tablespaces."""
-        return self.data + sum(one.data for one in self.others)
-
-    @property
-    def too_small_for_both(self) -> "Room | None":
-        """The disk, if there is one, that can't have a base backup beside the old data."""
-        return next((one for one in (self, *self.others) if one.free < one.primary + one.reserve), None)
-
-    @property
-    def too_small(self) -> "Room | None":
-        """The disk, if there is one, that can't have a base backup even once the old data is deleted."""
-        return next((one for one in (self, *self.others) if one.free + one.data < one.primary + one.reserve), None)
-
-    @property
-    def for_copy(self) -> bool:
-        """Whether a copy of the old data fits, and is cheap."""
-        return self.all_data <= KEEP_COPY_BYTES and all(
-            one.free >= one.data + one.reserve for one in (self, *self.others)
-        )
-
-
-NO_ROOM = Room()
-
-
-@dataclass(frozen=True, slots=True)
-class CopySeen:
-    """A copy of an instance as its files show it; ``data`` is ``None`` where they can't be read.
-
-    ``segments`` and ``log`` are its WAL. ``kept``: an unfinished restore has put the old data aside.
-    ``half_rewound``: a pg_rewind did not come to its end. ``stray``: it was promoted by hand, beside the primary.
-    ``server_runs``: PostgreSQL runs there. ``history``: which timelines its own comes from, and where each was left.
-    ``written``: when its WAL last was. ``marks``: ``None`` unless it is a copy of a synchronous pair.
-    """
-
-    data: ControlData | None
-    segments: tuple[Segment, ...] = ()
-    log: Log = NO_LOG
-    room: Room = NO_ROOM
-    kept: bool = False
-    half_rewound: bool = False
-    stray: bool = False
-    server_runs: bool = False
-    history: Mapping[int, str] = field(default_factory=dict)
-    written: str = ""
-    marks: Marks | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class PrimarySeen:
-    """An instance's primary; ``history`` maps each earlier timeline to the position where it was left.
-
-    ``segments`` is its WAL: ``None`` where a node itself asked, over the replication protocol, which doesn't say, and
-    gives pg_rewind no access either. ``bytes``: of its data, 0 where that isn't known. ``tablespaces`` maps the
-    location of each to its bytes, which count in ``bytes``. ``began`` maps a timeline to when it began, in UTC.
-    """
-
-    timeline: int
-    position: str
-    history: dict[int, str]
-    system: str
-    segments: tuple[Segment, ...] | None
-    bytes: int = 0
-    tablespaces: Mapping[str, int] = field(default_factory=dict)
-    began: Mapping[int, str] = field(default_factory=dict)
-
-
-NO_PRIMARY = PrimarySeen(0, "0/0", {}, "", ())
-
-
-@dataclass(frozen=True, slots=True)
-class Seen:
-    """One instance as a restore finds it: the failed node's copy, and the primary that it would be copied from.
-
-    ``takes_writes``: the server there is no standby. ``tried``: what has failed already. ``archive``: ``None`` where
-    there is none. ``tail``: what was written here after the primary left this timeline. ``other_log``: the WAL here
-    isn't the primary's, though timeline and position would fit.
-    """
-
-    instance: str
-    node: str
-    copy: CopySeen
-    primary: str | None
-    source: PrimarySeen = NO_PRIMARY
-    streaming: bool = False
-    stack_running: bool = False
-    takes_writes: bool = False
-    tried: frozenset[Method] = frozenset()
-    archive: ArchiveSeen | None = None
-    tail: Tail = NO_TAIL
-    other_log: bool = False
-
-    @property
-    def reached(self) -> str:
-        """How far the node's data goes at least: what it vouches for, or the last record in its WAL."""
-        assert self.copy.data is not None  # noqa: S101 - asked only of data that is there
-        return max(self.copy.data.position, self.copy.log.last or "0/0", key=lsn)
-
-    @property
-    def diverged(self) -> str | None:
-        """Where the primary left the node's timeline, or, if it is still on it, where the primary is."""
-        assert self.copy.data is not None  # noqa: S101 - asked only of data that is there
-        if self.copy.data.timeline == self.source.timeline:
-            return self.source.position
-        return self.source.history.get(self.copy.data.timeline)
+from tuchanka.node.postgres.wal import Segment, common_redo, holds, newest_run, segment_name
+from tuchanka.node.postgres.written import Tail
+from tuchanka.node.restore.facts import ALL_CAPABILITIES, Capabilities, Method, NodeSeen, Seen
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +22,7 @@ class MethodChoice:
     why: str
 
 
-def choose(seen: Seen) -> MethodChoice:
+def choose(seen: Seen, capabilities: Capabilities = ALL_CAPABILITIES) -> MethodChoice:
     """Choose the cheapest method that can work; the reason says what was looked at."""
     data = seen.copy.data
     if data is None:
@@ -165,25 +30,28 @@ def choose(seen: Seen) -> MethodChoice:
     if seen.copy.half_rewound:
         return MethodChoice("base-backup", "an interrupted restore has left the data directory inconsistent")
     diverged = seen.diverged
-    foreign = seen.source.system and data.system and data.system != seen.source.system
-    if diverged is None or foreign or seen.other_log:
-        return _apart(seen, data, None if foreign else seen.copy.history.get(seen.source.timeline))
-    # A position that the data vouches for is the end of a record; that of the log is the start of its last one.
-    if lsn(data.position) <= lsn(diverged) and lsn(seen.copy.log.last or "0/0") < lsn(diverged):
-        return _behind(seen, data, diverged)
+    if diverged is None or seen.is_foreign or seen.other_log:
+        return _choose_for_unrelated(seen, data, capabilities)
+    if seen.ends_before(diverged):
+        return _choose_for_lagging(seen, data, diverged, capabilities)
     if data.timeline == seen.source.timeline:
-        return _copy(seen, data, f"its WAL ends at {seen.reached}, which the primary has not reached")
-    return _diverged(seen, data, diverged)
+        return _choose_source(seen, data, f"its WAL ends at {seen.reached}, which the primary has not reached")
+    return _choose_for_diverged(seen, data, diverged, capabilities)
 
 
-def _behind(seen: Seen, data: ControlData, diverged: str) -> MethodChoice:
-    """Of data that is a part of the primary's own past: it only has to catch up, if the primary still has the WAL."""
+def _choose_for_lagging(seen: Seen, data: ControlData, diverged: str, capabilities: Capabilities) -> MethodChoice:
+    """Choose for a copy whose WAL is part of the primary's history: a restart, if the later WAL is available."""
+    # An adopted copy can be neither recovered nor compared, and some agents promote without a new timeline.
+    if not capabilities.owns_instances and data.crashed:
+        return MethodChoice("base-backup", "it was a primary that was not shut down")
+    if not capabilities.owns_instances and data.state == "shut down" and data.timeline == seen.source.timeline:
+        return MethodChoice("base-backup", "it was a primary, and the primary's history doesn't show where it ended")
     if "restart" in seen.tried:
-        return _copy(seen, data, "the standby did not stream after a restart")
-    missing = _missing(seen, data, seen.reached)
+        return _choose_source(seen, data, "the standby did not stream after a restart")
+    missing = _find_gap(seen, data, seen.reached)
     past = f"its timeline {data.timeline} up to {seen.reached} is a part of the primary's history"
-    if missing and _missing(seen, data, seen.reached, archive=True):
-        return _copy(seen, data, f"{past}, but {_lacks(seen, missing)}")
+    if missing and _find_gap(seen, data, seen.reached, archive=True):
+        return _choose_source(seen, data, f"{past}, but {_describe_gap(seen, missing)}")
     left = "" if data.timeline == seen.source.timeline else f", which left that timeline at {diverged}"
     unsure = ", if the primary still has that WAL" if seen.source.segments is None else ""
     to_come = max(lsn(seen.source.position) - lsn(seen.reached), 0)
@@ -191,45 +59,44 @@ def _behind(seen: Seen, data: ControlData, diverged: str) -> MethodChoice:
     return MethodChoice("restart", f"{past}{left}; {size(to_come)} of WAL remain to be replayed{unsure}{of_archive}")
 
 
-def _apart(seen: Seen, data: ControlData, parted: str | None) -> MethodChoice:
-    """Of data on no timeline of the primary's: what was promoted while the primary went on, pg_rewind takes back.
-
-    It finds the last checkpoint before the parting itself.
-    """
+def _choose_for_unrelated(seen: Seen, data: ControlData, capabilities: Capabilities) -> MethodChoice:
+    """Choose for a copy on no timeline of the primary's; pg_rewind can undo a promotion beside the primary."""
+    parted = seen.copy.history.get(seen.source.timeline)
     if seen.other_log:
         return MethodChoice("base-backup", "its WAL differs from the primary's")
-    if not parted:
+    if seen.is_foreign or not parted:
         return MethodChoice("base-backup", "its data shares no history with the primary's")
-    can = data.traceable and seen.source.segments is not None and not _missing(seen, data, parted)
+    can_rewind = capabilities.can_rewind and data.traceable and not _find_gap(seen, data, parted)
     past = f"it left the primary's timeline {seen.source.timeline} at {parted}"
-    return MethodChoice("rewind" if can and "rewind" not in seen.tried else "base-backup", past)
+    return MethodChoice("rewind" if can_rewind and "rewind" not in seen.tried else "base-backup", past)
 
 
-def _diverged(seen: Seen, data: ControlData, diverged: str) -> MethodChoice:
-    """Of data that went on by itself after the parting: pg_rewind, if it has what it needs."""
+def _choose_for_diverged(seen: Seen, data: ControlData, diverged: str, capabilities: Capabilities) -> MethodChoice:
+    """Choose for a copy with WAL beyond the primary's fork: pg_rewind, if its requirements are met."""
     past = f"its timeline {data.timeline} ends at {seen.reached}, but the primary left that timeline at {diverged}"
     if "rewind" in seen.tried:
-        return _copy(seen, data, f"{past}, and pg_rewind failed")
+        return _choose_source(seen, data, f"{past}, and pg_rewind failed")
     if not data.traceable:
-        return _copy(seen, data, f"{past}; pg_rewind needs data checksums or wal_log_hints")
-    if seen.source.segments is None:
-        return MethodChoice("base-backup", f"{past}; only 'tuchanka restore' has the access that pg_rewind needs")
+        return _choose_source(seen, data, f"{past}; pg_rewind needs data checksums or wal_log_hints")
+    if not capabilities.can_rewind:
+        who = "only 'tuchanka restore'" if capabilities.owns_instances else "no account of tuchanka's"
+        return MethodChoice("base-backup", f"{past}; {who} has the access that pg_rewind needs")
     run = newest_run(seen.copy.segments, data.timeline, lsn(diverged), data.segment_bytes)
     redo = common_redo(seen.copy.log, lsn(diverged), run.number * data.segment_bytes) if run else None
     if redo is None:
-        return _copy(
+        return _choose_source(
             seen, data, f"{past}; its WAL no longer has a checkpoint before that, where pg_rewind would begin"
         )
-    missing = _missing(seen, data, redo)
-    if missing and _missing(seen, data, redo, archive=True):
-        return _copy(seen, data, f"{past}; {_lacks(seen, missing)}")
+    missing = _find_gap(seen, data, redo)
+    if missing and _find_gap(seen, data, redo, archive=True):
+        return _choose_source(seen, data, f"{past}; {_describe_gap(seen, missing)}")
     both = "the archive has" if missing else "both have"
     return MethodChoice("rewind", f"{past}; {both} the WAL since the checkpoint before that ({redo})")
 
 
-def _copy(seen: Seen, data: ControlData, why: str) -> MethodChoice:
-    """Return how data is replaced that can't be kept: from the archive, if that has less to give than the primary."""
-    archive = seen.archive
+def _choose_source(seen: Seen, data: ControlData, why: str) -> MethodChoice:
+    """Choose the source of a new copy: the archive, if that transfers less than the primary would."""
+    archive = seen.source.archive
     if archive is None or "delta" in seen.tried:
         return MethodChoice("base-backup", why)
     if archive.problem or not archive.backup:
@@ -238,22 +105,22 @@ def _copy(seen: Seen, data: ControlData, why: str) -> MethodChoice:
     log = lsn(seen.source.position) - first
     if log > seen.copy.room.data:
         return MethodChoice("base-backup", f"{why}; since the archive's last backup {size(log)} of WAL were written")
-    if missing := _missing(seen, data, position_text(first), archive=True):
+    if missing := _find_gap(seen, data, position_text(first), archive=True):
         return MethodChoice("base-backup", f"{why}; the archive lacks {missing} after its last backup")
     return MethodChoice(
         "delta", f"{why}; the archive has the backup {archive.backup} and the {size(log)} of WAL written since"
     )
 
 
-def _lacks(seen: Seen, missing: str) -> str:
+def _describe_gap(seen: Seen, missing: str) -> str:
     """Say that a file of the primary's WAL can't be had."""
-    if seen.archive is None:
+    if seen.source.archive is None:
         return f"the primary no longer has {missing} of its WAL"
-    problem = f" ({seen.archive.problem})" if seen.archive.problem else ""
+    problem = f" ({seen.source.archive.problem})" if seen.source.archive.problem else ""
     return f"neither the primary nor the archive{problem} has {missing} of its WAL"
 
 
-def _missing(seen: Seen, data: ControlData, begin: str, *, archive: bool = False) -> str:
+def _find_gap(seen: Seen, data: ControlData, begin: str, *, archive: bool = False) -> str:
     """Name the file from which on the primary's log is not whole; empty if it is, or if that isn't known.
 
     ``archive``: what the archive has counts as well.
@@ -262,7 +129,7 @@ def _missing(seen: Seen, data: ControlData, begin: str, *, archive: bool = False
         return ""
     lineage = {seen.source.timeline, *seen.source.history}
     segment_bytes = data.segment_bytes
-    there = {*seen.source.segments, *(seen.archive.segments if archive and seen.archive else ())}
+    there = {*seen.source.segments, *(seen.source.archive.segments if archive and seen.source.archive else ())}
     if holds(there, lineage, lsn(begin), lsn(seen.source.position), segment_bytes):
         return ""
     return segment_name(Segment(data.timeline, lsn(begin) // segment_bytes), segment_bytes)
@@ -284,200 +151,195 @@ Action = Literal[
     "clean-up",
     "start-cluster",
     "drop-old",
-    "first",
-    "refill",
 ]
 
 
-Mode = Literal["", "standby", "maintenance"]
-END_MODE = {
-    "standby": "'tuchanka unstandby {}' ends standby mode, and restores the node",
-    "maintenance": "end the maintenance first",
-}
+ORDER_ON_NODE = {"start-cluster": 1, "forget-score": 2, "clean-up": 2, "drop-old": 3}
+"""Without access to a peer, Pacemaker can be told something only after its start on the node."""
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreStep:
-    """One step, in words for people and with what it acts on. ``why`` is the reason for what was chosen."""
+    """One step: ``what`` it does, ``why`` its method was chosen, and the ``evidence``, which continues ``what``."""
 
     action: Action
     instance: str
-    text: str
+    what: str
     why: str = ""
+    evidence: str = ""
     wal: DiscardedWal | None = None
+
+    @property
+    def summary(self) -> str:
+        """The line that is shown while the step runs."""
+        return f"{self.instance}: {self.what}" if self.instance else self.what
+
+    @property
+    def text(self) -> str:
+        """The line of a dry run, and of the log."""
+        return self.summary + self.evidence
 
 
 def make_plan(
-    seen: tuple[Seen, ...],
-    node: str,
-    *,
-    force: bool,
-    quorum_without: bool = True,
-    primaries: Collection[str] = (),
-    given_up: Collection[str] = (),
-    mode: Mode = "",
+    copies: Sequence[Seen], node: NodeSeen, *, force: bool, capabilities: Capabilities = ALL_CAPABILITIES
 ) -> tuple[RestoreStep, ...]:
     """Return the steps that make the node's copies standbys again; none if they are.
 
-    ``quorum_without``: the others keep their quorum while the cluster is stopped on the node. ``primaries`` are the
-    instances whose primary the node holds, ``given_up`` those that Pacemaker has stopped there after failures, and
-    won't start before a cleanup: such copies are restored beside a primary of another instance, in a running cluster.
-    ``mode``: why Pacemaker would start nothing on the node.
-
     Raises:
-        DeploymentError: an instance has no primary to copy from, there is no room, no quorum to spare, or the node
-            is in a mode in which nothing is started there.
-        RestoreRefused: the node holds the primary, or data that the primary's timeline doesn't explain; or the room
-            can't be compared, beside a primary of another instance.
+        DeploymentError: a primary, disk space or quorum is lacking, or Pacemaker would start nothing on the node.
+        RestoreRefused: the steps could harm a primary or lose commits, or they need an administrator.
     """
-    held = sorted({one.instance for one in seen if one.primary == node} | set(primaries))
-    broken = tuple(one for one in seen if not one.streaming and one.instance not in held)
-    for one in broken:
-        check(one, force=force)
-    # Where there is no data, Pacemaker has found out that it can't start anything.
-    idle = [one for one in broken if one.instance in given_up or one.copy.data is None]
-    if held and not (broken and idle == [*broken] and not any(one.copy.server_runs for one in broken)):
-        raise RestoreRefused(
-            f"it holds the primary of {', '.join(held)}",
-            where=node,
-            hint="run a switchover first; --force does not help",
-        )
-    left_over = tuple(drop_old(one) for one in seen if one.streaming and one.copy.kept)
-    if mode and (broken or left_over):
-        raise DeploymentError(
-            f"it is in {mode}, so Pacemaker would start nothing there", where=node, hint=END_MODE[mode].format(node)
-        )
-    if not broken:
-        return left_over
+    broken = [seen for seen in copies if not seen.streaming and seen.instance not in node.primaries]
+    if not capabilities.owns_instances:
+        return tuple(_plan_adopted(broken, node, capabilities, force=force))
+    for seen in broken:
+        check(seen, force=force)
+    kept_aside = [seen for seen in copies if seen.streaming and seen.copy.kept]
+    _check_node(node, broken, has_work=bool(broken or kept_aside))
+    restarts_stack = bool(broken) and not node.primaries
     steps = []
-    if not held and any(one.stack_running for one in seen):
-        if not quorum_without:
-            raise DeploymentError(
-                "the cluster can't be stopped there: the other nodes would lose their quorum",
-                where=node,
-                hint="first restore the nodes that are down",
-            )
-        steps.append(RestoreStep("stop-cluster", "", f"stop the cluster on {node}"))
-    drop = list(left_over)
-    for one in broken:
-        choice = choose(one)
-        if one.copy.server_runs and not one.stack_running:
-            steps.append(
-                _about(one, "stop-server", "stop the PostgreSQL server that runs outside the cluster's control")
-            )
-        if held and not force and choice.method == "base-backup":
-            _refuse_unknown_size(one, held)
-        made, keeps = of_copy(one, choice)
-        steps += (*_save_wal(one, choice), *made)
-        if keeps:
-            drop.append(drop_old(one))
-        steps += [
-            _about(one, "forget-score", f"delete Pacemaker's promotion score of {node}"),
-            _about(one, "clean-up", f"reset Pacemaker's fail count on {node}"),
-        ]
-    if not held:
-        steps.append(RestoreStep("start-cluster", "", f"start the cluster on {node}"))
-    return (*steps, *drop)
-
-
-def _save_wal(one: Seen, choice: MethodChoice) -> list[RestoreStep]:
-    """Return the step that saves the WAL which only this copy has, if the method discards any."""
-    data = one.copy.data
-    if choice.method == "restart" or data is None or one.copy.half_rewound:
-        return []
-    related = data.system == one.source.system and not one.other_log
-    begin = (one.diverged or one.copy.history.get(one.source.timeline)) if related else None
-    if begin and lsn(data.position) <= lsn(begin) and lsn(one.copy.log.last or "0/0") < lsn(begin):
-        return []
-    wal = DiscardedWal(one.instance, data.system, data.timeline, begin or "0/0", data.segment_bytes)
-    return [RestoreStep("save-wal", one.instance, f"{one.instance}: {wal.description}", wal=wal)]
-
-
-def _refuse_unknown_size(one: Seen, held: list[str]) -> None:
-    """Refuse a copy that could fill the disk under a running primary of another instance."""
-    if not one.copy.room.primary:
-        raise RestoreRefused(
-            f"{one.instance}: the size of the data is unknown, and the copy shares a disk with the primary of "
-            f"{', '.join(held)}",
-            where=one.node,
-            hint=f"compare the data's size on {one.primary} with the free disk space on this node, then use --force",
-        )
-
-
-def of_copy(one: Seen, choice: MethodChoice) -> tuple[list[RestoreStep], bool]:
-    """Return the steps that make one copy's data right, and whether they leave the old data aside.
-
-    Raises:
-        DeploymentError: there is no room.
-    """
-    name = one.instance
-    steps: list[RestoreStep] = []
-    if choice.method == "restart":
-        steps = [RestoreStep("restart", name, f"{name}: keep the data as it is: {choice.why}", choice.why)]
-        if one.copy.data and one.copy.data.crashed:
-            steps.append(RestoreStep("recover", name, f"{name}: run crash recovery, as a standby"))
-        return steps, one.copy.kept
-    if choice.method == "rewind":
-        return _in_place(one, choice, f"rewind the data to {one.primary} with pg_rewind{_discarded(one)}")
-    if choice.method == "delta":
-        return _in_place(one, choice, f"restore the data from the archive's last backup{_discarded(one)}")
-    room, old = one.copy.room, one.copy.data is not None and not one.copy.kept
-    tight = room.too_small_for_both if room.primary else None
-    if tight and (small := room.too_small):
-        there = f" in {small.location}" if small.location else ""
-        wal = f", and about {size(small.wal)} of WAL arrives meanwhile" if small.wal else ""
-        raise DeploymentError(
-            f"{name}: the copy{there} needs {'about ' * small.estimated}{size(small.primary)}{wal}; "
-            f"only {size(small.free + small.data)} is available",
-            where=one.node,
-            hint="free disk space" + (", or restore when the primary writes less" if small.wal else ""),
-        )
-    aside = (
-        "the data from before the unfinished restore is still kept"
-        if one.copy.kept
-        else "the node has no data to keep"
+    if restarts_stack and node.stack_running:
+        steps.append(RestoreStep("stop-cluster", "", f"stop the cluster on {node.name}"))
+    for seen in broken:
+        name, choice = seen.instance, choose(seen, capabilities)
+        if not capabilities.is_attended:
+            check_unattended(seen, choice)
+        if seen.copy.server_runs and not node.stack_running:
+            steps.append(RestoreStep("stop-server", name, "stop the PostgreSQL server that runs outside the cluster"))
+        if node.primaries and not force and choice.method == "base-backup":
+            _refuse_unknown_size(seen, node.primaries)
+        data_steps, keeps_old = plan_data_steps(seen, choice)
+        if keeps_old:
+            kept_aside.append(seen)
+        forget_score = RestoreStep("forget-score", name, f"delete Pacemaker's promotion score of {node.name}")
+        steps += (*_plan_saving_wal(seen, choice), *data_steps, forget_score, _plan_clean_up(name, node))
+    if restarts_stack:
+        steps.append(RestoreStep("start-cluster", "", f"start the cluster on {node.name}"))
+    steps += (
+        RestoreStep("drop-old", seen.instance, "delete the old data once the standby streams") for seen in kept_aside
     )
-    if tight:
-        # What an unfinished restore left is worth nothing; what it kept stays.
-        steps.append(
-            RestoreStep(
-                "delete-data",
-                name,
-                f"{name}: delete the old data first: {size(tight.free)} of free disk space can't hold both copies",
-            )
+    if not capabilities.can_reach_peers:
+        steps.sort(key=lambda step: ORDER_ON_NODE.get(step.action, 0))
+    return tuple(steps)
+
+
+def _plan_adopted(
+    broken: list[Seen], node: NodeSeen, capabilities: Capabilities, *, force: bool
+) -> Iterator[RestoreStep]:
+    """Yield steps that neither stop the stack nor delete data, so that only another database is refused."""
+    for seen in broken:
+        if seen.is_foreign:
+            check(seen, force=force)
+        choice = MethodChoice("base-backup", "--force was given") if force else choose(seen, capabilities)
+        if choice.method != "restart":
+            what = f"rename the data directory to DIRECTORY.before-TIME, and copy the data from {seen.primary}"
+            yield RestoreStep(choice.method, seen.instance, what, choice.why, f"; {choice.why}")
+    for name in dict.fromkeys([*(seen.instance for seen in broken), *node.failed]):
+        yield _plan_clean_up(name, node)
+    if not node.stack_running:
+        yield RestoreStep("start-cluster", "", f"start the cluster on {node.name}")
+
+
+def _plan_clean_up(instance: str, node: NodeSeen) -> RestoreStep:
+    return RestoreStep("clean-up", instance, f"reset Pacemaker's fail count on {node.name}")
+
+
+def _check_node(node: NodeSeen, broken: list[Seen], *, has_work: bool) -> None:
+    """Refuse a node on which the copies cannot be stopped safely, or would not be started again.
+
+    Beside another instance's primary, only a copy is restored that Pacemaker will not start before a cleanup.
+    """
+    are_given_up = all(seen.instance in node.failed or seen.copy.data is None for seen in broken)
+    are_stopped = not any(seen.copy.server_runs for seen in broken)
+    if node.primaries and not (broken and are_given_up and are_stopped):
+        what = f"it holds the primary of {', '.join(node.primaries)}"
+        raise RestoreRefused(what, where=node.name, hint="run a switchover first; --force does not help")
+    if has_work and node.is_in_standby:
+        hint = f"'tuchanka unstandby {node.name}' ends standby mode, and restores the node"
+        raise DeploymentError("it is in standby, so Pacemaker would start nothing there", where=node.name, hint=hint)
+    if has_work and node.is_in_maintenance:
+        what = "it is in maintenance, so Pacemaker would start nothing there"
+        raise DeploymentError(what, where=node.name, hint="end the maintenance first")
+    if broken and node.stack_running and not (node.primaries or node.can_stop):
+        what = "the cluster can't be stopped there: the other nodes would lose their quorum"
+        raise DeploymentError(what, where=node.name, hint="first restore the nodes that are down")
+
+
+def check_unattended(seen: Seen, choice: MethodChoice) -> None:
+    """Raise ``RestoreRefused`` for a method that a node may not use without an administrator."""
+    if choice.method != "restart":
+        what = f"{seen.instance} needs a rewind or a new copy, and an administrator must decide this"
+        raise RestoreRefused(what, where=seen.node, hint="run 'restore --dry-run' on this node, then 'restore'")
+
+
+def _plan_saving_wal(seen: Seen, choice: MethodChoice) -> list[RestoreStep]:
+    """Return the step that saves the WAL which only this copy has, if the method discards any."""
+    data = seen.copy.data
+    if choice.method == "restart" or data is None or seen.copy.half_rewound:
+        return []
+    is_related = data.system == seen.source.system and not seen.other_log
+    begin = (seen.diverged or seen.copy.history.get(seen.source.timeline)) if is_related else None
+    if begin and seen.ends_before(begin):
+        return []
+    wal = DiscardedWal(seen.instance, data.system, data.timeline, begin or "0/0", data.segment_bytes)
+    return [RestoreStep("save-wal", seen.instance, wal.description, wal=wal)]
+
+
+def _refuse_unknown_size(seen: Seen, held: list[str]) -> None:
+    """Refuse a copy that could fill the disk under a running primary of another instance."""
+    if not seen.copy.room.primary:
+        raise RestoreRefused(
+            f"{seen.instance}: the size of the data is unknown, and the copy shares a disk with the primary of "
+            f"{', '.join(held)}",
+            where=seen.node,
+            hint=f"compare the data's size on {seen.primary} with the free disk space on this node, then use --force",
         )
-        aside = aside if one.copy.kept else "the old data is not kept"
-    elif old:
-        aside = "the old data is kept until the standby streams"
-    text = f"{name}: copy the data from {one.primary}{_discarded(one)}; {aside}; {choice.why}"
-    steps.append(RestoreStep("base-backup", name, text, choice.why))
-    # Tablespaces on another disk may have outlived the data directory.
-    return steps, one.copy.kept or (len(steps) == 1 and (old or (one.copy.data is None and room.all_data > 0)))
 
 
-def _in_place(one: Seen, choice: MethodChoice, what: str) -> tuple[list[RestoreStep], bool]:
-    """Return the steps of a method that changes the data where it is."""
-    name, takes = one.instance, size(one.copy.room.all_data)
-    steps: list[RestoreStep] = []
-    if one.copy.kept:
-        aside = "the data from before the unfinished restore is still kept"
-    elif one.copy.room.for_copy:
-        steps.append(RestoreStep("keep-copy", name, f"{name}: keep a copy of the old data ({takes})"))
-        aside = "that copy is kept until the standby streams"
-    else:
-        aside = f"the old data is not kept: a copy would need {takes}, and {size(one.copy.room.free)} are free"
-    text = f"{name}: {what}; {aside}; {choice.why}"
-    action: Action = "rewind" if choice.method == "rewind" else "delta"
-    return [*steps, RestoreStep(action, name, text, choice.why)], one.copy.kept or bool(steps)
+def plan_data_steps(seen: Seen, choice: MethodChoice) -> tuple[list[RestoreStep], bool]:
+    """Return the steps of one copy's method, and whether old data lies aside afterwards."""
+    name, copy, room = seen.instance, seen.copy, seen.copy.room
+    if choice.method == "restart":
+        steps = [RestoreStep("restart", name, "keep the data as it is", choice.why, f": {choice.why}")]
+        if copy.data and copy.data.crashed:
+            steps.append(RestoreStep("recover", name, "run crash recovery, as a standby"))
+        return steps, copy.kept
+    steps, keeps_old, fate = [], False, "the old data is not kept"
+    if choice.method != "base-backup":
+        fate += f": a copy would need {size(room.all_data)}, and {size(room.free)} are free"
+        if room.for_copy and not copy.kept:
+            steps.append(RestoreStep("keep-copy", name, f"keep a copy of the old data ({size(room.all_data)})"))
+            keeps_old, fate = True, "that copy is kept until the standby streams"
+    elif room.primary and (tight := room.too_small_for_both):
+        _check_free_space(seen)
+        what = f"delete the old data first: {size(tight.free)} of free disk space can't hold both copies"
+        steps.append(RestoreStep("delete-data", name, what))
+    elif copy.data:
+        keeps_old, fate = True, "the old data is kept until the standby streams"
+    else:  # tablespaces on another disk may have outlived the data directory
+        keeps_old, fate = room.all_data > 0, "the node has no data to keep"
+    if copy.kept:
+        keeps_old, fate = True, "the data from before the unfinished restore is still kept"
+    what = {
+        "rewind": f"rewind the data to {seen.primary} with pg_rewind",
+        "delta": "restore the data from the archive's last backup",
+        "base-backup": f"copy the data from {seen.primary}",
+    }[choice.method]
+    evidence = f"{_describe_discarded(seen)}; {fate}; {choice.why}"
+    return [*steps, RestoreStep(choice.method, name, what, choice.why, evidence)], keeps_old
 
 
-def drop_old(one: Seen) -> RestoreStep:
-    """Return the step that ends a restore."""
-    return _about(one, "drop-old", "delete the old data once the standby streams")
-
-
-def _about(one: Seen, action: Action, text: str) -> RestoreStep:
-    return RestoreStep(action, one.instance, f"{one.instance}: {text}")
+def _check_free_space(seen: Seen) -> None:
+    """Raise ``DeploymentError`` if a base backup does not fit even without the old data."""
+    if disk := seen.copy.room.too_small:
+        place = f" in {disk.location}" if disk.location else ""
+        wal = f", and about {size(disk.wal)} of WAL arrives meanwhile" if disk.wal else ""
+        raise DeploymentError(
+            f"{seen.instance}: the copy{place} needs {'about ' * disk.estimated}{size(disk.primary)}{wal}; "
+            f"only {size(disk.free + disk.data)} is available",
+            where=seen.node,
+            hint="free disk space" + (", or restore when the primary writes less" if disk.wal else ""),
+        )
 
 
 def check(seen: Seen, *, force: bool) -> None:
@@ -492,15 +354,14 @@ def check(seen: Seen, *, force: bool) -> None:
         raise DeploymentError(
             f"{seen.instance} has no primary to copy from{until}",
             where=seen.node,
-            hint="run 'tuchanka status', or 'mon' on a node, for the cause; another node may have been promoted "
-            "since then, so bring that node back before you start this node alone",
+            hint="see 'tuchanka status' or 'mon'; another node may have been promoted since, so bring it back first",
         )
     data = seen.copy.data
     # After an unfinished restore the data is the primary's own, and what it was before is kept, or was judged then.
-    if seen.primary == seen.node or data is None or seen.copy.half_rewound:
+    if data is None or seen.copy.half_rewound:
         return
     reason = ""
-    if seen.source.system and data.system and data.system != seen.source.system:
+    if seen.is_foreign:
         reason = f"its data has another system identifier ({data.system}, the primary's is {seen.source.system})"
     elif data.timeline > seen.source.timeline:
         took = f", and took {seen.tail.words}" if seen.tail.commits else ""
@@ -542,7 +403,7 @@ def _find_acknowledged(marks: Marks, timeline: int, tail: Tail) -> str:
     return f"it has {tail.words} that the primary lacks, and that may have been acknowledged"
 
 
-def _discarded(seen: Seen) -> str:
+def _describe_discarded(seen: Seen) -> str:
     """Say what of the node's own data is replaced."""
     if seen.copy.data is None:
         return " (the node has no data)"

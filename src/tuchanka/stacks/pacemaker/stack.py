@@ -37,14 +37,16 @@ if TYPE_CHECKING:
     from tuchanka.stacks.pacemaker.observe import audit_facts
     from tuchanka.stacks.pacemaker.operate import control, fence, planned_work, reconfigure, setup, switchover
     from tuchanka.stacks.pacemaker.render import files, pcs
-    from tuchanka.stacks.pacemaker.restore import bring_up, from_archive, offers
+    from tuchanka.stacks.pacemaker.restore import bring_up, from_archive, offers, repair
 else:  # to look at a cluster takes none of them
     (audit,) = lazily("tuchanka.stacks.common", "audit")
     (audit_facts,) = lazily(f"{__package__}.observe", "audit_facts")
     control, fence, planned_work = lazily(f"{__package__}.operate", "control", "fence", "planned_work")
     reconfigure, setup, switchover = lazily(f"{__package__}.operate", "reconfigure", "setup", "switchover")
     files, pcs = lazily(f"{__package__}.render", "files", "pcs")
-    bring_up, from_archive, offers = lazily(f"{__package__}.restore", "bring_up", "from_archive", "offers")
+    bring_up, from_archive, offers, repair = lazily(
+        f"{__package__}.restore", "bring_up", "from_archive", "offers", "repair"
+    )
 
 
 class Pacemaker:
@@ -183,7 +185,7 @@ class Pacemaker:
         self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> Restore:
         """Plan the restore of the instance, or of every one on the node."""
-        return await offers.plan_node(deployment, cluster, node, instance, force=force)
+        return await repair.RemoteRestorer(deployment, cluster, node, instance, force=force).offer()
 
     async def plan_restore_all(
         self, deployment: Deployment, cluster: Cluster, *, force: bool

@@ -10,8 +10,9 @@ from tuchanka.base.errors import RestoreRefused
 from tuchanka.cluster.state import Copy, InstanceState
 from tuchanka.node.postgres.controldata import ControlData
 from tuchanka.node.restore.pair_marks import Marks
+from tuchanka.node.restore.ranking import Found
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, read_keepers
-from tuchanka.stacks.pacemaker.restore.cold_start import Found, make_cold_plan
+from tuchanka.stacks.pacemaker.restore.cold_start import make_cold_plan
 from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.predict import fenced_when_paused_s, predict_lost_standby_s, predict_power_off

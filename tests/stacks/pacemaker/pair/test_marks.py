@@ -68,8 +68,9 @@ def test_the_keeper_refuses_an_outdated_mark_when_pcs_starts_the_cluster(
 
 def test_a_former_primary_that_is_run_by_hand_begins_one_new_epoch(primary: Node):
     serve_by_hand(primary)
-    for _ in range(2):
-        marks = change_marks(primary.open_copy(), "show")
+    for verb, stored in (("show", 1), ("show", 1), ("record", 1001), ("record", 1001), ("show", 1001)):
+        marks = change_marks(primary.open_copy(), verb)
+        assert (primary.read_marks().epoch, marks.has_unrecorded_run) == (stored, stored == 1)
         assert (marks.epoch, marks.watched_timeline) == (1001, 0)
 
 

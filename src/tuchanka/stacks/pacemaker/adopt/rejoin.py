@@ -1,180 +1,139 @@
-"""Makes a node of an adopted cluster a standby again, with the cluster's own agent and replication account.
+"""The restore of a node of an adopted cluster, with the cluster's own agent and replication account."""
 
-No data is deleted: a copy that can't follow the primary is put aside, and replaced with a base backup.
-"""
-
-from collections.abc import Iterator, Mapping
-from functools import partial
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 
 from tuchanka.base.errors import DeploymentError, RestoreRefused
-from tuchanka.cluster.contract.restore import PlannedStep, Restore
-from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.contract.restore import PlannedStep
+from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.unknowns import find_node_unknowns
 from tuchanka.machines.base import make_ready
-from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata, parse_history
-from tuchanka.node.postgres.discarded_wal import HISTORY
 from tuchanka.node.postgres.long_work import run_long
-from tuchanka.node.postgres.psql import psql
+from tuchanka.node.restore.copy_facts import inspect_copy
+from tuchanka.node.restore.facts import Capabilities, Seen
+from tuchanka.node.restore.node_state import KeptInstance
+from tuchanka.node.restore.plan import RestoreStep, make_plan
+from tuchanka.node.restore.restorer import Steps
 from tuchanka.stacks.pacemaker.adopt.tools import Tools, has_lock_file
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.stacks.pacemaker.restore.repair import RemoteRestorer, extract_node
 
 COPY_ANEW = Path(__file__).with_name("copy_anew.sh").read_text(encoding="utf-8")
 REFUSED = 3
 """The exit status with which that script gives a reason and a hint."""
-COPY, REJOIN = "base-backup", "rejoin"
 
 
-def why_copy_anew(data: ControlData, history: Mapping[int, str]) -> str:
-    """Return why stopped data can't follow a primary with this timeline history; empty if it may. Pure."""
-    if data.crashed:
-        return "it was a primary that was not shut down, so it may have commits that the new primary lacks"
-    if data.timeline in history and lsn(data.position) > lsn(history[data.timeline]):
-        return f"it has WAL after {history[data.timeline]}, where the primary's timeline begins"
-    if data.state == "shut down" and data.timeline not in history:
-        return "it was a primary, and the new primary's history doesn't show where it ended"
-    return ""
+class AdoptedRestorer(RemoteRestorer):
+    """Deletes no data: a copy that cannot follow the primary is renamed, and replaced with a base backup."""
 
+    capabilities = Capabilities(can_rewind=False, owns_instances=False)
 
-def is_in_order(state: PacemakerState, instance: Instance, node: str) -> bool:
-    """Say whether a node has the instance's primary, or a standby that streams. Pure."""
-    copy = state.instance(instance.name).copy(node)
-    return copy is None or copy.role == "primary" or (copy.role == "standby" and copy.state == "streaming")
+    @staticmethod
+    def publish(step: RestoreStep) -> PlannedStep:
+        """Use the names that the actions have in the JSON output for an adopted cluster."""
+        action = {"clean-up": "rejoin", "start-cluster": "start"}.get(step.action, step.action)
+        return PlannedStep(action, step.instance, step.text, step.why)
 
-
-async def _judge(deployment: Deployment, state: PacemakerState, instance: Instance, node: str) -> str:
-    """Return why a copy needs a base backup; empty if it needs none.
-
-    Raises:
-        RestoreRefused: the copy belongs to another database.
-    """
-    seen, paths, machine = state.instance(instance.name), instance.paths, deployment.machine(node)
-    if (copy := seen.copy(node)) and copy.diverged:
-        return f"it {copy.diverged}"
-    shown = await machine.run(
-        ["env", "LC_ALL=C", f"{paths.programs}/pg_controldata", paths.data], user="postgres", check=False
-    )
-    if shown.status:
-        return "it has no readable control file"
-    data = parse_controldata(shown.stdout, where=node)
-    question = f"select system_identifier from pg_control_system(); select {HISTORY};"  # noqa: S608 - constants
-    primary = deployment.machine(seen.primary or "")
-    answer = await psql(primary, instance.port, question, programs=paths.programs, sockets=paths.sockets)
-    system, _, history = answer.stdout.partition("\n")
-    if system != data.system:
-        what = f"{paths.data} has the system identifier {data.system}, but the primary has {system}"
-        raise RestoreRefused(what, where=node, hint="check the mounts; --force puts that data aside")
-    # The control file of a base backup that was never started is that of a running primary.
-    is_new = await machine.run(["ls", f"{paths.data}/backup_label", f"{paths.data}/standby.signal"], check=False)
-    return why_copy_anew(data, parse_history(history)) if is_new.status else ""
-
-
-def _refusals(state: PacemakerState, instances: list[Instance], node: str) -> Iterator[tuple[str, str]]:
-    for unknown in find_node_unknowns(state, node):
-        yield unknown, "repeat the command when the nodes answer"
-    if state.maintenance:
-        yield "the cluster is in maintenance", f"run 'tuchanka maintenance off {state.name}'"
-    if state.node(node).unclean:
-        yield "the node waits to be fenced", "wait for the fencing"
-    for seen in (state.instance(instance.name) for instance in instances):
-        primary, copy = seen.copy(seen.primary or ""), seen.copy(node)
-        if primary is None or primary.in_recovery is not False:
-            yield (
-                f"{seen.name} has no primary",
-                "tuchanka doesn't choose an adopted cluster's primary; start it manually",
+    async def plan(self) -> Steps:
+        """Plan without tuchanka's replication account. The cluster's own archive may have any WAL that is missing."""
+        await make_ready(self.machine)
+        state, copies = (await control.find_contact(self.deployment, self.cluster)).state, []
+        for what, hint in self._find_refusals(state):
+            raise RestoreRefused(what, where=self.node, hint=hint)
+        for kept in self._find_broken(state):
+            primary, server = str(state.instance(kept.name).primary), state.instance(kept.name).copy(self.node)
+            copy = await inspect_copy(self.machine, kept.paths)
+            source = replace(await self.inspect_primary(kept, primary, copy), segments=None)
+            copies.append(
+                Seen(kept.name, self.node, copy, primary, source, other_log=bool(server and server.diverged))
             )
-        if copy and copy.writes_outside:
-            yield f"{seen.name} takes writes outside the cluster", "stop that server"
+        node = extract_node(state, self.node)
+        node = replace(node, failed=[kept.name for kept in self.instances if kept.name in node.failed])
+        return make_plan(copies, node, force=self.force, capabilities=self.capabilities)
 
+    def _find_broken(self, state: PacemakerState) -> list[KeptInstance]:
+        node = extract_node(state, self.node)
+        return [
+            kept for kept in self.instances if kept.name not in node.primaries and not node.servers[kept.name].streams
+        ]
 
-async def plan_node(
-    deployment: Deployment, cluster: Cluster, node: str, only: str | None = None, *, force: bool = False
-) -> Restore:
-    """Plan the restore of a node; with ``force``, each copy that doesn't stream gets a base backup.
+    def _find_refusals(self, state: PacemakerState) -> Iterator[tuple[str, str]]:
+        for unknown in find_node_unknowns(state, self.node):
+            yield unknown, "repeat the command when the nodes answer"
+        if state.maintenance:
+            yield "the cluster is in maintenance", f"run 'tuchanka maintenance off {state.name}'"
+        if state.node(self.node).unclean:
+            yield "the node waits to be fenced", "wait for the fencing"
+        for seen in (state.instance(kept.name) for kept in self.instances):
+            primary, copy = seen.copy(seen.primary or ""), seen.copy(self.node)
+            if primary is None or primary.in_recovery is not False:
+                hint = "tuchanka doesn't choose an adopted cluster's primary; start it manually"
+                yield f"{seen.name} has no primary", hint
+            if copy and copy.writes_outside:
+                yield f"{seen.name} takes writes outside the cluster", "stop that server"
 
-    Raises:
-        RestoreRefused: there is no primary to follow, or the node has other data.
-    """
-    state = (await control.find_contact(deployment, cluster)).state
-    if not state.node(node).stack_running:  # it may still be booting
-        await make_ready(deployment.machine(node))
-        state = (await control.find_contact(deployment, cluster)).state
-    instances = [own for own in cluster.instances if node in own.nodes and only in {None, own.name}]
-    for what, hint in _refusals(state, instances, node):
-        raise RestoreRefused(what, where=node, hint=hint)
-    steps = []
-    for instance in instances:
-        is_running = is_in_order(state, instance, node)
-        if not is_running and (
-            why := "--force was given" if force else await _judge(deployment, state, instance, node)
-        ):
-            text = f"{instance.name}: rename the data to {instance.paths.data}.before-TIME, and copy the primary"
-            steps.append(PlannedStep(COPY, instance.name, text, why))
-        if not is_running or instance.name in state.node(node).failures:
-            steps.append(PlannedStep(REJOIN, instance.name, f"{instance.name}: clear the failures on {node}"))
-    if not state.node(node).stack_running:
-        steps.append(PlannedStep("start", "", f"start the cluster on {node}"))
-    return Restore(tuple(steps), partial(_carry_out, deployment, cluster, node, steps))
+    async def run(self, steps: Steps, progress: Progress) -> None:
+        """Carry out the steps, and wait for no other node."""
+        self.progress = progress
+        await self.carry_out(steps)
 
+    async def start_cluster(self) -> None:
+        """Start the stack's units, and leave no file of tuchanka's."""
+        await control.start_units(self.machine, *self.settings.services)
 
-async def _copy_anew(deployment: Deployment, tools: Tools, instance: Instance, node: str, progress: Progress) -> None:
-    """The ban keeps Pacemaker away from the data, also if the node reboots or this command is killed."""
-
-    def still_runs(state: PacemakerState) -> str:
-        copy = state.instance(instance.name).copy(node)
-        return f"{instance.name} runs on {node}" if copy and copy.role != "stopped" else ""
-
-    source, paths = "", instance.paths
-    if has_lock_file(instance):  # that agent writes primary_conninfo only when it starts the server
-        host, user = (
-            await tools.read_parameter(instance, "master_ip"),
-            await tools.read_parameter(instance, "repuser"),
+    async def clean_up(self, kept: KeptInstance) -> None:
+        """Remove the agent's lock file, the ban and the failures."""
+        contact, instance = (
+            await control.find_contact(self.deployment, self.cluster),
+            self.cluster.instance(kept.name),
         )
-        source = f"host={host} port={instance.port} user={user or 'postgres'}"
-    with progress.step("base backup", node) as note:
+        tools = Tools(contact.machine, self.cluster)
+        if has_lock_file(instance) and kept in self._find_broken(contact.state):
+            directory = await tools.read_parameter(instance, "tmpdir", "/var/lib/pgsql/tmp")
+            await self.machine.run(["rm", "-f", f"{directory}/PGSQL.lock"], user="postgres")
+        await tools.lift_ban(instance, self.node)
+        if contact.state.node(self.node).online:
+            await tools.forget_failures(instance, self.node)
+
+    async def change_data(self, kept: KeptInstance, step: RestoreStep, note: Note) -> None:
+        """Take the base backup. A ban keeps Pacemaker off the data, also after a reboot or an interruption."""
+        instance, paths, node, source = self.cluster.instance(step.instance), kept.paths, self.node, ""
+        tools = Tools(self.deployment.machine(await self.locate_primary(kept)), self.cluster)
+
+        def find_running(state: PacemakerState) -> str:
+            copy = state.instance(kept.name).copy(node)
+            return f"{kept.name} runs on {node}" if copy and copy.role != "stopped" else ""
+
+        if has_lock_file(instance):  # that agent writes primary_conninfo only when it starts the server
+            user = await tools.read_parameter(instance, "repuser", "postgres")
+            source = f"host={await tools.read_parameter(instance, 'master_ip')} port={kept.port} user={user}"
         await tools.ban(instance, node)
-        await control.wait_for(deployment, tools.cluster, still_runs, f"the stop of {instance.name} on {node}", note)
+        await control.wait_for(
+            self.deployment, self.cluster, find_running, f"the stop of {kept.name} on {node}", note
+        )
+        note(step.summary)
         argv = ["sh", "-c", COPY_ANEW, "copy", paths.programs, paths.data, paths.config, source]
-        done = await run_long(deployment.machine(node), argv, what="the base backup", user="postgres", check=False)
+        done = await run_long(self.machine, argv, what="the base backup", user="postgres", check=False)
         if done.status:
             what, _, hint = " ".join(done.stderr.split()).rpartition("; ")
             if done.status != REFUSED:
                 what, hint = f"the base backup failed: {' '.join(done.stderr.split())}", "correct that, and repeat"
-            raise DeploymentError(f"{what} ({instance.name} stays banned from the node)", where=node, hint=hint)
-        note(
-            done.stdout.strip() and f"the old data is in {done.stdout.strip()}; delete it when you no longer need it"
-        )
+            raise DeploymentError(f"{what} ({kept.name} stays banned from the node)", where=node, hint=hint)
+        if old := done.stdout.strip():
+            note(f"the old data is in {old}; delete it when you no longer need it")
 
+    async def wait_for_standbys(self, names: Iterable[str]) -> list[str]:
+        """Wait for all standbys, or raise ``DeadlineExceeded``: only ``--force`` leads to another method."""
 
-async def _carry_out(
-    deployment: Deployment, cluster: Cluster, node: str, steps: list[PlannedStep], progress: Progress
-) -> None:
-    machine, contact = deployment.machine(node), await control.find_contact(deployment, cluster)
-    tools = Tools(contact.machine, cluster)
-    for instance in (cluster.instance(step.instance) for step in steps if step.action == COPY):
-        await _copy_anew(deployment, tools, instance, node, progress)
-    rejoining = [cluster.instance(step.instance) for step in steps if step.action == REJOIN]
-    with progress.step("restore", node) as note:
-        for instance in rejoining:
-            if has_lock_file(instance) and not is_in_order(contact.state, instance, node):
-                folder = await tools.read_parameter(instance, "tmpdir", "/var/lib/pgsql/tmp")
-                await machine.run(["rm", "-f", f"{folder}/PGSQL.lock"], user="postgres")
-            await tools.lift_ban(instance, node)
-            if contact.state.node(node).online:
-                await tools.forget_failures(instance, node)
-        if not contact.state.node(node).stack_running:
-            units = ["corosync", *["corosync-qdevice"] * cluster.witness, "pacemaker"]
-            await control.start_units(machine, *units)
+        def find_missing(state: PacemakerState) -> str:
+            if not state.node(self.node).online:
+                return f"{self.node} is not online"
+            if not state.node(self.node).standby and (broken := self._find_broken(state)):
+                return f"{broken[0].name} on {self.node} is not streaming; --force takes a base backup"
+            return ""
 
-        def missing(state: PacemakerState) -> str:
-            if not state.node(node).online:
-                return f"{node} is not online"
-            lacking = [
-                own.name for own in rejoining if not (state.node(node).standby or is_in_order(state, own, node))
-            ]
-            return f"{lacking[0]} on {node} is not streaming; --force takes a base backup" if lacking else ""
-
-        await control.wait_for(deployment, cluster, missing, f"the return of {node}", note)
+        with self.show("streaming") as note:
+            await control.wait_for(self.deployment, self.cluster, find_missing, f"the return of {self.node}", note)
+        return []

@@ -15,7 +15,7 @@ from tuchanka.cluster.deployment.progress import Note, Progress, Silent
 from tuchanka.node import crm
 from tuchanka.postgres.readiness import Reason
 from tuchanka.stacks.common.adopted import ASK_S, begin_empty_audit, complete_state
-from tuchanka.stacks.pacemaker.adopt import rejoin
+from tuchanka.stacks.pacemaker.adopt.rejoin import AdoptedRestorer
 from tuchanka.stacks.pacemaker.adopt.tools import Tools, clone_of, has_lock_file
 from tuchanka.stacks.pacemaker.observe import nodes
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
@@ -93,9 +93,9 @@ class AdoptedPacemaker(Pacemaker):
         self, deployment: Deployment, cluster: Cluster, node: str, only: str | None = None
     ) -> None:
         """Let a former primary rejoin whose data needs no change."""
-        plan = await rejoin.plan_node(deployment, cluster, node, only)
+        plan = await AdoptedRestorer(deployment, cluster, node, only).offer()
         for step in plan.steps:
-            if step.action == rejoin.COPY:
+            if step.action == "base-backup":
                 what = f"{step.instance} needs a base backup: {step.why}"
                 raise SwitchoverRefused(what, where=node, hint=f"run 'tuchanka restore {node}'")
         await plan.carry_out(Silent())
@@ -159,13 +159,13 @@ class AdoptedPacemaker(Pacemaker):
         self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> Restore:
         """Plan the restore of the instance, or of every instance on the node."""
-        return await rejoin.plan_node(deployment, cluster, node, instance, force=force)
+        return await AdoptedRestorer(deployment, cluster, node, instance, force=force).offer()
 
     async def plan_restore_all(
         self, deployment: Deployment, cluster: Cluster, *, force: bool
     ) -> tuple[PlannedStep, ...]:
         """Plan for each node."""
-        plans = [await rejoin.plan_node(deployment, cluster, node.name, force=force) for node in cluster.nodes]
+        plans = [await AdoptedRestorer(deployment, cluster, node.name, force=force).offer() for node in cluster.nodes]
         return tuple(step for plan in plans for step in plan.steps)
 
     async def restore_all(
@@ -174,7 +174,7 @@ class AdoptedPacemaker(Pacemaker):
         """Restore one node after another."""
         steps: list[PlannedStep] = []
         for node in (node.name for node in cluster.nodes if node.name not in away):
-            plan = await rejoin.plan_node(deployment, cluster, node, force=force)
+            plan = await AdoptedRestorer(deployment, cluster, node, force=force).offer()
             if plan.steps:
                 await plan.carry_out(progress)
             steps += plan.steps

@@ -3,22 +3,22 @@
 from collections.abc import Collection
 from functools import partial
 
-from tuchanka.base.errors import DeadlineExceeded, RestoreRefused
+from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.waiting import together, wait_until
+from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.unknowns import find_start_unknowns, find_unknown_copies, observe_until_known
 from tuchanka.machines.base import Power, make_ready
-from tuchanka.node.restore.plan import RestoreStep
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.control import wait_healthy
 from tuchanka.stacks.pacemaker.restore import cold_start
-from tuchanka.stacks.pacemaker.restore import repair as restore
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan
 from tuchanka.stacks.pacemaker.restore.needs import may_serve, need_of, nodes_down, to_restore
+from tuchanka.stacks.pacemaker.restore.repair import RemoteRestorer
 from tuchanka.topology.types import Cluster
 
 SETTLE_S = 60.0
@@ -42,19 +42,8 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
         state = await _settle_or_start_anew(deployment, cluster, progress)
     else:
         cold = await cold_start.plan(deployment, cluster)
-        cold.refuse_losses(cluster.name)
-        for name in cold.parted:
-            raise RestoreRefused(
-                (
-                    f"{name}: {cold.best[name]} has {cold.why[name]}, "
-                    "so either node may have the only copy of some commits"
-                ),
-                where=cluster.name,
-                hint=(
-                    f"run 'tuchanka restore {cluster.name}', "
-                    "which asks before it starts the cluster with the first of these nodes"
-                ),
-            )
+        for ranking in cold.rankings.values():
+            ranking.refuse_doubt(cluster.name)
         state = await start_from_nothing(deployment, cluster, cold, progress)
     for attempt in range(1, ATTEMPTS + 1):
         if to_restore(state) or any(node.failures for node in state.nodes):
@@ -137,17 +126,18 @@ async def restore_all(
     *,
     force: bool = False,
     away: Collection[str] = (),
-) -> dict[str, tuple[RestoreStep, ...]]:
+) -> dict[str, tuple[PlannedStep, ...]]:
     """Restore every node of a settled cluster that has to be, and return node → steps.
 
     Those that are down come first and all at once, then, one after another, what doesn't stream by itself even now:
     a cluster stopped on several nodes at the same time might lose its quorum. Those that are ``away`` stay so.
     """
-    done: dict[str, tuple[RestoreStep, ...]] = {}
+    done: dict[str, tuple[PlannedStep, ...]] = {}
 
     async def restore_node(name: str) -> None:
-        done[name] = await restore.plan(deployment, cluster, name, None, force=force)
-        await restore.carry_out(deployment, cluster, name, done[name], progress, force=force)
+        restore = await RemoteRestorer(deployment, cluster, name, force=force).offer()
+        done[name] = restore.steps
+        await restore.carry_out(progress)
 
     await together(*(restore_node(name) for name in nodes_down(state) if name not in away))
     for name in await find_nodes_to_restore(deployment, cluster, {*done, *away}):

@@ -1,16 +1,15 @@
 """Restores and cold starts in the form in which any stack offers them: see ``cluster.contract.restore``."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.waiting import wait_until
-from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Restore
+from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
-from tuchanka.node.restore.plan import RestoreStep
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.render.files import noticed_ms
@@ -42,10 +41,10 @@ async def plan_cold_start(
         cold.refuse_losses(cluster.name)
     if purpose == "start" and not (cold.away or cold.behind):
         return None  # every copy can simply be started
-    steps = _for_any_stack(cold_start.cold_steps(cold))
+    steps = cold_start.list_steps(cold)
     if rest := [node.name for node in cluster.nodes if node.name not in cold.start]:
         steps += (PlannedStep("first", "", f"then restore {', '.join(rest)}"),)
-    choice = "; ".join(f"{name} from {cold.best[name]} ({why})" for name, why in cold.why.items())
+    choice = "; ".join(f"{name} from {ranking.best} ({ranking.why})" for name, ranking in cold.rankings.items())
     carry_out = partial(bring_up.start_from_nothing, deployment, cluster, cold)
     if not cold.losses:
         return ColdStart(steps, choice, cold.away, carry_out)
@@ -73,23 +72,11 @@ async def _gets_primary(deployment: Deployment, cluster: Cluster, purpose: Purpo
     return False
 
 
-async def plan_node(
-    deployment: Deployment, cluster: Cluster, node: str, instance: str | None, *, force: bool
-) -> Restore:
-    """Plan the restore of one node; see ``repair.plan``."""
-    steps = await repair.plan(deployment, cluster, node, instance, force=force)
-
-    async def carry_out(progress: Progress) -> None:
-        if steps:
-            await repair.carry_out(deployment, cluster, node, steps, progress, instance=instance, force=force)
-
-    return Restore(_for_any_stack(steps), carry_out)
-
-
 async def plan_all(deployment: Deployment, cluster: Cluster, *, force: bool) -> tuple[PlannedStep, ...]:
     """Return the steps for every node with a copy that doesn't stream."""
     failed = await bring_up.find_nodes_to_restore(deployment, cluster)
-    return _for_any_stack(*[await repair.plan(deployment, cluster, node, None, force=force) for node in failed])
+    plans = [await repair.RemoteRestorer(deployment, cluster, node, force=force).offer() for node in failed]
+    return tuple(step for plan in plans for step in plan.steps)
 
 
 async def restore_all(
@@ -98,9 +85,4 @@ async def restore_all(
     """Let the cluster settle, restore what doesn't stream then, and return the steps."""
     state = await bring_up.settle(deployment, cluster, progress)
     done = await bring_up.restore_all(deployment, cluster, state, progress, force=force, away=away)
-    return _for_any_stack(*done.values())
-
-
-def _for_any_stack(*plans: Iterable[RestoreStep]) -> tuple[PlannedStep, ...]:
-    # The plan has a type of its own, as the nodes' program runs it without ``lab``.
-    return tuple(PlannedStep(step.action, step.instance, step.text, step.why) for steps in plans for step in steps)
+    return tuple(step for steps in done.values() for step in steps)

@@ -14,8 +14,9 @@ from tests.stacks.pacemaker.pair.simulation.world import World
 from tuchanka.node.pair.keeper import change_marks
 from tuchanka.node.postgres.controldata import ControlData, position_text
 from tuchanka.node.postgres.wal import Log
-from tuchanka.node.restore.pair_marks import KEEPER, declare_sole
-from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan, Found, make_cold_plan
+from tuchanka.node.restore.pair_marks import KEEPER, declare_sole, record_run_by_hand
+from tuchanka.node.restore.ranking import Found
+from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan, make_cold_plan
 
 REASONS_TO_ASK = {"revert", "promote by hand", "run by hand", "delete state"}
 HEAL_S = 100
@@ -56,7 +57,7 @@ def plan_cold_start(world: World) -> ColdPlan:
     for node in world.nodes:
         node.log(f"has {node.data.wal[-1]} and {found[name, node.name].marks}")
     best = find_best(world, plan)
-    best.log(f"goes first: {plan.losses or plan.why}")
+    best.log(f"goes first: {plan.losses or plan.rankings[name].why}")
     if plan.losses:
         if not world.injected & REASONS_TO_ASK:
             raise Violation("a cold start with both nodes asks without reason")
@@ -76,10 +77,16 @@ def start_cold(world: World, effects: float = math.inf) -> None:
     if plan.losses or not judge.trusts_marks:
         judge.commits, judge.trusts_marks = [*filter(best.data.has, judge.commits)], False
 
+    async def set_marks() -> None:
+        name, shells = world.setup.instance.name, [Shell(node, process) for node in world.nodes]
+        marks = {shell.name: plan.found[name, shell.name].marks for shell in shells}
+        for shell in shells:
+            await record_run_by_hand(shell, name, marks[shell.name])
+        await declare_sole(shells, name, best.name, marks, is_forced=bool(plan.losses))
+
     def declare() -> None:
-        shells = [Shell(node, process) for node in world.nodes]
         with suppress(StopIteration):
-            declare_sole(shells, world.setup.instance.name, best.name, is_forced=bool(plan.losses)).send(None)
+            set_marks().send(None)
 
     process = Process(world.timers, declare)
     if world.run_to_effect(world.setup.dead_peer_s + 1, effects):

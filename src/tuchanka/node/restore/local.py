@@ -1,0 +1,103 @@
+"""A node's restore of itself, without superuser access to other servers and without a login on other nodes."""
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import replace
+
+from tuchanka.base.directories import parent_of
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
+from tuchanka.base.instance_paths import PGPASS
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import wait_until
+from tuchanka.node.postgres import replicator
+from tuchanka.node.postgres.long_work import wait_for_servers
+from tuchanka.node.postgres.storage import flush_command
+from tuchanka.node.postgres.work_state import Note, thin_out
+from tuchanka.node.restore import node_state
+from tuchanka.node.restore.facts import Capabilities, CopySeen, NodeSeen, PrimarySeen
+from tuchanka.node.restore.node_state import KeptInstance, NodeSettings
+from tuchanka.node.restore.restorer import Restorer, Steps
+
+START_S = 90.0
+
+
+class LocalRestorer(Restorer):
+    """Runs on the node; ``say`` gets each line for the user."""
+
+    capabilities = Capabilities(can_rewind=False, can_reach_peers=False)
+
+    def __init__(
+        self, machine: Runner, settings: NodeSettings, say: Note, names: Sequence[str] = (), *, force: bool = False
+    ) -> None:
+        super().__init__(machine, settings, names, force=force)
+        self.say = thin_out(say)
+
+    def show(self, stage: str) -> AbstractContextManager[Note]:
+        """Print the details without their stage."""
+        return nullcontext(self.say)
+
+    async def observe(self) -> NodeSeen:
+        """Ask the node's own Pacemaker and servers."""
+        return await node_state.observe_node(self.machine, self.settings)
+
+    async def survey(self) -> NodeSeen:
+        """Find the primaries over the replication protocol."""
+        await replicator.has_password(self.machine)
+        node = await self.observe()
+        servers = dict(node.servers)
+        for kept in self.instances:
+            server = servers[kept.name]
+            if server.is_unknown:
+                what = f"the state of {kept.name} is unknown: Pacemaker or PostgreSQL did not answer in time"
+                raise DeploymentError(what, where=self.node, hint="check the node's load, then repeat the command")
+            if not (server.streams or server.primary):
+                primary = await node_state.find_primary(self.machine, self.settings, kept)
+                servers[kept.name] = replace(server, primary=primary)
+                for peer in () if primary else kept.others:
+                    await self.check_login(kept, peer, "password|pg_hba")
+        return replace(node, servers=servers)
+
+    async def locate_primary(self, kept: KeptInstance) -> str:
+        """Return the peer that accepts writes."""
+        if primary := await node_state.find_primary(self.machine, self.settings, kept):
+            return primary
+        what = f"{kept.name} has no primary any more"
+        raise DeploymentError(what, where=self.settings.cluster, hint="run 'mon' for the cause")
+
+    async def inspect_primary(self, kept: KeptInstance, primary: str, copy: CopySeen) -> PrimarySeen:
+        """Ask over the replication protocol."""
+        return await node_state.inspect_peer(self.machine, kept, primary)
+
+    async def ask_position(self, kept: KeptInstance, primary: str) -> str:
+        """Ask over the replication protocol."""
+        return (await node_state.inspect_peer(self.machine, kept, primary)).position
+
+    async def start_cluster(self) -> None:
+        """Start the stack's units."""
+        await self.machine.run(["systemctl", "start", *self.settings.services], timeout=START_S)
+
+    async def stop_cluster(self) -> None:
+        """Stop the stack's units, Pacemaker first."""
+        data = [kept.paths.data for kept in self.settings.instances]
+        for service in reversed(self.settings.services):
+            await wait_for_servers(self.machine, ["systemctl", "stop", service], data, what=f"the stop of {service}")
+
+    async def tell_pacemaker(self, kept: KeptInstance, command: list[str]) -> None:
+        """Repeat the command until the node's Pacemaker takes it; a Pacemaker that has exited is started again."""
+
+        async def try_once() -> bool:
+            try:
+                await self.start_cluster()
+                await self.machine.run(command)
+            except (CommandFailed, DeadlineExceeded):
+                return False
+            return True
+
+        what = f"an answer to {command[0]} for {kept.name}"
+        await wait_until(try_once, deadline_s=START_S, interval_s=1, what=what, hint="run 'mon' for details")
+
+    async def carry_out(self, steps: Steps) -> None:
+        """Carry out the steps, and flush the password file and the marks in and beside the data directories."""
+        await super().carry_out(steps)
+        paths = [PGPASS, *(kept.paths.data for kept in self.instances)]
+        await self.machine.run(flush_command(*paths, *map(parent_of, paths)), user="postgres")

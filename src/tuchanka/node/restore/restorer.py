@@ -1,0 +1,322 @@
+"""The restore of one node: inspects its copies, plans, and carries the steps out until the standbys stream.
+
+A subclass gives ``Restorer`` its access to the cluster: from the node, from tuchanka, or to an adopted cluster.
+"""
+
+import re
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass, field, replace
+
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
+from tuchanka.base.instance_paths import PGPASS
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import wait_until
+from tuchanka.node.postgres import pg_ctl, replicator, trial_start
+from tuchanka.node.postgres.base_backup import base_backup
+from tuchanka.node.postgres.data_files import handle
+from tuchanka.node.postgres.discarded_wal import save_wal
+from tuchanka.node.postgres.identity import RECORDS, forget_identifier_command, refuse_other_server
+from tuchanka.node.postgres.long_work import Meter
+from tuchanka.node.postgres.recover import make_standby, recover
+from tuchanka.node.postgres.storage import flush_command
+from tuchanka.node.postgres.work_state import Note
+from tuchanka.node.postgres.work_unit import Command, find_work, wait_for_work
+from tuchanka.node.restore import copy_facts
+from tuchanka.node.restore.facts import (
+    METHODS,
+    NO_PRIMARY,
+    Capabilities,
+    CopySeen,
+    NodeSeen,
+    PrimarySeen,
+    Seen,
+    ServerSeen,
+)
+from tuchanka.node.restore.node_state import KeptInstance, NodeSettings
+from tuchanka.node.restore.plan import RestoreStep, make_plan
+
+Steps = tuple[RestoreStep, ...]
+STREAM_S = 20.0
+"""A standby that answers and makes no progress streams within this time, or its data does not fit the primary's."""
+
+
+class Restorer(ABC):
+    """Restores the instances with these ``names`` on one node; without names, all its instances."""
+
+    capabilities = Capabilities()
+    streaming_timeout_s = 120.0
+
+    def __init__(self, machine: Runner, settings: NodeSettings, names: Sequence[str], *, force: bool) -> None:
+        self.machine, self.settings, self.node, self.force = machine, settings, settings.node, force
+        self.instances = tuple(map(settings.instance, names)) or settings.instances
+        self.failed_methods: dict[str, set[str]] = {kept.name: set() for kept in self.instances}
+
+    @abstractmethod
+    def show(self, stage: str) -> AbstractContextManager[Note]:
+        """Show a stage to the user; the yielded function reports details."""
+
+    @abstractmethod
+    async def observe(self) -> NodeSeen:
+        """Return the node's present state, which may lack the primaries on other nodes."""
+
+    @abstractmethod
+    async def survey(self) -> NodeSeen:
+        """Return the node's state with all that a plan depends on, or raise if any of that is unknown."""
+
+    @abstractmethod
+    async def locate_primary(self, kept: KeptInstance) -> str:
+        """Return the node that has the instance's primary now, or raise ``DeploymentError``."""
+
+    @abstractmethod
+    async def inspect_primary(self, kept: KeptInstance, primary: str, copy: CopySeen) -> PrimarySeen:
+        """Ask the primary for its history and its size."""
+
+    @abstractmethod
+    async def ask_position(self, kept: KeptInstance, primary: str) -> str:
+        """Return the primary's current LSN."""
+
+    @abstractmethod
+    async def start_cluster(self) -> None:
+        """Start the cluster stack on the node; safe to repeat."""
+
+    @abstractmethod
+    async def stop_cluster(self) -> None:
+        """Stop the cluster stack on the node."""
+
+    @abstractmethod
+    async def tell_pacemaker(self, kept: KeptInstance, command: list[str]) -> None:
+        """Run one of Pacemaker's programs on a node that is in the cluster."""
+
+    async def plan(self) -> Steps:
+        """Return the steps, and change no data. Nothing else can be planned while a unit works on the data.
+
+        Raises:
+            RestoreRefused, DeploymentError: see ``make_plan`` and ``check_method``.
+        """
+        work = {kept.name: await find_work(self.machine, kept.paths) for kept in self.instances}
+        if running := {name: f"attach to the running {state}" for name, state in work.items() if state}:
+            return tuple(RestoreStep("attach", name, f"{what}, then plan again") for name, what in running.items())
+        node = await self.survey()
+        copies = [await self.inspect(kept, node.servers[kept.name]) for kept in self.instances]
+        steps = make_plan(copies, node, force=self.force, capabilities=self.capabilities)
+        for step in (step for step in steps if step.action in METHODS):
+            await self.check_method(self.settings.instance(step.instance), step.action, node)
+        return steps
+
+    async def inspect(self, kept: KeptInstance, server: ServerSeen) -> Seen:
+        """Inspect a copy before its primary, so that the copy cannot seem to be ahead."""
+        machine, paths, primary = self.machine, kept.paths, server.primary
+        await refuse_other_server(machine, paths, kept.port)
+        copy = await copy_facts.inspect_copy(machine, paths)
+        seen = Seen(kept.name, self.node, copy, primary, NO_PRIMARY, server.streams, server.in_recovery is False)
+        if server.streams or primary is None or primary == self.node:
+            return seen
+        source, address = await self.inspect_primary(kept, primary, copy), kept.others[primary]
+        seen = replace(
+            seen,
+            copy=replace(copy, room=await copy_facts.measure_free_space(machine, paths, copy, source)),
+            source=source,
+            tried=frozenset(self.failed_methods[kept.name]),
+            tail=await copy_facts.count_own_commits(machine, paths, copy, source),
+            other_log=await copy_facts.has_other_wal(machine, paths, copy, source, address, kept.port),
+        )
+        return await copy_facts.add_expected_wal(
+            seen, paths, lambda: self.ask_position(kept, primary), self.capabilities
+        )
+
+    async def check_method(self, kept: KeptInstance, method: str, node: NodeSeen) -> None:
+        """Raise ``DeploymentError`` if the copy could not log in at its primary, or not start, whatever its data."""
+        await self.check_login(kept, str(node.servers[kept.name].primary))
+        if method == "restart" and kept.name not in node.failed:
+            return  # the cluster's own start takes no longer than a test
+        if complaint := await trial_start.refusal(self.machine, kept.paths):
+            raise self._explain_failed_start(kept.name, complaint)
+
+    async def check_login(self, kept: KeptInstance, peer: str, pattern: str = ".") -> None:
+        """Log in at a peer as a standby, and raise ``DeploymentError`` for a refusal that matches the pattern."""
+        refusal = await replicator.refusal(self.machine, kept.others[peer], kept.port)
+        if re.search(pattern, refusal):
+            hint = f"check the network path to {peer} and its pg_hba.conf"
+            if "password" in refusal:
+                hint = f"set the password of 'replicator' on the primary to that in {PGPASS}, or correct that file"
+            raise DeploymentError(f"{kept.name}: {peer} rejects the login: {refusal}", where=self.node, hint=hint)
+
+    def _explain_failed_start(self, instance: str, complaint: str) -> DeploymentError:
+        hint = "correct the cause on that node, then restore again; a new copy would not help"
+        return DeploymentError(f"{instance} can't start: {complaint}", where=self.node, hint=hint)
+
+    async def carry_out(self, steps: Steps) -> None:
+        """Carry out the steps, and after a method has failed, those of a new plan without that method.
+
+        Raises:
+            DeploymentError: a standby does not stream although its data was copied, or a copy would not help.
+        """
+        while (failed := await self._attempt(steps)) or any(step.action == "attach" for step in steps):
+            for name, method in failed.items():
+                complaint = await trial_start.last_words(self.machine, self.settings.instance(name).paths)
+                if trial_start.NOT_THE_DATA.search(complaint):
+                    raise self._explain_failed_start(name, complaint)
+                if method == "base-backup":
+                    what = f"{name} does not stream although its data was copied from the primary"
+                    hint = f"'journalctl -t postgres-{name}' on that node has the server's log"
+                    raise DeploymentError(f"{what}: {complaint}" if complaint else what, where=self.node, hint=hint)
+                self.failed_methods[name].add(method)
+            steps = await self.plan()
+
+    async def _attempt(self, steps: Steps) -> dict[str, str]:
+        """Carry out the steps until a method fails, and return instance → failed method."""
+        methods = {step.instance: step.action for step in steps if step.action in METHODS}
+        last_start = [step for step in steps if step.action in {"start-cluster", "clean-up"}][-1:]
+        for step in steps:
+            try:
+                with self.show("restore") as note:
+                    note(step.summary)
+                    if step.evidence:
+                        await self.machine.run(["logger", "--tag=restore", "--", step.text], check=False)
+                    await self.do_step(step, note)
+            except (CommandFailed, DeadlineExceeded):
+                if step.action not in {"rewind", "delta", "recover"}:
+                    raise
+                return {step.instance: methods[step.instance]}
+            if step in last_start and (missing := await self.wait_for_standbys(methods)):
+                return {name: methods[name] for name in missing}
+        return {}
+
+    async def do_step(self, step: RestoreStep, note: Note) -> None:
+        """Carry out one step; ``note`` gets the progress of a long step."""
+        match step.action:
+            case "stop-cluster":
+                await self.stop_cluster()
+            case "start-cluster":
+                await self.start_cluster()
+            case "forget-score":  # PAF stores its scores until they are deleted; a stale score could win an election
+                score = ["--lifetime=forever", "--node", self.node, "--name", f"master-{step.instance}"]
+                await self.tell_pacemaker(
+                    self.settings.instance(step.instance), ["crm_attribute", *score, "--delete"]
+                )
+            case "clean-up":
+                await self.clean_up(self.settings.instance(step.instance))
+            case _:
+                await self.change_data(self.settings.instance(step.instance), step, note)
+
+    async def clean_up(self, kept: KeptInstance) -> None:
+        """Let Pacemaker try the instance on the node again."""
+        await self.tell_pacemaker(kept, ["crm_resource", "--cleanup", "--resource", kept.name, "--node", self.node])
+
+    async def change_data(self, kept: KeptInstance, step: RestoreStep, note: Note) -> None:
+        """Carry out a step on one copy's files."""
+        machine, paths = self.machine, kept.paths
+        match step.action:
+            case "save-wal" if step.wal:
+                await save_wal(machine, paths, step.wal)
+            case "attach":
+                await wait_for_work(machine, paths, note)
+            case "stop-server":
+                await pg_ctl.stop(machine, paths)
+            case "restart":
+                await handle(machine, paths, "drop-copies")
+                await make_standby(machine, paths)
+            case "recover":
+                await recover(machine, paths)
+            case "keep-copy":
+                await handle(machine, paths, "keep-copy", note=note)
+            case "delete-data":
+                await handle(machine, paths, "delete")
+            case "base-backup":
+                await self.copy_data(kept, await self.locate_primary(kept), note)
+            case "drop-old":
+                await self._wait_for(lambda node: node.servers[kept.name].streams, f"{kept.name} streaming", note)
+                await handle(machine, paths, "drop-old")
+            case _:
+                raise AssertionError(f"{step.action} was planned without the capability for it")
+
+    async def copy_data(self, kept: KeptInstance, primary: str, note: Note) -> None:
+        """Take a base backup, and remove the records of the old data."""
+        forget = [Command(argv, user=None) for argv in (forget_identifier_command(kept.name), flush_command(RECORDS))]
+        forget.append(Command(["rm", "-f", kept.paths.rewinder]))
+        try:
+            await base_backup(self.machine, kept.paths, kept.others[primary], kept.port, note=note, afterwards=forget)
+        except CommandFailed as error:
+            if file := find_unreadable_file(error.output):
+                raise explain_unreadable_file(primary, kept.name, file) from error
+            raise
+
+    async def wait_for_standbys(self, names: Iterable[str]) -> list[str]:
+        """Wait until the standbys receive WAL or it is clear that they will not; return those that do not."""
+        watch = StreamingWatch(tuple(names))
+        with self.show("streaming") as note:
+            with suppress(DeadlineExceeded):  # the standbys that are still waiting have failed
+                await self._wait_for(lambda node: watch.is_decided(time.monotonic(), node), "streaming", note)
+            if missing := watch.hopeless or watch.waiting:
+                note(f"{', '.join(missing)} does not stream")
+        return missing
+
+    async def _wait_for(self, holds: Callable[[NodeSeen], bool], what: str, note: Note) -> None:
+        """Wait for a state of the node, as long as its servers make progress.
+
+        Pacemaker exits if the coordinator does not admit it, as after the node was lost while the coordinator was
+        fetching its configuration. That says nothing about the data, and the next start is admitted.
+        """
+        meter, node = Meter(self.machine, servers=[kept.paths.data for kept in self.instances]), NodeSeen(self.node)
+
+        async def observe_once() -> bool:
+            nonlocal node
+            node = await self.observe()
+            await meter.measure()
+            if node.can_start and not node.stack_running:
+                note("Pacemaker has exited, and is started again")
+                await self.start_cluster()
+            return holds(node)
+
+        await wait_until(
+            observe_once,
+            deadline_s=self.streaming_timeout_s,
+            interval_s=0.3,
+            what=f"{what} on {self.node}",
+            remaining=lambda: {**meter.remaining, **node.backlog},
+            hint="the old data is kept; restore again later",
+        )
+
+
+@dataclass(slots=True)
+class StreamingWatch:
+    """The standbys that were started: ``waiting`` receive no WAL yet, and of these, ``hopeless`` never will."""
+
+    names: tuple[str, ...]
+    receiving: frozenset[str] = frozenset()
+    hopeless: list[str] = field(default_factory=list)
+    stuck_since: dict[tuple[str, str], float] = field(default_factory=dict)
+
+    @property
+    def waiting(self) -> list[str]:
+        """The standbys that were not seen receiving WAL."""
+        return [name for name in self.names if name not in self.receiving]
+
+    def is_decided(self, now: float, node: NodeSeen) -> bool:
+        """Record the state at a monotonic time. A standby that replays from an archive advances without streaming."""
+        self.receiving = frozenset(name for name, server in node.servers.items() if server.receives)
+        self.hopeless = [name for name in self.waiting if self._is_hopeless(name, now, node)]
+        return bool(self.hopeless) or not self.waiting
+
+    def _is_hopeless(self, name: str, now: float, node: NodeSeen) -> bool:
+        server = node.servers[name]
+        if server.in_recovery is None:
+            return name in node.failed
+        return now - self.stuck_since.setdefault((name, server.position), now) > STREAM_S
+
+
+def find_unreadable_file(output: str) -> str:
+    """Return the file that the primary could not read, according to pg_basebackup's output; empty if none."""
+    found = re.search(r'ERROR:.*could not open (?:file|directory) "([^"]+)": Permission denied', output)
+    return found[1] if found else ""
+
+
+def explain_unreadable_file(primary: str, instance: str, file: str) -> DeploymentError:
+    """Return the error for a file that the primary's server cannot read."""
+    what = f"{instance}: its server can't read {file}, so its data can't be copied"
+    return DeploymentError(
+        what, where=primary, hint="move that file out of the data directory, or make postgres its owner"
+    )
