@@ -52,7 +52,9 @@ async def _stage(machine: Node, topology: Topology, paths: Collection[str], secr
     files = {path: wanted[path] for path in paths if path in wanted}
     prepare, exchange, finish = [f"install -d -m 700 {REPLACED}"], [], []
     packaged = {path for path in paths if path.startswith(LINK) and wanted.keys() >= render_package().keys()}
-    if packaged:  # first, since the launchers need it
+    has_launcher = any(file.content.startswith(LAUNCHER) for file in files.values())
+    # A launcher needs the package first, also when a migration writes that launcher before the node's update.
+    if packaged or (has_launcher and (await machine.run(["test", "-e", LINK], check=False)).status):
         exchange.append(await stage_package(machine))
     for path in paths:
         new, place = path + NEW, find_impact(topology, machine.name, path).new_path or path
