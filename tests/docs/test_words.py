@@ -9,7 +9,8 @@ PROSE = sorted(
     file
     for place in (*READ, "README.md", "CHANGELOG.md", "ARCHITECTURE.md", "CONTRIBUTING.md")
     for file in ([ROOT / place] if (ROOT / place).is_file() else (ROOT / place).rglob("*"))
-    if file.is_file() and file.suffix in {"", ".py", ".md", ".toml", ".j2", ".sh", ".pl", ".html", ".css", ".js"}
+    if file.is_file()
+    and file.suffix in {"", ".py", ".md", ".toml", ".j2", ".sh", ".pl", ".pm", ".html", ".css", ".js"}
     if "__pycache__" not in file.parts
 )
 # What was recorded, and what is rendered, isn't written here.

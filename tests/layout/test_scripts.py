@@ -41,9 +41,11 @@ def test_shellcheck_accepts_every_shell_script():
         assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.parametrize("name", find_files("*.pl"))
+@pytest.mark.parametrize("name", find_files("*.p[lm]"))
 def test_every_perl_script_compiles(name: str):
-    done = subprocess.run(["perl", "-c", name], cwd=SOURCE, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        ["perl", "-Inode/agent", "-c", name], cwd=SOURCE, capture_output=True, text=True, check=False
+    )
     assert done.returncode == 0, done.stderr
 
 

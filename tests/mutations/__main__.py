@@ -26,7 +26,7 @@ TESTS_FAILED, IMPORT_FAILED = 1, 2
 
 def list_test_patterns(path: str) -> tuple[str, ...]:
     """Return the tests of a file of the package, the cheapest first."""
-    if path.endswith(".pl"):
+    if path.endswith((".pl", ".pm")):
         return (f"{STACK}/helpers/test_decisions.py", f"{STACK}/helpers/test_*.py")
     if "/restore/" in path:
         own = (f"{STACK}/test_{name}*.py" for name in ("cold", "pair_marks", "restore", "divergence", "bring_up"))

@@ -15,7 +15,7 @@ AGENT_PARTS = (
 )
 AREAS = {
     "pair": ["node/pair/*.py", "node/corosync.py", "node/agent/pair.pl", "node/agent/fence_commits.pl"],
-    "agent": [f"node/agent/{part}.pl" for part in AGENT_PARTS],
+    "agent": ["node/agent/Common.pm", *(f"node/agent/{part}.pl" for part in AGENT_PARTS)],
     "restore": [
         f"{STACK}/restore/cold_start.py",
         *(f"node/restore/{name}.py" for name in ("plan", "facts", "ranking", "pair_marks")),
@@ -60,7 +60,7 @@ def _find_perl_conditions(source: bytes) -> Iterator[tuple[int, int]]:
 
 def list_mutations(package: Path, path: str) -> Iterator[Mutation]:
     """Yield the mutations of a file. A condition that binds a variable is still evaluated."""
-    source, is_perl = (package / path).read_bytes(), path.endswith(".pl")
+    source, is_perl = (package / path).read_bytes(), path.endswith((".pl", ".pm"))
     for begin, end in sorted(_find_perl_conditions(source) if is_perl else _find_python_conditions(source)):
         old = source[begin:end].decode()
         never, always = ("0", "1") if is_perl else ("False", "True")

@@ -1,393 +1,321 @@
 # SPDX-License-Identifier: MIT
 # Copyright (c) 2026 The tuchanka authors
 #
-# First aid for a PostgreSQL instance that PAF keeps, within the recurring monitor that finds the trouble;
-# ocf:tuchanka:pgsqlms runs it before PAF's own monitor. Pacemaker runs one action of an instance at a time, so no start,
-# stop or promotion can interfere.
+# First aid repairs a server in place, in the recurring monitor of ocf:tuchanka:pgsqlms and before PAF's own monitor.
 #
-# - A server that has crashed is started again where it was, in its role: PostgreSQL's own recovery loses nothing, and is
-#   over in a fraction of the time that demoting, stopping, starting and promoting take.
-# - A server that does not answer for FIRST_AID_HANG_S is killed, every process of it, and then started again as above.
-# - A server whose shared memory was removed rejects all connections, and is started again in the same way.
-# - A standby whose walreceiver has heard nothing for FIRST_AID_SILENT_S hangs as well: one that works gives up before.
-# - A primary that can't write to its data directory is reported in a way that makes Pacemaker move it to another node.
-#   Storage that says nothing has FIRST_AID_STORAGE_S: most of it only pauses (a path changes over, a snapshot is taken), and
-#   to have the node fenced costs more than such a pause.
+# - A crashed server is restarted in its role. Crash recovery loses nothing, and takes a fraction of the time that Pacemaker
+#   needs to demote, stop, start and promote.
+# - A server is killed and restarted if it does not answer for FIRST_AID_HANG_S, if its shared memory was removed, or if its
+#   walreceiver has received nothing for FIRST_AID_SILENT_S.
+# - A primary that cannot write gets a hard error, so that Pacemaker moves it. Stalled storage has FIRST_AID_STORAGE_S to
+#   recover, because most stalls (a path failover, a snapshot) cost less than fencing the node.
 #
-# Demotion and stop of a primary that can't write would wait for a checkpoint that can't be made, until their timeouts.
-# There all processes are killed instead; once they are gone the instance *is* stopped, and no node need be fenced. Those
-# that wait for storage that hangs can't be killed: then both fail at once, and the node is fenced.
+# A demotion or a stop kills a primary that cannot write, instead of waiting for an impossible checkpoint. Processes that wait
+# for hung storage cannot be killed: then the action fails at once, and the node is fenced.
 #
-# The watch over the servers (postgres_watch.pl) has it help at once, outside of a monitor ("at_once"). A lock keeps the
-# two apart, and every other action of the agent, which takes the permit to help away first.
+# postgres-watch also gives first aid between monitors, but only while the monitor's permit file exists. Every other action
+# removes the permit, and waits for the instance's lock.
 #
-# Where a standby has all that the primary has, it helps once in FIRST_AID_AGAIN_S: what goes wrong again sooner is left to
-# PAF and Pacemaker, as is whatever it can't put right; and a primary that reads its log for longer than FIRST_AID_HANG_S
-# makes way for it. Without one it helps every time, and waits. The settings are those of /etc/tuchanka/helpers.conf.
+# If a standby can take over, a primary is restarted only once in FIRST_AID_AGAIN_S, and gives way if its crash recovery takes
+# longer than FIRST_AID_HANG_S. What first aid cannot repair is left to PAF and Pacemaker.
 package FirstAid;
 use strict;
 use warnings;
-use Cwd ();
-use Fcntl qw(LOCK_EX LOCK_NB);
 use POSIX qw(ENOSPC WNOHANG _exit);
-use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC sleep);
+use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC);
+use Common;
 
-$ENV{LC_ALL} = 'C';    # what PostgreSQL's programs say is read here
+my ( $HANG_S, $STORAGE_S, $SILENT_S, $AGAIN_S, $KILL_S ) = ( 5, 15, 13, 300, 2 );
+my $HUNG_AGAIN_S = 0.5;    # the timeout for storage that hung less than a minute ago
+my $PAF_S        = 2;      # the part of the monitor's timeout that is reserved for PAF
+my $WATCH_S      = 2;      # how long postgres-watch waits for the lock, and for the CIB
+my $PROBE_FILE   = 'pgsql_tmp.first-aid';    # base backups, pg_rewind and pg_checksums skip such names
+my ( $ACCEPTS, $REJECTS, $NO_ANSWER ) = ( 0, 1, 2 );    # the exit statuses of pg_isready(1)
+my ( $KILLED, $LEFT_TO_PACEMAKER, $BUSY ) = ( 100, 101, 102 );    # results beside the OCF statuses
 
-my $HANG_S   = 5;
-my $STORAGE_S = 15;
-my $SILENT_S = 13;
-my $AGAIN_S  = 300;
-my $KILL_S   = 2;
-my $AGAIN_HUNG_S = 0.5;    # for storage that was seen to hang less than a minute ago
-my $SPARE_S = 2;    # of the monitor's timeout, for PAF
-my $LOCK_S  = 2;    # so long the watch waits for a monitor that helps itself
-my $CIB_S   = 2;    # so long it waits for Pacemaker's configuration
-my $PROBE   = 'pgsql_tmp.first-aid';    # base backups, pg_rewind and pg_checksums leave such names out
-my ( $OK, $ERR_GENERIC, $ERR_PERM, $PRIMARY ) = ( 0, 1, 4, 8 );
-# No OCF status: every process is gone; it is left to Pacemaker; it has no time for an answer, nor for PAF's questions.
-my ( $ENDED, $LEFT, $BUSY ) = ( 100, 101, 102 );
+my $BEGAN      = $ENV{TUCHANKA_BEGAN} // clock_gettime(CLOCK_MONOTONIC);
+my $TIMEOUT_MS = read_meta('timeout') || 20_000;
+my $lock;    # the instance's open lock file, if it has one
 
-my $lock;         # the instance's lock, where there is a watch over it
-my $successors;   # a file with the addresses of the standbys that streamed when the primary was last well
-
-my $began    = $ENV{TUCHANKA_BEGAN}    // clock_gettime(CLOCK_MONOTONIC);
-my $instance = $ENV{OCF_RESOURCE_INSTANCE} // '';
-my $programs = $ENV{OCF_RESKEY_bindir}     // '';
-my $config   = $ENV{OCF_RESKEY_pgdata}     // '';
-my $data     = $ENV{OCF_RESKEY_datadir}    // '';
-my $resolved = length $data && Cwd::abs_path($data) || $data;    # as the kernel names it
-my @server   = ( '-h', $ENV{OCF_RESKEY_pghost} // '', '-p', $ENV{OCF_RESKEY_pgport} // '' );
-my $stamp    = ( $ENV{OCF_RESKEY_pghost} // '' ) . "/$instance.first-aid";
-my $hung     = "$stamp.hung";
-my $limit_s  = ( $ENV{OCF_RESKEY_CRM_meta_timeout} // 20_000 ) / 1000 - $SPARE_S;
-
-# Takes the settings, name => value; what is not among them keeps its default.
-sub settle {
+sub configure {
     my (%settings) = @_;
-    $HANG_S   = $settings{FIRST_AID_HANG_S}   // $HANG_S;
+    $HANG_S    = $settings{FIRST_AID_HANG_S}    // $HANG_S;
     $STORAGE_S = $settings{FIRST_AID_STORAGE_S} // $STORAGE_S;
-    $SILENT_S = $settings{FIRST_AID_SILENT_S} // $SILENT_S;
-    $AGAIN_S  = $settings{FIRST_AID_AGAIN_S}  // $AGAIN_S;
-    $KILL_S   = $HANG_S / 3 if $HANG_S / 3 > $KILL_S;    # who may be slow to answer may be slow to end
+    $SILENT_S  = $settings{FIRST_AID_SILENT_S}  // $SILENT_S;
+    $AGAIN_S   = $settings{FIRST_AID_AGAIN_S}   // $AGAIN_S;
+    $KILL_S    = $HANG_S / 3 if $HANG_S / 3 > $KILL_S;    # a server that may answer slowly may also exit slowly
     return;
 }
 
-# Runs in a process of its own, as the user of the server: root has room on a full disk. Returns whether PAF needn't go
-# on, the OCF status to end with, and whether what it found is left to Pacemaker. The lock is an open file, if any.
-sub run {
-    ( my $action, $lock, my $place ) = @_;
-    $successors = "$place.successors";
-    my $status = as_user( $action eq 'monitor' ? \&help : sub { end($action) } );
-    return ( 0, $OK, $status == $LEFT ) if $status == $OK || $status == $LEFT;
-    return ( 1, -e "$data/standby.signal" ? $OK : $PRIMARY ) if $status == $BUSY;
-    return ( 1, $status ) if $status != $ENDED;
+# --- In the agent's actions
 
-    # Pacemaker keeps the last failure alone: any other would take the monitor's place, and the primary might begin here anew.
+# Returns whether the action ends without PAF, its OCF status in that case, and whether a failure is left to Pacemaker.
+sub run {
+    ( my $action, $lock ) = @_;
+    my $status = $action eq 'monitor' ? examine_server() : run_as_user( sub { prepare_stop($action) } );
+    return ( 0, $OK, $status == $LEFT_TO_PACEMAKER )          if $status == $OK || $status == $LEFT_TO_PACEMAKER;
+    return ( 1, -e $STANDBY_SIGNAL ? $OK : $RUNNING_PRIMARY ) if $status == $BUSY;
+    return ( 1, $status )                                     if $status != $KILLED;
+
+    # Pacemaker keeps only the last failure. After a soft error, it might promote this copy again.
     return ( 1, $action eq 'stop' ? $OK : $ERR_PERM );
 }
 
-sub as_user {
-    my ($work) = @_;
-    my $pid = fork // return $OK;
-    if ( !$pid ) {
-        my ( undef, undef, $uid, $gid ) = getpwnam( $ENV{OCF_RESKEY_system_user} // 'postgres' );
-        exit $OK if !defined $uid;
-        ( $(, $) ) = ( $gid, "$gid $gid" );
-        ( $<, $> ) = ( $uid, $uid );
-        exit( $> == $uid ? $work->() : $OK );    # PAF says what is wrong with the user
-    }
-    waitpid $pid, 0;
-    return $? >> 8;
+sub examine_server {
+    my $refusal = needs_write_test() && check_storage( "the primary can't write", $STORAGE_S );
+    return $refusal if $refusal;
+    my ( $postmaster, $deadline ) = ( find_postmaster(), measure_elapsed() + 0.9 * $HANG_S );
+    my $answer = log_in_or_ping($deadline);
+    my $hang   = measure_elapsed() > $deadline ? "does not answer for $HANG_S s" : '';
+    $hang ||= describe_lost_memory() || describe_silent_walreceiver() if $answer == $ACCEPTS;
+    return $OK if !$hang && $answer == $ACCEPTS;
+    Server::close_session();
+    return run_as_user( sub { repair_server( $postmaster, $answer, $hang ) } );
 }
 
-# PAF's own look at the server has no deadline: one that hangs only by then would keep it until the monitor's timeout. So
-# the monitor begins anew after a while, once, and now finds a server that does not answer.
-sub begin_anew_if_it_hangs {
-    return if $ENV{TUCHANKA_BEGAN};
-    $ENV{TUCHANKA_BEGAN} = $began;
-    $SIG{ALRM} = sub { exec $^X, $0, @ARGV };
+# Returns pg_isready's status. The program itself runs only if the login for the monitor's session fails before the deadline.
+sub log_in_or_ping {
+    my ($deadline) = @_;
+    return $ACCEPTS   if Server::open_session($HANG_S);
+    return $NO_ANSWER if measure_elapsed() > $deadline;
+    return run_as_user( sub { ping_server($HANG_S) } );
+}
 
-    # From "exit" on, before any END, perl has no answer to the signal: the monitor would die of it, and the primary be started
-    # again. This is what PAF's agent calls, which is compiled later.
-    { no warnings 'once'; *CORE::GLOBAL::exit = sub (;$) { alarm 0; CORE::exit( $_[0] // 0 ) }; }
+# Arguments: the postmaster that was examined, its answer, and how it hangs, if it does.
+sub repair_server {
+    my ( $examined, $answer, $hang ) = @_;
+    return give_way() if !$hang && $answer == $REJECTS && has_successor() && !wait_for_recovery();
+    wait_for_lock( measure_remaining() ) or return $OK;    # postgres-watch may be restarting the server
+    my $postmaster = find_postmaster();
+    return $OK                           if !$hang && ( $answer != $NO_ANSWER || $postmaster );    # it is starting or stopping
+    return restart_server('has crashed') if !$postmaster;
+    return $OK                           if $postmaster != $examined;                              # it has just been restarted
+    return $BUSY                         if $answer != $ACCEPTS && is_busy($postmaster);
+    log_aid("$hang: killing it");
+    return restart_server('');
+}
+
+# PAF's queries have no timeout. If the server begins to hang during them, the monitor is repeated once, and finds the hang.
+sub repeat_monitor_if_it_hangs {
+    return if $ENV{TUCHANKA_BEGAN};
+    $ENV{TUCHANKA_BEGAN} = $BEGAN;
+    $SIG{ALRM} = sub { exec $^X, $0, @ARGV };
     alarm $HANG_S;
     return;
 }
 
-# For the watch, which saw the postmaster end or found it stopped: what a monitor would do. Pacemaker must look after the
-# instance, and must have had nothing else done about it since the monitor that wrote the permit.
-sub at_once {
-    my ( $permit, $why ) = @_;
-    my $pid = recorded_pid();
-    $successors = $permit =~ s/permit$/successors/r;
-    open $lock, '>', $permit =~ s/permit$/lock/r or return $ERR_GENERIC;
-    return $OK if !hold($LOCK_S) || !permits($permit) || !is_looked_after();
-    return as_user( sub { help_at_once( $permit, $why, $pid ) } );
+# Before a demotion or a stop: kills what is left of a crashed server, and a primary that cannot write.
+sub prepare_stop {
+    my ($action) = @_;
+    my $error = needs_write_test() && find_write_error();
+    return $OK if !$error && find_postmaster();
+    log_aid("can't write to $DATA: $error; killing it instead of stopping it") if $error;
+    my $is_gone = kill_server( $error && has_hung_lately() ? $HUNG_AGAIN_S : $KILL_S );
+    return refuse( $ERR_GENERIC, 'its processes wait for storage that hangs, and do not end' ) if !$is_gone;
+    return $OK if !$error && $action eq 'demote';    # PAF starts it as a standby
+    return $KILLED;
 }
 
-sub help_at_once {
-    my ( $permit, $why, $pid ) = @_;
-    my $postmaster = postmaster();
-    return $OK if $why eq 'stopped' ? $postmaster != $pid || !is_stopped($pid) : $postmaster;    # helped meanwhile
-    return $OK if trouble();    # the next monitor says so
-    note('is stopped: killing it') if $why eq 'stopped';
-    return start_again( $why eq 'stopped' ? '' : 'has crashed', $permit );
+# A standby can wait for free space, but its promotion would only time out. Returns the OCF status.
+sub check_promotion {
+    ($lock) = @_;
+    return check_storage( 'no primary can write', $HANG_S );
 }
 
-# A permit is out of date when not even a late monitor has written a new one: then there are none.
-sub permits {
-    my ($permit) = @_;
-    return age($permit) * 1000 <= ( $ENV{OCF_RESKEY_CRM_meta_interval} // 0 ) + ( $ENV{OCF_RESKEY_CRM_meta_timeout} // 20_000 );
+# --- For postgres-watch
+
+# Restarts a postmaster that has "ended" or is "stopped", if Pacemaker's last action was a successful recurring monitor.
+sub run_for_watch {
+    my ($event) = @_;
+    my $pid = read_recorded_pid();
+    open $lock, '>', $LOCK_FILE or return $ERR_GENERIC;
+    return $OK if !wait_for_lock($WATCH_S);
+    return $OK if measure_age($PERMIT) * 1000 > ( read_meta('interval') || 0 ) + $TIMEOUT_MS;    # monitors no longer run
+    return $OK if !is_managed();
+    return run_as_user( sub { repair_for_watch( $event, $pid ) } );
 }
 
-# Whether Pacemaker runs here, and nothing of it is in maintenance or unmanaged.
-sub is_looked_after {
-    my $cib = qx{timeout --signal=KILL $CIB_S cibadmin --query --local 2>/dev/null};
+sub repair_for_watch {
+    my ( $event, $pid ) = @_;
+    my $postmaster = find_postmaster();
+    my $persists   = $event eq 'stopped' ? $postmaster == $pid && read_state($pid) =~ /^[Tt]$/ : !$postmaster;
+    return $OK if !$persists;
+    return $OK if needs_write_test() && find_write_error();    # the next monitor reports that
+    return restart_server( 'has crashed', $PERMIT ) if $event ne 'stopped';
+    log_aid('is stopped: killing it');
+    return restart_server( '', $PERMIT );
+}
+
+# Whether Pacemaker runs here, and nothing in the cluster is in maintenance or unmanaged.
+sub is_managed {
+    my $cib = qx{timeout --signal=KILL $WATCH_S cibadmin --query --local 2>/dev/null};
     return 0 if $? != 0;
-    for my $pair ( $cib =~ /<nvpair\s([^>]*)>/g ) {
-        my ( $name, $value ) = map { $pair =~ /\b$_="([^"]*)"/ ? $1 : '' } qw(name value);
+    for my $nvpair ( $cib =~ /<nvpair\s([^>]*)>/g ) {
+        my ( $name, $value ) = map { $nvpair =~ /\b$_="([^"]*)"/ ? $1 : '' } qw(name value);
         return 0 if $name =~ /^maintenance(?:-mode)?$/ && $value =~ /^(?:true|on|yes|y|1)$/i;
         return 0 if $name eq 'is-managed' && $value =~ /^(?:false|off|no|n|0)$/i;
     }
     return 1;
 }
 
-# Waits for the instance's lock, where there is one: whether it is held now.
-sub hold {
-    my ($seconds) = @_;
-    return 1 if !defined $lock;
-    my $end = passed() + $seconds;
-    while ( !flock $lock, LOCK_EX | LOCK_NB ) {
-        return 0 if passed() > $end;
-        sleep 0.01;
-    }
-    return 1;
-}
+# --- Symptoms
 
-# Before a demotion or a stop. What has no postmaster is stopped, however it ended. Where it can't write a demotion fails,
-# because there is no standby then; the stop after it has nothing to do.
-sub end {
-    my ($action) = @_;
-    my $trouble = trouble();
-    return $OK if !$trouble && postmaster();
-    note("can't write to $data: $trouble; killing it instead of stopping it") if $trouble;
+sub ping_server { return system( "$BINDIR/pg_isready", '--quiet', '-h', $SOCKETS, '-p', $PORT, '-t', $_[0] ) >> 8 }
 
-    # What waits for storage that hangs can't be killed: there is nothing to wait for.
-    my $ended = kill_all( $trouble && hung_lately() ? $AGAIN_HUNG_S : $KILL_S );
-    return $OK if $ended && !$trouble && $action eq 'demote';    # PAF makes it a standby
-    return $ended ? $ENDED : refuse( $ERR_GENERIC, 'its processes wait for storage that hangs, and do not end' );
-}
+# Returns the letter of a process's state (proc_pid_stat(5)).
+sub read_state { return read_file("/proc/$_[0]/stat") =~ /.*\) (\S)/ ? $1 : '' }
 
-# Before a promotion. A standby can wait for room, a primary can't: it would be waited for until nothing has moved for long.
-sub allow_promotion {
-    ($lock) = @_;
-    return as_user(
-        sub {
-            my $trouble = unwritable() or return $OK;
-            return refuse( $ERR_PERM, "no primary can write to $data: $trouble" );
-        }
-    );
-}
-
-sub help {
-    my $trouble = trouble($STORAGE_S);
-    return refuse( $ERR_PERM, "the primary can't write to $data: $trouble" ) if $trouble;
-    my $before = postmaster();
-    my $asked  = passed();
-    my $ready  = ready($HANG_S);
-    my $hangs = passed() - $asked > 0.9 * $HANG_S ? "does not answer for $HANG_S s" : $ready == 0 ? maimed() || deaf() : '';
-    return $OK         if !$hangs && $ready == 0;
-    return give_way() if !$hangs && $ready == 1 && has_successor() && !recovers_soon();
-    hold( $limit_s - passed() ) or return $OK;    # the watch may be helping it
-    my $now = postmaster();
-    return $OK if !$hangs && ( $ready != 2 || $now );    # it isn't ready to answer yet
-    return $OK if $now && $now != $before;               # it has just been helped
-    return $BUSY if $now && $ready != 0 && is_busy($now);
-    note("$hangs: killing it") if $hangs && $now;
-    return start_again( $hangs && $now ? '' : 'has crashed' );
-}
-
-# Whether a server that gives no answer has a reason: its first process, or the one that is to answer, waits for a processor or
-# a disk, or for a lock of another session (on a table that is needed to log in). One that hangs does nothing.
+# Whether a silent server is busy rather than hung: the postmaster or a login waits for a CPU, a disk or another session's lock.
 sub is_busy {
     my ($postmaster) = @_;
     for ( 1 .. 10 ) {
-        return 1 if state($postmaster) =~ /^[RD]$/;
-        for my $pid ( children($postmaster) ) {
-            my ($waits) = title($pid) =~ / (?:initializing|authentication|startup)( waiting)?$/ or next;
-            return 1 if $waits || state($pid) =~ /^[RD]$/;
+        return 1 if read_state($postmaster) =~ /^[RD]$/;
+        for my $pid ( list_children($postmaster) ) {
+            my ($waits) = read_title($pid) =~ / (?:initializing|authentication|startup)( waiting)?$/ or next;
+            return 1 if $waits || read_state($pid) =~ /^[RD]$/;
         }
-        sleep 0.02;
+        pause(0.02);
     }
     return 0;
 }
 
-sub children {
-    open my $file, '<', "/proc/$_[0]/task/$_[0]/children" or return;
-    return split ' ', readline($file) // '';
+# Server::read_role sets the variable before the monitor is repeated.
+sub describe_lost_memory {
+    return $ENV{TUCHANKA_LOST} ? 'refuses all connections: its files in /dev/shm were removed, by a job or by logind (RemoveIPC)' : '';
 }
 
-sub title {
-    open my $file, '<', "/proc/$_[0]/cmdline" or return '';
-    return ( readline($file) // '' ) =~ s/[\0 ]+$//r;
+# A working walreceiver exits after wal_receiver_timeout, so one that is silent for longer hangs.
+sub describe_silent_walreceiver {
+    return '' if !-e $STANDBY_SIGNAL;
+    my ($row) = Server::fetch_rows( 'SELECT extract(epoch FROM now() - last_msg_receipt_time)::int FROM pg_stat_wal_receiver', $HANG_S );
+    return $row && $row->[0] > $SILENT_S ? "has a walreceiver that has heard nothing for $row->[0] s" : '';
 }
 
-# The standby of a synchronous pair's sole copy is not promoted.
-sub has_successor {
-    my $sole = ( $ENV{TUCHANKA_PAIR_KEPT} // '/var/lib/tuchanka/pair' ) . '/' . $instance =~ s/:.*//r . '.sole';
-    return defined $successors && -e $successors && !-e "$data/standby.signal" && !-e $sole;
-}
+# --- Restart, or failover
 
-sub recovers_soon {
-    my $end = passed() + $HANG_S;
-    while ( passed() < $end ) {
-        return 1 if ready(1) == 0;
-        sleep 0.25;
+# Whether this is a primary that a standby can replace. The standby of a synchronous pair's sole copy is never promoted.
+sub has_successor { return -e $SUCCESSORS && !-e $STANDBY_SIGNAL && !-e $SOLE_MARK }
+
+# Returns whether the server accepts connections within FIRST_AID_HANG_S.
+sub wait_for_recovery {
+    my $deadline = measure_elapsed() + $HANG_S;
+    while ( measure_elapsed() < $deadline ) {
+        return 1 if ping_server(1) == $ACCEPTS;
+        pause(0.25);
     }
     return 0;
 }
 
-# A primary that reads its log again after a crash, for longer than a busy one may keep silent, beside a standby that has every
-# commit of it: that one goes on instead, and this one is no longer waited for.
+# Kills a primary in a long crash recovery if a standby has all its commits, so that Pacemaker promotes a standby.
 sub give_way {
-    my $standby = heir() // return $OK;
-    hold( $limit_s - passed() ) or return $OK;
-    return $OK if ready(1) != 1 || !kill_all();
+    my $standby = find_caught_up_standby() // return $OK;
+    wait_for_lock( measure_remaining() ) or return $OK;
+    return $OK if ping_server(1) != $REJECTS;
+    return $OK if !kill_server();
     return refuse( $ERR_PERM, "the primary recovers for longer than $HANG_S s, and the standby at $standby has every commit" );
 }
 
-# The address of a standby that has every commit in this server's log. It is asked for its position as its primary would be
-# by a standby, with this server's own login (primary_conninfo), and the log is read from there.
-sub heir {
-    open my $file, '<', $successors or return;
-    chomp( my @standbys = readline $file );
-    chomp( my $login = qx{"$programs/postgres" -C primary_conninfo -D "$config" 2>/dev/null} );
-    for my $standby ( grep { $_ ne '-' } @standbys ) {
-        last if $limit_s - passed() < 5;    # the two questions; the next monitor asks again
-        my $to = "$login host=$standby target_session_attrs=any dbname=replication replication=true connect_timeout=2";    # as a walreceiver: for .pgpass
-        my ( undef, $timeline, $position ) = split /\|/, answer( "$programs/psql", '-XAtw', '-d', $to, '-c', 'IDENTIFY_SYSTEM' );
-        next if !$position;
-        my @log = ( '--path', "$data/pg_wal", '--timeline', $timeline, '--start', $position, '--rmgr', 'Transaction' );
-        my $lacks = answer( "$programs/pg_waldump", @log );
-        return $standby if $lacks !~ /desc: (?:COMMIT|PREPARE)|could not (?:find|open|read) file/;
+# Returns the address of a standby after whose LSN this server's WAL has no commit. The login is that of primary_conninfo.
+sub find_caught_up_standby {
+    chomp( my $login = qx{"$BINDIR/postgres" -C primary_conninfo -D "$CONFIG" 2>/dev/null} );
+    for my $standby ( grep { $_ ne '-' } read_lines($SUCCESSORS) ) {
+        last if measure_remaining() < 5;    # the next monitor tries again
+        my $conninfo = "$login host=$standby target_session_attrs=any connect_timeout=2";
+        my ( undef, $timeline, $lsn ) = split /\|/, Server::query_other_node( $conninfo, 3, 'IDENTIFY_SYSTEM' );
+        next if !$lsn;
+        my $records = Server::run_program( 3, 'pg_waldump', '--path', $WAL, '--timeline', $timeline, '--start', $lsn, '--rmgr', 'Transaction' );
+        return $standby if $records !~ /desc: (?:COMMIT|PREPARE)|could not (?:find|open|read) file|was killed/;
     }
     return;
 }
 
-# What a program says, all of it; one that takes too long says that it could not read a file.
-sub answer {
-    my @command = @_;
-    open my $said, '-|', 'sh', '-c', 'timeout --signal=KILL 3 "$@" 2>&1 || [ $? -lt 124 ] || echo could not read file', 'sh', @command or return '';
-    return do { local $/; readline($said) // '' };
-}
-
-# Kills what is left of the server, and starts it as what it was. With a permit: only while it lies there.
-sub start_again {
-    my ( $crash, $permit ) = @_;
-    if ( !kill_all() ) {
-        mark($hung);
+# Kills what is left of the server, and starts it in its role. If a permit is given, it has to exist still.
+sub restart_server {
+    my ( $cause, $permit ) = @_;
+    $cause &&= "$cause and ";
+    if ( !kill_server() ) {
+        touch_file($HUNG_STAMP);
         return refuse( $ERR_GENERIC, 'the processes of a server that hangs do not end' );
     }
-    return $OK if control_state() !~ /^(?:in|starting) /;
-    if ( recently() && has_successor() ) {
-        note( ( $crash ? "$crash and " : '' ) . "was helped less than $AGAIN_S s ago: Pacemaker recovers it this time" );
-        return $LEFT;
+    return $OK if !is_in_state( $STARTING, $CRASH_RECOVERY, $ARCHIVE_RECOVERY, $IN_PRODUCTION );
+    if ( record_restart() < $AGAIN_S && has_successor() ) {
+        log_aid("${cause}was helped less than $AGAIN_S s ago: Pacemaker recovers it this time");
+        return $LEFT_TO_PACEMAKER;
     }
     return $OK if defined $permit && !-e $permit;
-
-    # They name a process that has ended: its number is there until its parent has noticed, or is another's by now.
-    unlink "$data/postmaster.pid", "$server[1]/.s.PGSQL.$server[3].lock";
+    unlink $PID_FILE, $SOCKET_LOCK;    # their PID may still exist, as a zombie or as another process
     my $pid = fork // return $OK;
     if ( !$pid ) {
-        my $left_s = int( $limit_s - passed() );
-        exec "$programs/pg_ctl", '--silent', '--wait', "--timeout=$left_s", '--pgdata', $config, list_start_options(), 'start' or _exit(1);
+        # By this option in postmaster.opts, the keeper of a pair tells first aid from a start by hand.
+        my @options = -e $PAIR_SETTINGS ? ( '-o', '-c tuchanka.first_aid=on' ) : ();
+        exec "$BINDIR/pg_ctl", '--silent', '--wait', '--timeout=' . int measure_remaining(), '--pgdata', $CONFIG, @options, 'start' or _exit(1);
     }
-    note( ( $crash ? "$crash and " : '' ) . 'is started again as it was' );
-    my $end = passed() + $HANG_S;
+    log_aid("${cause}is started again as it was");
+    my $deadline = measure_elapsed() + $HANG_S;
     while ( waitpid( $pid, WNOHANG ) == 0 ) {
 
-        # Pacemaker goes first, as soon as the new server can be seen; one that recovers for long is the next monitor's.
-        last if ( passed() > $end || defined $permit && !-e $permit ) && postmaster();
-        sleep 0.02;
+        # Once the new postmaster exists, a waiting action of Pacemaker goes first. The next monitor follows a long recovery.
+        last if ( measure_elapsed() > $deadline || defined $permit && !-e $permit ) && find_postmaster();
+        pause(0.02);
     }
     return $OK;
 }
 
-# By this option in postmaster.opts, the keeper of a pair tells first aid from a start by hand.
-sub list_start_options {
-    my $settings = ( $ENV{TUCHANKA_PAIR_SETTINGS} // '/etc/tuchanka/pair' ) . '/' . $instance =~ s/:.*//r . '.json';
-    return -e $settings ? ( '-o', '-c tuchanka.first_aid=on' ) : ();
+# Records this restart, and returns the seconds since the previous restart.
+sub record_restart {
+    my $age_s = measure_age($AID_STAMP);
+    touch_file($AID_STAMP);
+    return $age_s;
 }
 
-sub passed { return clock_gettime(CLOCK_MONOTONIC) - $began }
-
-# pg_isready(1): 0 it answers, 1 it refuses (it is starting or stopping), 2 no answer.
-sub ready {
-    my ($seconds) = @_;
-    return system( "$programs/pg_isready", '--quiet', @server, '-t', $seconds ) >> 8;
+# Returns whether all processes of the server have exited within so many seconds.
+sub kill_server {
+    my $deadline = measure_elapsed() + ( $_[0] // $KILL_S );
+    while ( my @pids = grep { is_postgres($_) } list_server_processes() ) {
+        return 0 if measure_elapsed() > $deadline;
+        kill 'KILL', @pids;
+        pause(0.02);
+    }
+    return 1;
 }
 
-# Says whether a server has refused a login for lack of its own shared memory (server.pl): it then rejects all logins.
-sub maimed {
-    return $ENV{TUCHANKA_LOST} ? 'refuses all connections: its files in /dev/shm were removed, by a job or by logind (RemoveIPC)' : '';
+# --- Storage
+
+sub has_hung_lately  { return measure_age($HUNG_STAMP) < 60 }
+sub needs_write_test { return !-e $STANDBY_SIGNAL || has_hung_lately() }
+
+# Returns a hard error, whose reason begins with the complaint, if the server's user cannot write.
+sub check_storage {
+    my ( $complaint, $timeout_s ) = @_;
+    return run_as_user( sub { my $error = find_write_error($timeout_s) or return $OK; refuse( $ERR_PERM, "$complaint to $DATA: $error" ) } );
 }
 
-# Says whether a standby's walreceiver hangs. One that works ends after wal_receiver_timeout, and then there is none.
-sub deaf {
-    return '' if !-e "$data/standby.signal";
-    my $silence = 'SELECT extract(epoch FROM now() - last_msg_receipt_time)::int FROM pg_stat_wal_receiver';
-    my @psql = ( "$programs/psql", '-XAtq', '-d', 'postgres', '-h', $server[1], '-p', $server[3], '-c', $silence );
-    open my $answer, '-|', 'timeout', '--signal=KILL', $HANG_S, @psql or return '';
-    my ($seconds) = ( readline($answer) // '' ) =~ /^(\d+)$/;
-    close $answer;
-    return ( $seconds // 0 ) > $SILENT_S ? "has a walreceiver that has heard nothing for $seconds s" : '';
-}
-
-# Says why a primary can't write; a standby isn't asked, unless its storage has just been seen to hang.
-sub trouble {
-    return -e "$data/standby.signal" && !hung_lately() ? '' : unwritable(@_);
-}
-
-sub hung_lately { return age($hung) < 60 }
-
-# Seconds since a stamp was made; endless where there is none.
-sub age { return -e $_[0] ? time - ( stat _ )[9] : 'inf' }
-
-sub mark {
-    my ($stamp) = @_;
-    open my $file, '>', $stamp;
-    utime undef, undef, $stamp;
-    return;
-}
-
-# Says why the data directory or the WAL directory, which may have a disk of its own, takes no write. A write may be late
-# as long as its storage completes others.
-sub unwritable {
-    my $patience_s = hung_lately() ? $AGAIN_HUNG_S : $_[0] // $HANG_S;
-    my ( $disk, $of_wal ) = map { ( stat "$data/$_" )[0] // 0 } '.', 'pg_wal/.';
-    my @probes = map { start_probe($_) // return "$!" } $data, $of_wal && $of_wal != $disk ? "$data/pg_wal" : ();
-    my $first_s = $patience_s > 2 ? 1 : $patience_s / 2;
-    if ( my @late = late_probes( $first_s, @probes ) ) {
-        require( __FILE__ =~ s{[^/]*$}{storage_progress.pl}r );
-        my @writers = grep { title($_) =~ /: (?:checkpointer|background writer|walwriter)\b/ } children( postmaster() );
+# Returns why a write to the data directory, or to a separate WAL disk, fails. A write may be late while others complete.
+sub find_write_error {
+    my $timeout_s = has_hung_lately() ? $HUNG_AGAIN_S : $_[0] // $HANG_S;
+    my ( $data_disk, $wal_disk ) = map { ( stat "$_/." )[0] // 0 } $DATA, $WAL;
+    my @probes  = map { start_probe($_) // return "$!" } $DATA, $wal_disk && $wal_disk != $data_disk ? $WAL : ();
+    my $first_s = $timeout_s > 2 ? 1 : $timeout_s / 2;
+    if ( my @late = wait_for_probes( $first_s, @probes ) ) {
+        require 'storage_progress.pl';
+        my @writers = grep { read_title($_) =~ /: (?:checkpointer|background writer|walwriter)\b/ } list_children( find_postmaster() );
         $_->{advances} = StorageProgress::watch( $_->{directory}, $_->{pid}, @writers ) for @late;
-        if ( grep { !$_->{advances}->() } late_probes( $patience_s - $first_s, @late ) ) {
-            mark($hung);
-            return "a write takes longer than $patience_s s";
+        if ( grep { !$_->{advances}->() } wait_for_probes( $timeout_s - $first_s, @late ) ) {
+            touch_file($HUNG_STAMP);
+            return "a write takes longer than $timeout_s s";
         }
     }
     return ( grep { $_ } map { $_->{error} } @probes )[0] // '';
 }
 
-# The write is left to a child: a process that waits for storage that hangs can't be ended.
+# A child does the write, because a process that waits for hung storage cannot be killed.
 sub start_probe {
     my ($directory) = @_;
     pipe my $answers, my $answer or return;
     my $pid = fork // return;
     if ( !$pid ) {
-        close $_ for $answers, *STDIN, *STDOUT, *STDERR, defined $lock ? $lock : ();    # it may never end
-        syswrite $answer, write_to($directory);
+        close $_ for $answers, *STDIN, *STDOUT, *STDERR, $lock // ();    # the child may never exit
+        syswrite $answer, write_probe_file($directory);
         _exit(0);
     }
     close $answer;
@@ -395,7 +323,7 @@ sub start_probe {
 }
 
 # Returns the probes that have not ended within so many seconds; the others get their error, which may be empty.
-sub late_probes {
+sub wait_for_probes {
     my ( $left_s, @probes ) = @_;
     for my $probe (@probes) {
         vec( my $readable = '', fileno $probe->{answers}, 1 ) = 1;
@@ -407,82 +335,51 @@ sub late_probes {
     return grep { !defined $_->{error} } @probes;
 }
 
-sub write_to {
-    my ($folder) = @_;
-    my $file;
-    my $wrote = open( $file, '>', "$folder/$PROBE" ) ? syswrite $file, "\0" x 65536 : undef;
-    $! = ENOSPC if defined $wrote && $wrote < 65536;    # a disk that is full in the middle of it gives no reason
-    my $why = ( $wrote // 0 ) == 65536 && $file->sync ? '' : "$!";
-    $why .= ' for another file (df --inodes)' if !defined $wrote && $! == ENOSPC;
-    unlink "$folder/$PROBE";
-    return $why;
+# Returns the error, or an empty string.
+sub write_probe_file {
+    my ( $path, $file ) = "$_[0]/$PROBE_FILE";
+    my $written = open( $file, '>', $path ) ? syswrite $file, "\0" x 65536 : undef;
+    $! = ENOSPC if defined $written && $written < 65536;    # a partial write sets no error
+    my $error = ( $written // 0 ) == 65536 && sync_file($file) ? '' : "$!";
+    $error .= ' for another file (df --inodes)' if !defined $written && $! == ENOSPC;
+    unlink $path;
+    return $error;
 }
 
-sub in_data {
-    my ($pid) = @_;
-    return ( readlink("/proc/$pid/cwd") // '' ) =~ m{^\Q$resolved\E(?: \(deleted\))?$};
+# --- Processes, time and messages
+
+# Runs the work in a child as the server's user, and returns its status. Root could still write to a full disk.
+sub run_as_user {
+    my ($work) = @_;
+    my $pid = fork // return $OK;
+    if ( !$pid ) {
+        my ( undef, undef, $uid, $gid ) = getpwnam $USER or exit $OK;    # PAF reports a wrong user
+        ( $(, $) ) = ( $gid, "$gid $gid" );
+        ( $<, $> ) = ( $uid, $uid );
+        exit( $> == $uid ? $work->() : $OK );
+    }
+    waitpid $pid, 0;
+    return $? >> 8;
 }
 
-# All processes of the server: each has the data directory as its current one, even when its parent is dead. An update of
-# the package deletes the program that they go on with.
-sub processes {
-    return grep { in_data($_) && ( readlink("/proc/$_/exe") // '' ) =~ m{/postgres(?: \(deleted\))?$} }
-        map { m{(\d+)$} } glob '/proc/[0-9]*';
-}
-
-sub recorded_pid {
-    open my $file, '<', "$data/postmaster.pid" or return 0;
-    return ( readline($file) // '' ) =~ /^(\d+)/ ? $1 : 0;
-}
-
-# The postmaster's pid; 0 where it doesn't run.
-sub postmaster {
-    my $pid = recorded_pid();
-    return $pid && in_data($pid) ? $pid : 0;
-}
-
-sub is_stopped { return state( $_[0] ) =~ /^[Tt]$/ }
-
-# What a process does, one letter (proc_pid_stat(5)).
-sub state {
-    my ($pid) = @_;
-    open my $file, '<', "/proc/$pid/stat" or return '';
-    return ( readline($file) // '' ) =~ /.*\) (\S)/ ? $1 : '';
-}
-
-sub kill_all {
-    my $end = passed() + ( $_[0] // $KILL_S );
-    while ( my @left = processes() ) {
-        return 0 if passed() > $end;
-        kill 'KILL', @left;
-        sleep 0.02;
+# Returns false if the instance's lock is still taken after so many seconds.
+sub wait_for_lock {
+    my $deadline = measure_elapsed() + $_[0];
+    while ( defined $lock && !flock $lock, $LOCK_EX | $LOCK_NB ) {
+        return 0 if measure_elapsed() > $deadline;
+        pause(0.01);
     }
     return 1;
 }
 
-sub control_state {
-    my ($found) = qx{"$programs/pg_controldata" "$data" 2>/dev/null} =~ /^Database cluster state:\s+(.*?)\s*$/m;
-    return $found // '';
-}
-
-# Says whether it has helped not long ago, and remembers that it helps now.
-sub recently {
-    my $age = age($stamp);
-    mark($stamp);
-    return $age < $AGAIN_S;
-}
-
-sub note {
-    my ($text) = @_;
-    system 'logger', '-p', 'daemon.warning', '-t', "pgsqlms($instance)", "WARNING: first aid: the server $text";
-    return;
-}
+sub measure_elapsed   { return clock_gettime(CLOCK_MONOTONIC) - $BEGAN }
+sub measure_remaining { return $TIMEOUT_MS / 1000 - $PAF_S - measure_elapsed() }
+sub log_aid           { return log_warning("first aid: the server $_[0]") }
 
 sub refuse {
-    my ( $status, $text ) = @_;
-    print STDERR "ocf-exit-reason:$text\n";
-    note("can't be helped: $text");
-    return $status;
+    my ( $status, $reason ) = @_;
+    log_aid("can't be helped: $reason");
+    return report_failure( $status, $reason );
 }
 
 1;

@@ -8,34 +8,22 @@
 # The demotion tells every other node with a copy where the shutdown checkpoint is, by a private attribute of that node: it
 # outlasts the old primary's departure, and starts no new transition. A standby that lacks the record refuses its promotion,
 # gives up its score, and notes the position on its disk. The instance then waits for the old primary, or for an administrator
-# who gives a node a score of at least $ANYWAY.
-#
-# What is called here without a definition is in server.pl.
+# who gives a node a score of at least $OVERRIDE_SCORE.
 package LastRecord;
 use strict;
 use warnings;
+use Common;
 
-my $ANYWAY = 100_000;
-my $NOTES  = $ENV{TUCHANKA_LAST_RECORDS} // '/var/lib/tuchanka/last-record';
+my $OVERRIDE_SCORE = 100_000;
 
 my $POSITION = q{greatest( pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn() ) - '0/0'};
 my ( $LEAST_BYTES, $MOST_BYTES ) = ( 112, 176 );    # a checkpoint record, and the same with the header of a page that it crosses
 
-my ($instance) = ( $ENV{OCF_RESOURCE_INSTANCE} // '' ) =~ /^([^:]*)/;
-my $here       = $ENV{OCF_RESKEY_CRM_meta_on_node} // '';
-my %server     = main::tuchanka_server();
-my @attribute  = ( 'attrd_updater', '--private', "--name=last-record-$instance" );
+my @attribute = ( 'attrd_updater', '--private', "--name=last-record-$INSTANCE" );
 my $before;    # the last checkpoint when the demotion of a running primary began
 
-# The system identifier, the last checkpoint, its redo position and its timeline (pg_control.h).
-sub read_control {
-    open my $file, '<:raw', "$server{data}/global/pg_control" or return;
-    my $read = sysread $file, my $head, 52;
-    return ( $read // 0 ) == 52 ? unpack( 'Q x24 Q Q L', $head ) : ();
-}
-
 sub begin_demotion {
-    $before = ( read_control() )[1] if main::tuchanka_runs( $server{data} ) && main::tuchanka_state( $server{data} ) == 6;
+    $before = read_control()->{checkpoint} if find_postmaster() && is_in_state($IN_PRODUCTION);
     return;
 }
 
@@ -44,100 +32,82 @@ sub begin_demotion {
 # timeline and position, if there is such a record.
 sub end_demotion {
     my ( $limits_lag, @nodes ) = @_;
-    my ( $system, $checkpoint, $redo, $timeline ) = read_control() or return;
-    return if !defined $before || $checkpoint == $before || $checkpoint != $redo;
-    my @others = grep { $_ ne $here } @nodes;
-    my @updates = map { start( @attribute, "--node=$_", "--update=$system-$timeline-$checkpoint" ) } @others;
+    my ( $system, $checkpoint, $redo, $timeline ) = @{ read_control() }{qw(system checkpoint redo timeline)};
+    return if !defined $before || !defined $checkpoint;
+    return if $checkpoint == $before || $checkpoint != $redo;
+    my @others = grep { $_ ne $NODE } @nodes;
+    my @updates = map { start_program( @attribute, "--node=$_", "--update=$system-$timeline-$checkpoint" ) } @others;
     () = readline $_ for @updates;
-    set_score( $_, 1 ) for grep { $limits_lag && score($_) < 0 } @others;
+    set_score( $_, 1 ) for grep { $limits_lag && read_score($_) < 0 } @others;
     return ( $timeline, $checkpoint );
 }
 
-sub has_refused { return -e "$NOTES/$instance" }
+sub has_refused { return -e $REFUSAL_NOTE }
 
 # Returns why this standby may not be promoted, or nothing.
-sub refusal {
-    my $note = "$NOTES/$instance";
-    my ($lacking) = grep { $_ && lacks($_) } query_told(), read_note($note);
-    if ( !defined $lacking || score($here) >= $ANYWAY ) {
-        unlink $note;
+sub check_promotion {
+    my ($lacking) = grep { $_ && is_missing($_) } query_announced_record(), read_file($REFUSAL_NOTE) =~ /^([\d-]+)$/;
+    if ( !defined $lacking || read_score($NODE) >= $OVERRIDE_SCORE ) {
+        unlink $REFUSAL_NOTE;
         return;
     }
-    write_note( $note, $lacking );
-    set_score( $here, -1 );
-    return 'it lacks the last WAL of the primary, which was stopped cleanly at ' . position_text( ( split /-/, $lacking )[2] );
+    write_note($lacking);
+    set_score( $NODE, -1 );
+    return 'it lacks the last WAL of the primary, which was stopped cleanly at ' . format_lsn( ( split /-/, $lacking )[2] );
 }
 
-# The record that this node was told last: empty if there is none, undef if Pacemaker did not answer.
-sub query_told {
-    my $said = output( @attribute, "--node=$here", '--query' );
-    return $said =~ /value="([\d-]*)"/ ? $1 : $said =~ /attribute does not exist/ ? '' : undef;
+# Returns the record that was last announced to this node: empty if there is none, undef if Pacemaker did not answer.
+sub query_announced_record {
+    my $output = read_output( @attribute, "--node=$NODE", '--query' );
+    return $output =~ /value="([\d-]*)"/ ? $1 : $output =~ /attribute does not exist/ ? '' : undef;
 }
 
 # Whether the WAL of this standby ends with the record, its replay is not paused, and it has not refused a promotion.
 sub is_end_of_wal {
     my ( $system, $timeline, $checkpoint ) = split /-/, $_[0];
     return 0 if has_refused();
-    return 0 if ( ( read_control() )[0] // '' ) ne $system || find_newest_timeline() != $timeline;
-    my ($row) = main::tuchanka_ask( \%server, "SELECT $POSITION WHERE NOT pg_is_wal_replay_paused()" );
+    return 0 if ( read_control()->{system} // '' ) ne $system || find_newest_timeline() != $timeline;
+    my ($row) = Server::fetch_rows("SELECT $POSITION WHERE NOT pg_is_wal_replay_paused()");
     return $row && $row->[0] >= $checkpoint + $LEAST_BYTES && $row->[0] <= $checkpoint + $MOST_BYTES;
-}
-
-sub find_newest_timeline {
-    opendir my $files, "$server{data}/pg_wal" or return 0;
-    my ($newest) = sort { $b <=> $a } map { /^([0-9A-F]{8})[0-9A-F]{16}$/ ? hex $1 : () } readdir $files;
-    return $newest // 0;
 }
 
 # A power loss leaves the earlier note or the new note. Without space for its text, the note still marks the refusal.
 sub write_note {
-    my ( $note, $record ) = @_;
-    my @directories = ( $NOTES =~ s{/[^/]*$}{}r, $NOTES );
+    my ($record) = @_;
+    my @directories = ( find_parent( find_parent($REFUSAL_NOTE) ), find_parent($REFUSAL_NOTE) );
     mkdir $_ for @directories;
-    open my $file, '>', "$note.new" or return;
+    open my $file, '>', "$REFUSAL_NOTE.new" or return;
     print {$file} "$record\n";
-    return if !main::tuchanka_sync($file) && -e $note;
-    return rename( "$note.new", $note ) && main::tuchanka_sync( $file, @directories );
+    return if !sync_file($file) && -e $REFUSAL_NOTE;
+    return rename( "$REFUSAL_NOTE.new", $REFUSAL_NOTE ) && sync_file( $file, @directories );
 }
 
-sub read_note {
-    open my $file, '<', $_[0] or return;
-    return ( readline($file) // '' ) =~ /^([\d-]+)$/;
-}
-
-# The record of another database system or of an earlier timeline is of no concern. A standby that refuses the agent's
+# Whether this standby lacks a record of its own database system and newest timeline. A standby that refuses the agent's
 # login is judged by its WAL files.
-sub lacks {
+sub is_missing {
     my ( $system, $timeline, $checkpoint ) = split /-/, $_[0];
-    my ($own_system) = read_control();
-    return 0 if ( $own_system // '' ) ne $system || find_newest_timeline() > $timeline;
-    my ($row) = main::tuchanka_ask( \%server, "SELECT $POSITION" );
+    return 0 if ( read_control()->{system} // '' ) ne $system || find_newest_timeline() > $timeline;
+    my ($row) = Server::fetch_rows("SELECT $POSITION");
     return 0 if $row && $row->[0] > $checkpoint;
-    my @record = ( '--path', "$server{data}/pg_wal", '--timeline', $timeline, '--start', position_text($checkpoint), '--limit', 1 );
-    return main::tuchanka_says( 3, 'pg_waldump', @record ) !~ /CHECKPOINT_SHUTDOWN/;
+    my @record = ( '--path', $WAL, '--timeline', $timeline, '--start', format_lsn($checkpoint), '--limit', 1 );
+    return Server::run_program( 3, 'pg_waldump', @record ) !~ /CHECKPOINT_SHUTDOWN/;
 }
 
-sub position_text { return sprintf '%X/%X', $_[0] >> 32, $_[0] & 0xFFFFFFFF }
-
-sub score_words { return ( qw(crm_attribute --quiet --lifetime=forever), "--node=$_[0]", "--name=master-$instance" ) }
-
-sub score {
-    my $said = output( score_words( $_[0] ), '--query' );
-    return $said =~ /^\+?INFINITY/m ? 1_000_000 : $said =~ /^(-?\d+)/m ? $1 : 0;
+sub read_score {
+    my $output = read_output( make_score_command( $_[0] ), '--query' );
+    return $output =~ /^\+?INFINITY/m ? 1_000_000 : $output =~ /^(-?\d+)/m ? $1 : 0;
 }
 
-sub set_score { return system score_words( $_[0] ), "--update=$_[1]" }
-
-sub output { return join '', map { readline $_ } start(@_) }
+sub read_output { return join '', map { readline $_ } start_program(@_) }
 
 # Returns the program's output as a handle.
-sub start {
-    my $pid = open( my $said, '-|' ) // return;
+sub start_program {
+    my $pid = open( my $output, '-|' ) // return;
     if ( !$pid ) {
-        open STDERR, '>&', \*STDOUT;    # that an attribute is not set
+        open STDERR, '>&', \*STDOUT;    # it reports there that an attribute is not set
         exec @_ or CORE::exit 1;
     }
-    return $said;
+    return $output;
 }
 
 1;

@@ -10,37 +10,31 @@
 package OwnUnit;
 use strict;
 use warnings;
+use Common;
 
-my $PROC    = $ENV{TUCHANKA_PROC} // '/proc';
 my $TRIES   = 10;
 my $AGAIN_S = 60;    # after a failure
 my @MANAGER = qw(org.freedesktop.systemd1 /org/freedesktop/systemd1 org.freedesktop.systemd1.Manager);
 
-my $data = $ENV{OCF_RESKEY_datadir} || $ENV{OCF_RESKEY_pgdata} || '/var/lib/pgsql/data';
-my ($instance) = ( $ENV{OCF_RESOURCE_INSTANCE} // '' ) =~ /^([^:]*)/;
-my $unit = "postgres-instance\@$instance.service";
+my $unit = "postgres-instance\@$INSTANCE.service";
 
-# Arguments: the file that marks a failure, and whether the server is about to be started. Returns at once.
+# The argument says whether the server is about to be started. Returns at once.
 sub move_in_background {
-    my ( $failed, $starts ) = @_;
-    return if -e $failed && abs( time - ( stat _ )[9] ) < $AGAIN_S;
-    return if !$starts && !grep { is_outside($_) } grep { defined } ( server_processes() )[ 0, 1 ];
+    my ($starts) = @_;
+    return if abs( measure_age($UNIT_FAILED) ) < $AGAIN_S;
+    return if !$starts && !grep { is_outside($_) } grep { defined } ( list_process_tree() )[ 0, 1 ];
     return if fork // 1;
-    open STDIN,  '<', '/dev/null';
-    open STDOUT, '>', '/dev/null';
-    open STDERR, '>', '/dev/null';
-    setpgrp;
+    detach();
     for ( 1 .. $TRIES ) {
         sleep 1 if $starts;
-        last    if server_processes();
+        last    if list_process_tree();
     }
     if ( my $error = move_server() ) {
-        mkdir $failed =~ s{/[^/]*$}{}r;
-        open my $mark, '>', $failed;
-        utime undef, undef, $failed;
-        system 'logger', '-p', 'daemon.warning', '-t', "pgsqlms($instance)", "WARNING: cannot move the server to $unit: $error";
+        mkdir $RUN;
+        touch_file($UNIT_FAILED);
+        log_warning("cannot move the server to $unit: $error");
     }
-    exec 'true';    # skips the agent's END block
+    exit $OK;
 }
 
 # Returns systemd's error, if any. The postmaster is moved first, so that it forks no more processes outside; systemd
@@ -48,7 +42,7 @@ sub move_in_background {
 sub move_server {
     my $error = '';
     for ( 1 .. $TRIES ) {
-        my ( $postmaster, @children ) = server_processes() or return '';
+        my ( $postmaster, @children ) = list_process_tree() or return '';
         my @outside = is_outside($postmaster) ? $postmaster : grep { is_outside($_) } @children or return '';
         $error = run( 'systemctl', 'start', $unit )
             || run( 'busctl', 'call', @MANAGER, 'AttachProcessesToUnit', 'ssau', $unit, '/', scalar @outside, @outside );
@@ -56,23 +50,12 @@ sub move_server {
     return $error || 'its processes stay in their control group';
 }
 
-# The postmaster, then its children from the oldest on. After a crash postmaster.pid may name any process.
-sub server_processes {
-    my ($pid) = read_file("$data/postmaster.pid") =~ /^(\d+)/ or return;
-    my ( $current, $wanted ) = map { join ':', map { $_ // '' } ( stat $_ )[ 0, 1 ] } "$PROC/$pid/cwd", $data;
-    return if $current ne $wanted;
-    my @processes = ( $pid, split ' ', read_file("$PROC/$pid/task/$pid/children") );
-    return @processes;
-}
+# Returns the postmaster, and then its children from the oldest on.
+sub list_process_tree { return map { ( $_, list_children($_) ) } find_postmaster() || () }
 
 sub is_outside {
-    my $groups = read_file("$PROC/$_[0]/cgroup");
+    my $groups = read_file("/proc/$_[0]/cgroup");
     return $groups ne '' && $groups !~ m{/\Q$unit\E(?:/|$)}m;
-}
-
-sub read_file {
-    open my $file, '<', $_[0] or return '';
-    return join '', readline $file;
 }
 
 # Returns the command's output if it has failed.

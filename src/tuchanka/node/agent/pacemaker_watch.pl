@@ -2,24 +2,18 @@
 # SPDX-License-Identifier: MIT
 # Copyright (c) 2026 The tuchanka authors
 #
-# Looks after the cluster daemons of this node: kills those that hang, and wakes the controller that sleeps.
+# Watches the cluster daemons of this node: kills those that hang, wakes the sleeping controller, and keeps space in /dev/shm.
 #
-# A pacemakerd or a pacemaker-based that hangs is killed, so that systemd or pacemakerd starts it again before sbd gives
-# the node up. pacemakerd itself looks after the other daemons. A corosync that hangs is killed, so that sbd loses it at
-# once and lets the watchdog reset the node, instead of waiting for an answer first.
-# One hangs that is stopped (T, or t: by a debugger), or waits for a lock, and has done nothing else for WATCH_PATIENCE_S.
-# One that waits for something else is not to blame for it: for a processor, a disk, a clock, an answer of corosync, which
-# gives none while the membership changes, or of another daemon. That is left to sbd. (Asking a daemon, with a deadline,
-# killed healthy ones on an overloaded machine; so did taking any that did nothing for a while for one that hangs.)
+# A hung pacemakerd or pacemaker-based is killed, so that it is restarted before sbd resets the node. A hung corosync is killed,
+# so that sbd notices the loss at once. A daemon hangs if it has been suspended, or has waited for a lock, for WATCH_PATIENCE_S.
+# Any other wait (for a CPU, a disk, a timer or another daemon) is normal on an overloaded machine, and is left to sbd.
 #
-# The coordinator's controller sleeps a second each time when it wants the state of the cluster and has changes of it
-# under way, which arrive after some milliseconds (controld_schedulerd.c, do_pe_invoke_callback): twice before it asks
-# for the fencing of a lost node. It is woken after 0.05 to 0.1 s: it asks again, and sleeps again if it has to.
-# SIGCHLD does that and nothing else: the controller looks whether a child of its own has ended (signal(7), sleep(3)).
+# The DC's controller sleeps for a second whenever it needs the CIB while updates are pending, which take only milliseconds
+# (controld_schedulerd.c, do_pe_invoke_callback). That happens twice before it requests fencing. SIGCHLD ends the sleep after
+# 0.05 to 0.1 s, and has no other effect.
 #
-# Each question to a daemon needs room in /dev/shm. Where another program fills that, pacemakerd would kill one daemon after the
-# other for not answering, and a controller that misses the loss of a node never has it fenced. So there is made more room, four
-# times at most, and taken back when the other program has gone.
+# Each request to a daemon needs space in /dev/shm. Without space, pacemakerd would kill its daemons, and a lost node might never
+# be fenced. So a full /dev/shm is enlarged, at most four times, until the space is free again.
 use strict;
 use warnings;
 use POSIX ();
@@ -31,8 +25,8 @@ my $DAEMONS    = $ENV{WATCH_PACEMAKER}  // '/usr/lib/pacemaker';         # where
 my @MAY_HANG   = ( "$DAEMONS/pacemaker-based", '/usr/sbin/pacemakerd', '/usr/sbin/corosync' );
 my $CONTROLLER = "$DAEMONS/pacemaker-controld";
 my $PROC       = $ENV{WATCH_PROC} // '/proc';
-my $REST_S     = 10;    # after a killing: what hangs again so soon is left to sbd
-my $SEARCH_S   = 1;     # how often what doesn't run is looked for: a database has many processes
+my $REST_S     = 10;    # after a kill: a daemon that hangs again so soon is left to sbd
+my $SEARCH_S   = 1;     # between searches for a daemon that does not run
 my $SHM        = $ENV{WATCH_SHM} // '/dev/shm';
 my $GROWN      = $ENV{WATCH_GROWN} // '/run/tuchanka/shm.full';    # "tuchanka status" names it
 my ( $LEAST, $MORE ) = ( 16 << 20, 64 << 20 );
@@ -41,10 +35,10 @@ my $JOINING_S  = $ENV{WATCH_JOINING_S} // 10;    # a controller that has just st
 my ( $FUTEX, $CLOCK_NANOSLEEP, $STATFS ) = ( POSIX::uname() )[4] eq 'x86_64' ? ( 202, 230, 137 ) : ( 98, 115, 43 );
 
 $| = 1;
-my %known;    # program => its pid, when that was found, what it did, how often it had left a processor, and since when
+my %known;    # program => its PID, its open files in /proc, when it was found, its activity and context switches, and since when
 my $rests_until = 0;
 my $now         = clock_gettime(CLOCK_MONOTONIC);
-my $looks       = 0;
+my $polls       = 0;
 my $limit       = do { open my $mark, '<', $GROWN; $mark && readline $mark } || 0;    # of $SHM, before it was changed
 while (1) {
     sleep 0.05;
@@ -53,23 +47,22 @@ while (1) {
     if ( $now - $before > $PATIENCE_S / 2 ) {    # this process was stopped itself: no daemon is to blame
         $_->{switches} = -1 for values %known;
     }
-    keep_room() if $looks % 20 == 0;
-    for my $program ( $looks++ % 2 ? @MAY_HANG : () ) {    # nothing hangs before its patience is over
+    keep_free_space() if $polls % 20 == 0;
+    for my $program ( $polls++ % 2 ? @MAY_HANG : () ) {
         last if $now < $rests_until;
-        my $it = watch($program);
-        next if $it->{does} ne 'hangs' || $now - $it->{since} < $PATIENCE_S;
+        my $daemon = watch($program);
+        next if $daemon->{activity} ne 'hangs' || $now - $daemon->{since} < $PATIENCE_S;
         print "$program hangs: killing it\n";
-        kill 'KILL', $it->{pid};
+        kill 'KILL', $daemon->{pid};
         $rests_until = $now + $REST_S;
     }
     my $controller = watch($CONTROLLER);
-    if ( $controller->{does} eq 'sleeps' && $controller->{since} < $now && $now - $controller->{found} >= $JOINING_S ) {
+    if ( $controller->{activity} eq 'sleeps' && $controller->{since} < $now && $now - $controller->{found} >= $JOINING_S ) {
         kill 'CHLD', $controller->{pid};
     }
 }
 
-# Once a second.
-sub keep_room {
+sub keep_free_space {
     my $answer = "\0" x 256;
     return if syscall( $STATFS, $SHM, $answer ) != 0;
     my ( undef, $block, $all, $free ) = unpack 'q4', $answer;    # statfs(2)
@@ -77,7 +70,7 @@ sub keep_room {
     if ( $size && $size - $used < $LEAST && $size < ( $limit || $size ) + 4 * $MORE ) {
         $limit ||= $size;
         resize( $size + $MORE ) or return;
-        print "$SHM is full: it gets room for the cluster's daemons\n";
+        print "$SHM is full: it is enlarged for the cluster's daemons\n";
         open my $mark, '>', $GROWN or return;
         print {$mark} $limit;
         close $mark;
@@ -91,41 +84,38 @@ sub keep_room {
 
 sub resize { return system( 'mount', '-o', "remount,size=$_[0]", $SHM ) == 0 }
 
-# What is known of the process that executes the program.
+# Updates and returns what is known of the process that executes the program.
 sub watch {
     my ($program) = @_;
-    my $it = $known{$program} //= { pid => 0, found => 0, does => '', switches => -1 };
-    return $it if !$it->{pid} && $now - $it->{found} < $SEARCH_S;
-    my $pid = pid_of( $program, $it->{pid} );
-    if ( !$pid || $pid != $it->{pid} ) {
-        $it = $known{$program} = { pid => $pid, found => $now, does => '', switches => -1 };
-    }
-    my ( $does, $switches ) = $pid ? doing($pid) : ( '', -1 );
-    if ( $does ne $it->{does} || $switches != $it->{switches} ) {
-        @$it{qw(does switches since)} = ( $does, $switches, $now );
-    }
-    return $it;
+    my $daemon = $known{$program} //= { pid => 0, found => 0, activity => '' };
+    $daemon = $known{$program} = find_process($program) if !$daemon->{pid} && $now - $daemon->{found} >= $SEARCH_S;
+    return $daemon if !$daemon->{pid};
+    my ( $activity, $switches ) = read_activity($daemon);
+    @$daemon{qw(activity switches since)} = ( $activity, $switches, $now ) if $activity ne $daemon->{activity} || $switches != $daemon->{switches};
+    return $daemon;
 }
 
-# The PID of the process that executes the program, the last one's if it is that still; 0 where there is none.
-sub pid_of {
-    my ( $program, $last ) = @_;
-    my $executes = sub { ( readlink("$_[0]/exe") // '' ) eq $program };
-    return $last if $executes->("$PROC/$last");
-    my ($found) = grep { $executes->($_) } glob "$PROC/[0-9]*";
-    return ( $found // '' ) =~ m{(\d+)$} ? $1 : 0;
+# The files stay open, because they are read many times a second. They become unreadable when the process is gone.
+sub find_process {
+    my ($program) = @_;
+    my %daemon    = ( pid => 0, found => $now, activity => '', switches => -1 );
+    my ($path)    = grep { ( readlink("$_/exe") // '' ) eq $program } glob "$PROC/[0-9]*" or return \%daemon;
+    open $daemon{$_}, '<', "$path/$_" or return \%daemon for qw(stat status syscall);
+    return { %daemon, pid => $path =~ s{.*/}{}r, program => $program };
 }
 
-# Whether it hangs, sleeps or does anything else (proc_pid_syscall(5)), and how often it has left a processor
-# (proc_pid_status(5)).
-sub doing {
-    my ($pid) = @_;
-    open my $file, '<', "$PROC/$pid/status" or return ( '', -1 );
-    my %status = map { /^(\w+):\s+(\w+)/ ? ( $1, $2 ) : () } readline $file;
-    open my $call, '<', "$PROC/$pid/syscall" or return ( '', -1 );
-    my ($number) = ( readline($call) // '' ) =~ /^(\d+)/;
-    my $state = $status{State} // '';
-    my $waits = $state eq 'S' ? $number // -1 : -1;
-    my $does  = $state =~ /^[Tt]$/ || $waits == $FUTEX ? 'hangs' : $waits == $CLOCK_NANOSLEEP ? 'sleeps' : '';
-    return ( $does, ( $status{voluntary_ctxt_switches} // 0 ) + ( $status{nonvoluntary_ctxt_switches} // 0 ) );
+sub reread { sysseek $_[0], 0, 0; sysread $_[0], my $text, 8192 or return ''; return $text }
+
+# Returns "hangs" or "sleeps" (proc_pid_syscall(5)) with the number of context switches, or an empty string for anything else.
+sub read_activity {
+    my ($daemon)    = @_;
+    my $stat    = reread( $daemon->{stat} ) || ') Z';
+    my $state   = substr $stat, rindex( $stat, ')' ) + 2, 1;
+    my $call    = $state eq 'S' && reread( $daemon->{syscall} ) =~ /^(\d+)/ ? $1 : -1;
+    my $is_hung = lc $state eq 't' || $call == $FUTEX;
+    $daemon->{pid} = 0 if $state eq 'Z' || $polls % 20 == 0 && ( readlink("$PROC/$daemon->{pid}/exe") // '' ) ne $daemon->{program};
+    return ( '', -1 ) if !$daemon->{pid} || !$is_hung && $call != $CLOCK_NANOSLEEP;
+    my $switches = 0;
+    $switches += $_ for reread( $daemon->{status} ) =~ /ctxt_switches:\s+(\d+)/g;
+    return ( $is_hung ? 'hangs' : 'sleeps', $switches );
 }

@@ -17,7 +17,9 @@ my $AGENT   = 'resource.d/heartbeat/pgsqlms';
 # The agent sets these variables, so one paf.pl serves every action and every setting of helpers.conf.
 our $HEADER = <<'PERL';
 # PAF with the changes of patch_paf.pl. "pgsqlms install" generates this file; do not edit it.
-our ( $tuchanka_aids, $tuchanka_spares, $tuchanka_orders, $tuchanka_quiet, $is_pair, $place, $lock );
+package Agent;
+our ( $has_first_aid, $has_shortcuts, $has_order, $skips_debug, $is_pair, $lock );
+package main;
 PERL
 
 # Returns the changes, each with its name, the pattern that it looks for, the number of places, and the new text.
@@ -100,7 +102,7 @@ text, and <old> repeats it. An entry without "+" changes nothing: it states what
 @ release
 - our $VERSION = 'v2.3.0'; our $PROGRAM = 'pgsqlms';
 
-The agent answers all other notifications without PAF (tuchanka_ignores).
+The agent answers all other notifications without PAF (is_ignored_by_paf).
 @ four-notifications
 - for ( $type_op ) {
 - if ( /^pre-promote$/ <any> elsif ( /^post-promote$/ <any> elsif ( /^pre-demote$/ <any> elsif ( /^pre-stop$/ <any> }
@@ -135,12 +137,12 @@ The agent runs this notification in the background.
 PAF 2.3.0 gives the most lagging standby the highest score. A standby that has reported no position yet comes last.
 @ order-standbys
 - ORDER BY location <any>, application_name ASC
-+ @{[ $tuchanka_orders ? 'ORDER BY location DESC NULLS LAST, application_name ASC' : '<old>' ]}
++ @{[ $has_order ? 'ORDER BY location DESC NULLS LAST, application_name ASC' : '<old>' ]}
 
 The received LSN is too low on a standby that started without a primary, or has fetched WAL from an archive.
 @ count-replayed-wal
 - 'pg_last_wal_receive_lsn()'
-+ $tuchanka_orders ? 'greatest( pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn() )' : <old>
++ $has_order ? 'greatest( pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn() )' : <old>
 
 === Synchronous pairs (pair.pl)
 
@@ -157,37 +159,37 @@ The received LSN is too low on a standby that started without a primary, or has 
 Pacemaker passes this parameter, and cannot be asked for it while /dev/shm is full.
 @ notify-from-environment
 - qx{ $CRM_RESOURCE --resource "$OCF_RESOURCE_INSTANCE"
-+ ( $tuchanka_aids ? $ENV{OCF_RESKEY_CRM_meta_notify} : undef ) // <old>
++ ( $has_first_aid ? $ENV{OCF_RESKEY_CRM_meta_notify} : undef ) // <old>
 
 A score that cannot be set is left to the next monitor.
 @ score-may-fail
 - qx{ $CRM_MASTER $node_arg --quiet --update "$score" };
 + <old>
-+     return if $tuchanka_aids && $?;
++     return if $has_first_aid && $?;
 
 @ any-answer-is-alive
 - sub _pg_isready {
-+ <old> return $tuchanka_aids ? tuchanka_ready( $ARGV[0] ) : tuchanka_paf_ready() }
-+ sub tuchanka_paf_ready {
++ <old> return $has_first_aid ? Server::check_alive( $ARGV[0] ) : paf_pg_isready() }
++ sub paf_pg_isready {
 
 @ role-from-files
 - $rc = _query( "SELECT pg_is_in_recovery()", \@rs );
 + <old>
-+     $rc = tuchanka_role( $datadir, \@rs ) if $tuchanka_aids && $rc != 0;
++     $rc = Server::read_role( \@rs ) if $has_first_aid && $rc != 0;
 
 If no connection is left for this query, the standbys keep their scores.
 @ scores-may-be-unknown
 - ocf_exit_reason( 'Query to get standby locations failed
-+ exit $OCF_RUNNING_MASTER if $tuchanka_aids;
++ exit $OCF_RUNNING_MASTER if $has_first_aid;
 +         <old>
 
 @ stale-pid-file
 - if ( $pgctlstatus_rc == 0 ) {
-+ if ( $pgctlstatus_rc == 0 && ( !$tuchanka_aids || tuchanka_runs($datadir) ) ) {
++ if ( $pgctlstatus_rc == 0 && ( !$has_first_aid || Common::find_postmaster() ) ) {
 
 @ crashed-is-stopped
 - ocf_log( 'debug', '_confirm_stopped: no postmaster process found
-+ my $ended = $tuchanka_aids ? tuchanka_ended( $datadir, $__OCF_ACTION ) : undef;
++ my $ended = $has_first_aid ? Server::judge_stopped_server($__OCF_ACTION) : undef;
 +     return $ended if defined $ended;
 +     <old>
 
@@ -197,15 +199,15 @@ A mistake that concerns the next start is no reason to stop a running server, an
 processes for each action. A start and a probe still validate.
 @ skip-validation
 - $exit_code = pgsql_validate_all();
-+ if ( !tuchanka_skips_validation() ) { <old> }
++ if ( !Agent::can_skip_validation() ) { <old> }
 
 A demoted primary may not be running again yet, and its WAL ends with its shutdown checkpoint. On a busy standby, PAF's
 restartpoint takes longer than the notification may.
 @ position-without-checkpoint
 - _query( q{ CHECKPOINT }, {} ); %cdata = _get_controldata(); $node_lsn = _get_last_received_lsn( 'in decimal' );
-+ if ( tuchanka_gives_way() ? $tuchanka_spares : $tuchanka_aids ) {
++ if ( Agent::is_electing_own_successor() ? $has_shortcuts : $has_first_aid ) {
 +         %cdata    = _get_controldata();
-+         $node_lsn = tuchanka_gives_way() ? tuchanka_decimal( $cdata{'redo'} ) : tuchanka_position( $datadir, \%cdata );
++         $node_lsn = Agent::is_electing_own_successor() ? Common::parse_lsn( $cdata{'redo'} ) : Server::find_position( \%cdata );
 +     }
 +     else { <old> }
 
@@ -214,81 +216,86 @@ restartpoint takes longer than the notification may.
 To ask Pacemaker for the node's name costs four processes.
 @ node-from-environment
 - $nodename = ocf_local_nodename();
-+ $nodename = $tuchanka_spares && $ENV{OCF_RESKEY_CRM_meta_on_node} || ocf_local_nodename();
++ $nodename = $has_shortcuts && $ENV{OCF_RESKEY_CRM_meta_on_node} || ocf_local_nodename();
+
+To compare the scores costs a primary's monitor most of its CPU time.
+@ skip-current-scores
+- _check_locations() if $__OCF_ACTION eq 'monitor'
++ <old> && !( $has_shortcuts && Shortcuts::are_scores_current() )
 
 A demotion that has stopped the server asks neither whether the server answers, nor again before it starts the standby.
 @ demotion-trusts-control-file
 - $rc = pgsql_monitor(); unless ( $rc == $OCF_NOT_RUNNING ) {
-+ $rc = !$tuchanka_spares ? pgsql_monitor() : tuchanka_state($datadir) == 1 ? $OCF_NOT_RUNNING : _confirm_stopped();
++ $rc = !$has_shortcuts ? pgsql_monitor() : Common::is_in_state($Common::SHUT_DOWN) ? $OCF_NOT_RUNNING : _confirm_stopped();
 +         unless ( $rc == $OCF_NOT_RUNNING ) {
 
 @ demotion-monitors-once
 - pgsql_monitor(); my %cdata = _get_controldata();
-+ $tuchanka_spares && $__OCF_ACTION eq 'demote' ? $OCF_NOT_RUNNING : <old>
++ $has_shortcuts && $__OCF_ACTION eq 'demote' ? $OCF_NOT_RUNNING : <old>
 
 The node that is promoted next has a score; to ask costs six processes.
 @ successor-has-score
 - not _master_score_exists()
-+ not( $tuchanka_spares && tuchanka_moves() ) and <old>
++ not( $has_shortcuts && Shortcuts::is_promotion_next() ) and <old>
 
 A demoted server that is stopped next is not started. If another node is promoted next, it starts in the background.
 @ demotion-starts-later
 - $rc = pgsql_start(); if ( $rc == $OCF_SUCCESS ) { ocf_log( 'info', 'pgsql_demote:
-+ if ($tuchanka_spares) {
-+         return $OCF_SUCCESS      if tuchanka_stops_next();
-+         tuchanka_step_aside(0.3) if $lock && tuchanka_moves();
-+         tuchanka_wait_for_exit($datadir);
++ if ($has_shortcuts) {
++         return $OCF_SUCCESS if Shortcuts::is_stop_next();
++         exit $OCF_SUCCESS   if $lock && Shortcuts::is_promotion_next() && Agent::continue_in_background(0.3);
++         Shortcuts::wait_for_exit();
 +     }
 +     <old>
 
 To set or delete an attribute costs two processes, and to read it costs one. The agent notes what this node has done.
 @ note-set-attribute
 - sub _set_priv_attr {
-+ <old> return $tuchanka_spares ? tuchanka_set( $place, @_ ) : tuchanka_paf_set(@_) }
-+ sub tuchanka_paf_set {
++ <old> return $has_shortcuts ? Shortcuts::set_attribute(@_) : paf_set_priv_attr(@_) }
++ sub paf_set_priv_attr {
 
 @ note-deleted-attribute
 - sub _delete_priv_attr {
-+ <old> return $tuchanka_spares ? tuchanka_delete( $place, @_ ) : tuchanka_paf_delete(@_) }
-+ sub tuchanka_paf_delete {
++ <old> return $has_shortcuts ? Shortcuts::delete_attribute(@_) : paf_delete_priv_attr(@_) }
++ sub paf_delete_priv_attr {
 
 @ read-noted-attribute
 - sub _get_priv_attr { my ( $name, $node ) = @_;
 + <old>
-+     my $known = $tuchanka_spares && !defined $node ? tuchanka_known( $place, $name ) : undef;
++     my $known = $has_shortcuts && !defined $node ? Shortcuts::read_noted_attribute($name) : undef;
 +     return $known if defined $known;
 
 @ query-attribute-without-shell
 - qx{ $ATTRD_PRIV --name "$name" --query $node_arg }
-+ $tuchanka_spares ? qx{ $ATTRD_PRIV --name $name --query $node_arg } : <old>
++ $has_shortcuts ? qx{ $ATTRD_PRIV --name $name --query $node_arg } : <old>
 
 @ poll-attributes-faster 3
 - select( undef, undef, undef, 0.1 );
-+ select( undef, undef, undef, $tuchanka_spares ? 0.01 : 0.1 );
++ select( undef, undef, undef, $has_shortcuts ? 0.01 : 0.1 );
 
 psql(1) costs 50 ms of CPU time, and pg_isready(1) 10 ms. They still run unless the server gives a plain answer.
 @ query-without-psql
 - sub _query {
 + <old>
-+     return 0 if $tuchanka_spares && tuchanka_query( $pghost, $pgport, $system_user, @_ );
++     return 0 if $has_shortcuts && Server::run_query(@_);
 
 @ ready-without-pg-isready
-- sub tuchanka_paf_ready {
+- sub paf_pg_isready {
 + <old>
-+     return 0 if $tuchanka_spares && tuchanka_query( $pghost, $pgport, $system_user, 'SELECT 1', [] );
++     return 0 if $has_shortcuts && Server::run_query( 'SELECT 1', [] );
 
 Three modules take a third of PAF's start-up time, so each is loaded only if it is used.
 @ defer-file-spec
 - use File::Spec;
-+ BEGIN { require File::Spec if !$tuchanka_spares }
++ BEGIN { require File::Spec if !$has_shortcuts }
 
 @ fixed-working-directory
 - chdir File::Spec->tmpdir();
-+ chdir( $tuchanka_spares ? '/tmp' : File::Spec->tmpdir() );
++ chdir( $has_shortcuts ? '/tmp' : File::Spec->tmpdir() );
 
 @ defer-file-temp
 - use File::Temp;
-+ BEGIN { require File::Temp if !$tuchanka_spares }
++ BEGIN { require File::Temp if !$has_shortcuts }
 
 @ load-file-temp
 - File::Temp->new(
@@ -296,19 +303,19 @@ Three modules take a third of PAF's start-up time, so each is loaded only if it 
 
 @ defer-data-dumper
 - use Data::Dumper;
-+ BEGIN { require Data::Dumper if !$tuchanka_quiet }
++ BEGIN { require Data::Dumper if !$skips_debug }
 
 @ skip-debug-dumps 4
 - Data::Dumper->new(
-+ $tuchanka_quiet ? '' : <old>
++ $skips_debug ? '' : <old>
 
 Given only the configuration directory, pg_ctl(1) starts two servers to find the data. It polls only ten times a second.
 @ faster-stop-and-promotion
 - sub _runas { my $rc; my $pid; my @cmd = @_;
 + <old>
-+     @cmd = tuchanka_where( $datadir, @cmd ) if $tuchanka_spares;
-+     return tuchanka_pg_ctl( $datadir, @cmd ) if $tuchanka_spares && tuchanka_waits(@cmd);
++     @cmd = Shortcuts::use_data_directory(@cmd) if $has_shortcuts;
++     return Shortcuts::run_pg_ctl(@cmd) if $has_shortcuts && Shortcuts::is_waiting_pg_ctl(@cmd);
 
 @ faster-start
 - return _runas( @cmd );
-+ return $tuchanka_spares ? tuchanka_start( $datadir, @cmd ) : _runas(@cmd);
++ return $has_shortcuts ? Shortcuts::start_server(@cmd) : _runas(@cmd);

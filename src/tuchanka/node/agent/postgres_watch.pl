@@ -2,123 +2,103 @@
 # SPDX-License-Identifier: MIT
 # Copyright (c) 2026 The tuchanka authors
 #
-# Watches the PostgreSQL servers that PAF keeps on this node, and has first aid help the moment one ends or is stopped,
-# instead of with the next monitor.
+# Watches the PostgreSQL servers on this node, and starts first aid as soon as a postmaster exits or is suspended.
 #
-# The kernel says when a postmaster ends (pidfd_open(2)). One that is stopped (T, or t: by a debugger) for WATCH_STOPPED_S
-# can't be busy, so it is not given the time of one that is. A postmaster that does anything else is left to the monitor,
-# which asks it.
+# The kernel reports an exit (pidfd_open(2)). A postmaster that is suspended (state T or t) for WATCH_STOPPED_S cannot be busy,
+# so it does not get the time of a busy server. Every other failure is left to the monitor.
 #
-# It helps only where a permit lies: the last that Pacemaker had done about the instance here was a recurring monitor
-# that found it well. ocf:tuchanka:pgsqlms writes it, and takes it away before it does anything else; it holds what
-# Pacemaker passed, which is all that is known of the instance here. What else has to hold first_aid.pl looks at
-# ("at_once"), in a process of its own for each server.
+# First aid runs only while the monitor's permit file exists. The file has the parameters that Pacemaker passed to the agent.
 use strict;
 use warnings;
 use Cwd ();
-use Fcntl ();
 use POSIX qw(WNOHANG);
-use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC sleep);
+use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC);
 
 # Settings come from the environment, the unit's EnvironmentFile: /etc/tuchanka/helpers.conf.
 my $STOPPED_S = $ENV{WATCH_STOPPED_S} // 0.8;
 my $PERMITS   = $ENV{WATCH_PERMITS}   // '/run/tuchanka';
 my $PROC      = $ENV{WATCH_PROC}      // '/proc';
 my $AID       = $ENV{WATCH_AID}       // '/usr/lib/ocf/resource.d/tuchanka/first_aid.pl';
-my $LOOK_S    = 0.1;    # how often it looks for new servers, and for stopped ones
+my $POLL_S    = 0.1;
 my $PIDFD_OPEN = 434;   # its number is the same on every architecture but alpha (asm-generic/unistd.h)
 
 $| = 1;
 my %settings = %ENV;
-my %known;    # permit => its stamp, the data directory, the postmaster's pid and pidfd, since when it is stopped
+my %servers;    # permit => its version, the data directory, the postmaster's PID and pidfd, and since when it is suspended
+my $listed = -1;
 while (1) {
-    my %permits = map { $_ => 1 } glob "$PERMITS/*.permit";
-    forget($_) for grep { !$permits{$_} } keys %known;
-    look($_)   for keys %permits;
-    wait_for_an_end($LOOK_S);
+    my $modified = ( stat $PERMITS )[9] // 0;
+    read_permits() if $modified != $listed || abs( time - $modified ) <= 1;    # the time has only whole seconds
+    $listed = $modified;
+    $servers{$_}{pid} ? check_postmaster( $servers{$_}, $_ ) : find_postmaster( $servers{$_} ) for keys %servers;
+    my $exits = '';
+    vec( $exits, $_, 1 ) = 1 for map { $_->{pidfd} // () } values %servers;
+    select $exits, undef, undef, $POLL_S;
     1 while waitpid( -1, WNOHANG ) > 0;
 }
 
-# Returns at once when a postmaster has ended, else after a while.
-sub wait_for_an_end {
-    my ($seconds) = @_;
-    my $ends = '';
-    vec( $ends, $_, 1 ) = 1 for grep { defined } map { $_->{pidfd} } values %known;
-    return sleep $seconds if $ends eq '';
-    select $ends, undef, undef, $seconds;
+sub read_permits {
+    my %versions = map { $_ => join ' ', ( stat $_ )[ 1, 9 ] } glob "$PERMITS/*.permit";    # each monitor writes a new file
+    release_postmaster( delete $servers{$_} ) for grep { !$versions{$_} } keys %servers;
+    for my $permit ( grep { $versions{$_} && $versions{$_} ne ( $servers{$_}{version} // '' ) } keys %versions ) {
+        my %parameters = read_parameters($permit);
+        $servers{$permit}{data} = $parameters{OCF_RESKEY_datadir} // $parameters{OCF_RESKEY_pgdata} // '';
+        @{ $servers{$permit} }{qw(version was_suspended)} = ( $versions{$permit}, 0 );
+    }
     return;
 }
 
-sub look {
-    my ($permit) = @_;
-    my $it    = $known{$permit} //= { stamp => '', data => '', pid => 0, since => 0 };
-    my $stamp = join ' ', ( stat $permit )[ 1, 9 ];    # its inode: each is a new file
-    if ( $stamp ne $it->{stamp} ) {
-        my %passed = passed($permit);
-        @$it{qw(stamp data)} = ( $stamp, $passed{OCF_RESKEY_datadir} // $passed{OCF_RESKEY_pgdata} // '' );
-    }
-    if ( $it->{pid} ) {
-        my $state = state( $it->{pid} );
-        my $now   = clock_gettime(CLOCK_MONOTONIC);
-        $it->{since} = $state =~ /^[Tt]$/ ? $it->{since} || $now : 0;
-        return if $state =~ /^[^ZX]/ && !( $it->{since} && $now - $it->{since} >= $STOPPED_S );
-        help( $permit, $it->{since} ? 'stopped' : 'ended' );
-        let_go($it);
-        $it->{helped} = $it->{since} ? $stamp : '';
-        return;
-    }
-    find_postmaster($it);
-    return;
+sub check_postmaster {
+    my ( $server, $permit ) = @_;
+    my ( $state,  $now )    = ( read_state($server), clock_gettime(CLOCK_MONOTONIC) );
+    $server->{since} = $state =~ /^[Tt]$/ ? $server->{since} || $now : 0;
+    $server->{was_suspended} = $server->{since} && $now - $server->{since} >= $STOPPED_S;
+    return if $state !~ /^[ZX]$/ && !$server->{was_suspended};
+    start_first_aid( $permit, $server->{was_suspended} ? 'stopped' : 'ended' );
+    return release_postmaster($server);
 }
 
-# Takes the postmaster of the data directory under watch, if there is one and it has not just been helped.
+# Begins to watch the postmaster, unless first aid has left it suspended since the last monitor.
 sub find_postmaster {
-    my ($it) = @_;
-    open my $file, '<', "$it->{data}/postmaster.pid" or return;
+    my ($server) = @_;
+    open my $file, '<', "$server->{data}/postmaster.pid" or return;
     my ($pid) = ( readline($file) // '' ) =~ /^(\d+)/ or return;
-    return if ( readlink("$PROC/$pid/cwd") // '' ) ne ( Cwd::abs_path( $it->{data} ) // $it->{data} );
-    return if state($pid) =~ /^[Tt]$/ && ( $it->{helped} // '' ) eq $it->{stamp};    # couldn't be helped
+    return if ( readlink("$PROC/$pid/cwd") // '' ) ne ( Cwd::abs_path( $server->{data} ) // $server->{data} );
+    open $server->{stat}, '<', "$PROC/$pid/stat" or return;
+    return if $server->{was_suspended} && read_state($server) =~ /^[Tt]$/;
     my $pidfd = syscall $PIDFD_OPEN, $pid + 0, 0;
-    @$it{qw(pid pidfd since)} = ( $pid, $pidfd < 0 ? undef : $pidfd, 0 );    # without one, looking has to do
+    @{$server}{qw(pid pidfd since)} = ( $pid, $pidfd < 0 ? undef : $pidfd, 0 );    # without a pidfd, polling finds the exit
     return;
 }
 
-sub let_go {
-    my ($it) = @_;
-    POSIX::close( $it->{pidfd} ) if defined $it->{pidfd};
-    @$it{qw(pid pidfd)} = ( 0, undef );
-    return;
+sub release_postmaster {
+    my ($server) = @_;
+    POSIX::close( $server->{pidfd} ) if defined $server->{pidfd};
+    return delete @{$server}{qw(pid pidfd stat)};
 }
 
-sub forget {
-    my ($permit) = @_;
-    let_go( delete $known{$permit} );
-    return;
+# Returns the letter of the postmaster's state, or Z if it is gone. Its name, in brackets, may contain anything.
+sub read_state {
+    sysseek $_[0]{stat}, 0, 0;
+    sysread $_[0]{stat}, my $stat, 100 or return 'Z';
+    return substr $stat, rindex( $stat, ')' ) + 2, 1;
 }
 
-# What a process does, one letter; Z where there is none. Its name, in brackets, may hold anything.
-sub state {
-    my ($pid) = @_;
-    open my $file, '<', "$PROC/$pid/stat" or return 'Z';
-    return ( readline($file) // '' ) =~ /.*\) (\S)/ ? $1 : 'Z';
+sub read_parameters {
+    open my $file, '<', $_[0] or return;
+    return map { /^(\w+)=(.*)$/ } readline $file;
 }
 
-# What Pacemaker passed to the monitor, name => value.
-sub passed {
-    my ($permit) = @_;
-    open my $file, '<', $permit or return;
-    return map { /^(\w+)=(.*)$/ ? ( $1, $2 ) : () } readline $file;
-}
-
-sub help {
-    my ( $permit, $why ) = @_;
-    my $pid = fork // return print "can't help: $!\n";
-    return if $pid;
-    my %passed = passed($permit);
-    %ENV = ( PATH => $ENV{PATH} // '/usr/sbin:/usr/bin:/sbin:/bin', %passed );
+# The agent's files read the instance's parameters when they are loaded, so only the child loads them.
+sub start_first_aid {
+    my ( $permit, $event ) = @_;
+    return if fork // return print "cannot start first aid: $!\n";
+    my %parameters = read_parameters($permit) or exit;
+    %ENV = ( PATH => $ENV{PATH} // '/usr/sbin:/usr/bin:/sbin:/bin', TUCHANKA_RUN => $PERMITS, %parameters );
     POSIX::setsid();
     open STDIN, '<', '/dev/null';
+    push @INC, $AID =~ s{/[^/]*$}{}r;
     require $AID;
-    FirstAid::settle(%settings);
-    exit FirstAid::at_once( $permit, $why );
+    FirstAid::configure(%settings);
+    exit FirstAid::run_for_watch($event);
 }

@@ -1,78 +1,93 @@
 # SPDX-License-Identifier: MIT
 # Copyright (c) 2026 The tuchanka authors
 #
-# The server behind an action of ocf:tuchanka:pgsqlms: what it is asked, what its answer means, and what it is given time for.
+# Queries the server for ocf:tuchanka:pgsqlms, interprets the answers, and supervises the actions that may take long.
 #
-# - A server that answers is alive, whatever it answers: "too many clients", "who are you?" or "I am starting up". What it is
-#   then follows from its files. PAF would call the first two a failure, and wait for the third until Pacemaker's timeout.
-# - A server without processes is stopped, however it ended. PAF would refuse to stop and to start one that has crashed.
-# - An action that has much to do goes on as long as the server gets on with it, and is given up when nothing has moved for
-#   a while ("tuchanka_see_through").
-# - What holds up a promotion or a stop without need is ended: queries that keep the log from being replayed, and clients that
-#   stream the log and never confirm its end.
+# - A server that answers is alive, even if it refuses the login or is starting up. Its files then show its role. PAF would
+#   call a refusal a failure, and wait for a start until Pacemaker's timeout.
+# - A server without processes is stopped, however it ended. PAF would refuse to stop and to start a server that has crashed.
+# - An action continues as long as the server makes progress.
+# - Queries that block the replay before a promotion are terminated, and so are WAL clients that block a stop.
 #
-# What is called here without a definition is PAF's.
+# The functions in the package main are PAF's.
+package Server;
 use strict;
 use warnings;
-use Cwd ();
+use Common;
 
-$ENV{LC_ALL} = 'C';    # what PostgreSQL's programs say is read here, before PAF itself asks for that
-
-# What the module Socket would say on Linux; to load it takes longer than a question does.
-my ( $AF_UNIX, $AF_INET, $SOCK_STREAM, $SOCK_DGRAM, $SOL_SOCKET, $SO_RCVTIMEO, $SO_SNDTIMEO ) = ( 1, 2, 1, 2, 1, 20, 21 );
-my ( $OK, $FAILED, $NOT_RUNNING, $FAILED_PRIMARY ) = ( 0, 1, 7, 9 );    # OCF_ReturnCodes.pm
 my ( $TOO_MANY, $NO_DATABASE ) = ( '53300', '3D000' );    # too_many_connections, invalid_catalog_name
-my $tuchanka_lost;         # the server refused a login because its own shared memory is gone
-my $ASK_S    = 2;          # beside an action a server that doesn't answer is asked again later
-my $SPARE_S  = 3;          # of a timeout, to kill a server
+my $QUERY_S = 2;
+my $KILL_S  = 3;    # the part of Pacemaker's timeout that is reserved for killing the server
+my ( $session, $keeps_session, $read_timeout_s, $has_lost_memory );
 
-# --- Asking
+# --- Queries
 
-# Asks the server by its own protocol, on its socket, as its user; the rows are those that PAF makes of psql's. Where all
-# connections are taken it comes as a standby would: those have places of their own (max_wal_senders). The database postgres
-# may have been dropped.
-sub tuchanka_query {
-    my ( $folder, $port, $user, $query, $rows, $patience_s ) = @_;
-    my ( $uid, $own ) = ( scalar getpwnam($user), $> );
-    return 0 if !defined $uid || !defined $query || !ref $rows || $folder !~ m{^/};
-    local $SIG{PIPE} = 'IGNORE';
-    my @as_standby = ( replication => 'database', application_name => 'resource-agent' );
-    for my $as ( ['postgres'], [ 'postgres', @as_standby ], ['template1'] ) {
-        socket( my $server, $AF_UNIX, $SOCK_STREAM, 0 ) or return 0;
-        my $limit = pack 'l! l!', $patience_s // 0, 0;
-        setsockopt $server, $SOL_SOCKET, $_, $limit for $SO_RCVTIMEO, $SO_SNDTIMEO;
-        $> = $uid;
-        my $connected = $> == $uid && connect $server, tuchanka_address("$folder/.s.PGSQL.$port");
-        $> = $own;
-        return 0 if !$connected;
-        my $hello = pack( 'N', 196_608 ) . join "\0", user => $user, database => @{$as}, '', '';
-        syswrite $server, pack( 'N', 4 + length $hello ) . $hello;
-        my $refusal = '';
-        if ( !defined tuchanka_answer( $server, \$refusal ) ) {
-            next if $refusal eq $TOO_MANY || $refusal eq $NO_DATABASE;
-            return 0;
-        }
-        my $ask = "$query\0";
-        syswrite $server, 'Q' . pack( 'N', 4 + length $ask ) . $ask;
-        my $found = tuchanka_answer($server) // return 0;
-        syswrite $server, 'X' . pack 'N', 4;
-        push @{$rows}, grep { "@$_" ne '' } @{$found} if @{$found};
-        return 1;
+# All queries of a recurring monitor share one session. Other actions change the server's state, and connect for each query.
+sub keep_session { return $keeps_session = 1 }
+
+# Leaves the session to a child process.
+sub forget_session { undef $session; return }
+
+sub close_session {
+    send_message( $session, 'X', '' ) if $session;
+    return forget_session();
+}
+
+# Logs in on the server's socket as the server's user, and returns whether that succeeded. If all connections are taken, it
+# connects as a WAL client, for which max_wal_senders reserves connections. The database postgres may have been dropped.
+sub open_session {
+    my ($timeout_s) = @_;
+    my $uid = getpwnam $USER;
+    return 0 if !defined $uid || $SOCKETS !~ m{^/};
+    for my $login ( ['postgres'], [ 'postgres', replication => 'database', application_name => 'resource-agent' ], ['template1'] ) {
+        socket( my $socket, $AF_UNIX, $SOCK_STREAM, 0 ) or return 0;
+        set_timeout( $socket, $read_timeout_s = $timeout_s );
+        do { local $> = $uid; $> == $uid && connect $socket, pack_address($SOCKET) } or return 0;
+        send_message( $socket, '', pack( 'N', 196_608 ) . join "\0", user => $USER, database => @{$login}, '', '' );
+        my $sqlstate = '';
+        $session = read_rows( $socket, \$sqlstate ) && $socket;
+        return 1 if $session;
+        return 0 if !is_among( $sqlstate, $TOO_MANY, $NO_DATABASE );
     }
     return 0;
 }
 
-# The rows up to the server's being ready for a query; undef where it wants to know more, reports an error (its code is
-# noted then) or goes.
-sub tuchanka_answer {
-    my ( $server, $refusal ) = @_;
+# Appends the result to the rows, in the form that PAF makes of psql's output. Returns whether the server has answered.
+sub run_query {
+    my ( $query, $rows, $timeout_s ) = @_;
+    return 0 if !$session && !open_session( $timeout_s // 0 );
+    set_timeout( $session, $read_timeout_s = $timeout_s // 0 );
+    send_message( $session, 'Q', "$query\0" );
+    my $result = read_rows($session);
+    close_session() if !$result || !$keeps_session;
+    return 0        if !$result;
+    push @{$rows}, grep { "@$_" ne '' } @{$result} if @{$result};
+    return 1;
+}
+
+# Returns no rows if the server does not answer in time.
+sub fetch_rows {
+    my ( $query, $timeout_s ) = @_;
+    run_query( $query, \my @rows, $timeout_s // $QUERY_S );
+    return @rows;
+}
+
+sub send_message {
+    my ( $socket, $kind, $body ) = @_;
+    local $SIG{PIPE} = 'IGNORE';
+    return syswrite $socket, $kind . pack( 'N', 4 + length $body ) . $body;
+}
+
+# Returns the rows up to ReadyForQuery, or undef if the server asks for a password, reports an error or hangs up.
+sub read_rows {
+    my ( $socket, $sqlstate ) = @_;
     my @rows;
-    while ( defined( my $head = tuchanka_read( $server, 5 ) ) ) {
+    while ( defined( my $head = read_bytes( $socket, 5 ) ) ) {
         my ( $kind, $length ) = unpack 'a N', $head;
-        my $body = tuchanka_read( $server, $length - 4 ) // return;
+        my $body = read_bytes( $socket, $length - 4 ) // return;
         return \@rows if $kind eq 'Z';
-        ${$refusal} = $1 if $kind eq 'E' && $body =~ /(?:^|\0)C([0-9A-Z]{5})\0/;
-        $tuchanka_lost = 1 if $kind eq 'E' && $body =~ m{"(/PostgreSQL\.\d+)"} && !-e "/dev/shm$1";
+        ${$sqlstate}     = $1 if $kind eq 'E' && $body =~ /(?:^|\0)C([0-9A-Z]{5})\0/;
+        $has_lost_memory = 1  if $kind eq 'E' && $body =~ m{"(/PostgreSQL\.\d+)"} && !-e "/dev/shm$1";
         return if $kind eq 'E' || $kind eq 'R' && unpack( 'N', $body ) != 0;
         next if $kind ne 'D';
         my ( $count, $rest, @row ) = ( unpack( 'n', $body ), substr $body, 2 );
@@ -86,398 +101,280 @@ sub tuchanka_answer {
     return;
 }
 
-sub tuchanka_read {
-    my ( $server, $length ) = @_;
+# The socket's own timeout may be an eighth late, which would delay the detection of a hang.
+sub read_bytes {
+    my ( $socket, $length ) = @_;
     my $read = '';
     while ( length $read < $length ) {
-        sysread $server, $read, $length - length $read, length $read or return;
+        vec( my $readable = '', fileno $socket, 1 ) = 1;
+        select( $readable, undef, undef, $read_timeout_s || undef ) > 0 or return;
+        sysread $socket, $read, $length - length $read, length $read or return;
     }
     return $read;
 }
 
-sub tuchanka_address { return pack 'S a*', $AF_UNIX, "$_[0]\0" }
+# Returns all output of one of PostgreSQL's programs. It ends with "was killed" unless the program has ended by itself in time.
+sub run_program {
+    my ( $timeout_s, $name, @arguments ) = @_;
+    my $script = 'timeout --signal=KILL "$@" 2>&1 || [ $? -lt 124 ] || echo was killed';
+    open my $output, '-|', 'sh', '-c', $script, 'sh', $timeout_s, "$BINDIR/$name", @arguments or return "was killed\n";
+    return join '', readline $output;
+}
 
-# --- What an answer means
+# Returns psql's output for replication commands on another node. Every user could read a password in an argument.
+sub query_other_node {
+    my ( $conninfo, $timeout_s, @commands ) = @_;
+    local $ENV{PGPASSWORD} = take_password( \$conninfo );
+    return run_program( $timeout_s, 'psql', '-XAtqw', '-d', "$conninfo dbname=replication replication=true", map { ( '-c', $_ ) } @commands );
+}
 
-# As pg_isready(1): 0 it lives, 2 it doesn't. One that is starting, or stopping, is alive. Who promotes it waits until it
-# replays log as a standby does: it needs no login for that, and may reject logins before a transaction of its lost primary
-# has ended ("Hot Standby", "Administrator's Overview"). So is one whose socket was removed: its clients come over
-# the network.
-sub tuchanka_ready {
+# Removes the password from a connection string, and returns it. With an empty password, libpq reads .pgpass.
+sub take_password {
+    my ($conninfo) = @_;
+    ${$conninfo} =~ s/\bpassword\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:\\.|[^\s\\])+))//s or return '';
+    return ( $1 // $2 ) =~ s/\\(.)/$1/gr;
+}
+
+# Records the addresses of the streaming standbys for first aid, which needs them when the primary is down.
+sub note_successors {
+    my $streams  = q{SELECT coalesce( host( client_addr ), '-' ) FROM pg_stat_replication WHERE state = 'streaming'};
+    my @rows     = fetch_rows("$streams UNION SELECT 'asked'") or return;
+    my @standbys = grep { $_ ne 'asked' } map { $_->[0] } @rows;
+    return unlink $SUCCESSORS if !@standbys;
+    return replace_file( $SUCCESSORS, join( '', map { "$_\n" } @standbys ), 0644 );
+}
+
+# --- The server's state
+
+# Replaces PAF's pg_isready(1): returns 0 for a server that is alive, and 2 for no answer. A server is also alive while it
+# starts or stops, and after its socket was removed. A promotion waits until the server is in archive recovery, but not for
+# a login: a standby may reject logins until a transaction of its lost primary has ended.
+sub check_alive {
     my ($action) = @_;
-    my %server = tuchanka_server();
     while (1) {
-        my $status = tuchanka_paf_ready();
-        return $OK if $status == 2 && tuchanka_lacks_socket();
+        my $status = main::paf_pg_isready();
+        return $OK     if $status == 2 && has_lost_socket();
         return $status if $status != 1;
-        return $OK     if $action ne 'promote' || tuchanka_state( $server{data} ) == 5;
-        select undef, undef, undef, 0.1;
+        return $OK     if $action ne 'promote' || is_in_state($ARCHIVE_RECOVERY);
+        pause(0.1);
     }
 }
 
-sub tuchanka_lacks_socket {
-    my %server = tuchanka_server();
-    my ( $folder, $port ) = @{ $server{at} };
-    return !-e "$folder/.s.PGSQL.$port" && tuchanka_runs( $server{data} );
-}
+sub has_lost_socket { return !-e $SOCKET && find_postmaster() }
 
-# Jobs that clean /run take the folder of the socket, too, and without it no server starts; and the one in which PAF writes
-# its questions for psql(1), without which it takes a server that refuses the agent for a failure.
-sub tuchanka_make_socket_folder {
-    my %server = tuchanka_server();
-    mkdir $ENV{HA_RSCTMP} // '/run/resource-agents', 0755;
-    my ( $folder, undef, $user ) = @{ $server{at} };
-    return if -e $folder || !mkdir $folder;
-    my ( undef, undef, $uid, $gid ) = getpwnam $user;
-    chown $uid, $gid, $folder;
-    return chmod 02775, $folder;    # as Debian's tmpfiles.d has it
-}
-
-# In place of the answer to whether it is in recovery: 't' or 'f', by its files. One whose shared memory was removed
-# rejects all connections, and has to be started again: first aid does that when the monitor begins anew.
-sub tuchanka_role {
-    my ( $data, $rows ) = @_;
-    if ( $ENV{OCF_RESKEY_CRM_meta_interval} ) {
-        my %server = tuchanka_server();
-        tuchanka_ask( \%server, 'SELECT 1' );
-        return $ENV{TUCHANKA_LOST} = $FAILED if $tuchanka_lost;
+# Answers pg_is_in_recovery() from the files of a server that refuses the agent's login. A server whose shared memory was
+# removed fails the monitor instead, and first aid restarts it when the monitor is repeated.
+sub read_role {
+    my ($rows) = @_;
+    if ( read_meta('interval') ) {
+        fetch_rows('SELECT 1');
+        return $ENV{TUCHANKA_LOST} = $ERR_GENERIC if $has_lost_memory;
     }
-    @{$rows} = ( [ -e "$data/standby.signal" || tuchanka_state($data) == 5 ? 't' : 'f' ] );
+    @{$rows} = ( [ -e $STANDBY_SIGNAL || is_in_state($ARCHIVE_RECOVERY) ? 't' : 'f' ] );
     return $OK;
 }
 
-# Who rebuilds a standby with "pg_basebackup -R" leaves a way to that day's primary, which is copied to others later, and wins
-# over postgresql.conf. A node follows the primary's address, under its own name; a slot of that day is on no other node.
-sub tuchanka_follow_address {
-    my ( $node, $address ) = @_;
-    my %server = tuchanka_server();
-    my $name   = "$server{data}/postgresql.auto.conf";
-    my $file   = tuchanka_open( '<', $name ) or return;
-    my @lines = readline $file;
-    my ($way) = map { /^\s*primary_conninfo\s*=?(.*)/i ? $1 : () } reverse @lines;
-    return if !defined $way || $way =~ /\bapplication_name=['\\]*\Q$node\E\b/ && $way =~ /\bhost=['\\]*\Q$address\E\b/;
-    tuchanka_as_user( sub { unlink "$name.new" } );
-    my $new = tuchanka_open( '>', "$name.new" ) or return;
-    chmod 0600, $new;
-    print {$new} grep { !/^\s*primary_(?:conninfo|slot_name)\b/i } @lines;
-    tuchanka_sync($new) and tuchanka_as_user( sub { rename "$name.new", $name } ) or return;
-    return tuchanka_warn("primary_conninfo of $name is taken away: it leads past the address that follows the primary");
-}
+# Returns the OCF status of a server without a postmaster, or undef to let PAF decide. Only a recurring monitor reports a crash.
+sub judge_stopped_server {
+    my ($action) = @_;
+    if ( $action ne 'monitor' || !read_meta('interval') ) {
 
-# Whether the process that postmaster.pid names is the server's: after a crash it may be another's, or a dead one's.
-sub tuchanka_runs {
-    my ($data) = @_;
-    open my $file, '<', "$data/postmaster.pid" or return 0;
-    my ($pid) = ( readline($file) // '' ) =~ /^(\d+)/;
-    return $pid && ( readlink("/proc/$pid/cwd") // '' ) eq tuchanka_resolved($data);
-}
-
-# What an action takes a server for that has no postmaster; undef leaves it to PAF. A crash is the recurring monitor's matter.
-sub tuchanka_ended {
-    my ( $data, $action ) = @_;
-    if ( $action ne 'monitor' || !( $ENV{OCF_RESKEY_CRM_meta_interval} // 0 ) ) {
-
-        # Its file would keep it from being started while any process of its user has that number: another instance, say.
-        my $file = "$data/postmaster.pid";
-        my %server = tuchanka_server();
-        my $lock   = "$server{at}[0]/.s.PGSQL.$server{at}[1].lock";
-        tuchanka_as_user( sub { unlink $file, $lock } )
-          if -e $file && $action =~ /^(?:start|demote)$/ && !tuchanka_processes($data);
+        # A stale lock file prevents the start if another process of the same user has its PID.
+        run_as_owner( sub { unlink $PID_FILE, $SOCKET_LOCK } )
+            if -e $PID_FILE && is_among( $action, qw(start demote) ) && !list_server_processes();
         return $NOT_RUNNING;
     }
-    my $state = tuchanka_state($data);
-    return if $state !~ /^[034]$/ || -e "$data/backup_label";    # PAF would wait for an end of "in crash recovery"
-    return -e "$data/standby.signal" ? $FAILED : $FAILED_PRIMARY;
+    return if -e "$DATA/backup_label";
+    return if !is_in_state( $STARTING, $SHUTTING_DOWN, $CRASH_RECOVERY );    # PAF would wait for these states to end
+    return -e $STANDBY_SIGNAL ? $ERR_GENERIC : $FAILED_PRIMARY;
 }
 
-# What a standby has, for an election. PAF has it write all its pages first, so that the control file tells the newest timeline:
-# that takes a busy one longer than the notification may. Its log's files tell it, too.
-sub tuchanka_position {
-    my ( $data, $control ) = @_;
-    opendir my $log, "$data/pg_wal";
-    my ($newest) = sort { $b cmp $a } map { /^([0-9A-F]{8})[0-9A-F]{16}$/ ? $1 : () } $log ? readdir $log : ();
-    $control->{tl} = hex $newest if defined $newest && hex $newest > $control->{tl};
-    return _get_last_received_lsn('in decimal') // tuchanka_end_of_log( $data, $control );
+# Returns a standby's LSN for the election, and corrects the timeline in PAF's control data from the names of the WAL files.
+# PAF would force a restartpoint for that, which takes a busy standby longer than the notification may.
+sub find_position {
+    my ($control) = @_;
+    my $newest = find_newest_timeline();
+    $control->{tl} = $newest if $newest > $control->{tl};
+    return main::_get_last_received_lsn('in decimal') // find_end_of_wal($control);
 }
 
-# Where the log on the disk ends, in bytes, for a standby that refuses the agent's login: pg_waldump(1) reads it to there, and
-# says where it found no more. The last checkpoint may be older than the timeline, whose first file begins with what it took over.
-sub tuchanka_end_of_log {
-    my ( $data, $control ) = @_;
-    my ($first) = sort glob sprintf "$data/pg_wal/%08X%s", $control->{tl}, '[0-9A-F]' x 16;
-    my ( $log, $number ) = map { hex } ( $first // '' ) =~ /(.{8})(.{8})$/ or return;
-    my @begin = ( $log, $number * -s $first );
-    my @redo  = map { hex } split m{/}, $control->{redo};
-    @begin = @redo if $redo[0] > $begin[0] || $redo[0] == $begin[0] && $redo[1] > $begin[1];
-    my @log = ( '--path', "$data/pg_wal", '--timeline', $control->{tl}, '--start', sprintf( '%X/%X', @begin ), '--quiet' );
-    my ($end) = tuchanka_says( 5, 'pg_waldump', @log ) =~ m{.* (?:at|after) ([0-9A-F]+/[0-9A-F]+)}s or return;
-    my ( $high, $low ) = map { hex } split m{/}, $end;
-    return $high << 32 | $low;
+# Returns the LSN at which pg_waldump(1) finds no more records. The last checkpoint may be older than the timeline's first file.
+sub find_end_of_wal {
+    my ($control) = @_;
+    my ($first) = sort glob sprintf "$WAL/%08X%s", $control->{tl}, '[0-9A-F]' x 16;
+    my ( $high, $segment ) = map { hex } ( $first // '' ) =~ /(.{8})(.{8})$/ or return;
+    my ($start) = sort { $b <=> $a } parse_lsn( $control->{redo} ), $high << 32 | $segment * -s $first;
+    my @range = ( '--path', $WAL, '--timeline', $control->{tl}, '--start', format_lsn($start), '--quiet' );
+    my ($end) = run_program( 5, 'pg_waldump', @range ) =~ m{.* (?:at|after) ([0-9A-F]+/[0-9A-F]+)}s or return;
+    return parse_lsn($end);
 }
 
-# What one of PostgreSQL's programs writes within so many seconds.
-sub tuchanka_says {
-    my ( $seconds, $name, @words ) = @_;
-    my $program = ( $ENV{OCF_RESKEY_bindir} || '/usr/bin' ) . "/$name";
-    open my $said, '-|', 'sh', '-c', "exec timeout --signal=KILL $seconds \"\$\@\" 2>&1", 'sh', $program, @words or return '';
-    return join '', readline $said;
-}
+# --- The server's files
 
-# The third field of the control file (pg_control.h): 0 starting up, 1 shut down, 2 shut down in recovery, 3 shutting down,
-# 4 in crash recovery, 5 in archive recovery, 6 in production.
-sub tuchanka_state {
-    my ($data) = @_;
-    open my $file, '<:raw', "$data/global/pg_control" or return -1;
-    my $read = sysread $file, my $head, 20;
-    return ( $read // 0 ) == 20 ? unpack( 'x16 l', $head ) : -1;
-}
-
-# --- Time for an action
-
-# Leaves the action to a child, and looks after the server until that has ended. Returns in the child.
-#
-# How long a promotion and a demotion take depends on how much log and how many pages the server has, which is unknown.
-# So they have as long as it gets on with it, and end when nothing has moved for a while; Pacemaker's timeout is for an agent
-# that hangs. A start that is long in recovery is left to it, so that the cluster can go on. A stop ends by killing.
-# That nothing moves is counted in pauses, which a busy machine has fewer of; Pacemaker's timeout by the monotonic clock.
-sub tuchanka_see_through {
-    my ( $action, $still_s ) = @_;
-    my $most_s = ( $ENV{OCF_RESKEY_CRM_meta_timeout} // 60_000 ) / 1000 - $SPARE_S;
-    my %server = tuchanka_server();
-    my %way    = ( moved => 0, work => '' );
-    $way{streams} = [ tuchanka_foreign_streams( \%server ) ] if $action =~ /^(?:stop|demote)$/;
-    $ENV{PGCTLTIMEOUT} = int $most_s;    # pg_ctl(1) would give a promotion up after a minute
-    my $child = fork // return;
-    return if !$child;
-    require Time::HiRes;
-    my $clock = sub { Time::HiRes::clock_gettime( Time::HiRes::CLOCK_MONOTONIC() ) };
-    my ( $passed, $next, $began, $end ) = ( 0, 0.05, time, $clock->() + $most_s );
-    until ( waitpid $child, 1 ) {    # WNOHANG
-        select undef, undef, undef, 0.01;
-        $passed += 0.01;
-        next if $passed < $next;
-        $next = $passed + 0.1;
-        tuchanka_clear_promotion( \%server, \%way ) if $action eq 'promote' && tuchanka_replay_waits( \%server, $passed );
-        tuchanka_clear_stop( \%server, \%way, $passed ) if $action =~ /^(?:stop|demote)$/;
-        exit tuchanka_leave( $action, $child, 1, 'it streams, but does not accept connections yet' ) if $action eq 'start' && tuchanka_streams( \%server, $passed );
-        my $still = $passed - tuchanka_moved( \%server, \%way, $passed );
-        my $stuck = $still >= $still_s && $action =~ /^(?:promote|demote)$/;
-        next if !$stuck && $clock->() < $end;
-        my $why = $stuck ? "nothing has moved for $still_s s" : "not done after $most_s s";
-        exit tuchanka_leave( $action, $child, $way{moved} && $still < 5, $why );
-    }
-    my $status = $? >> 8 || ( $? ? $FAILED : $OK );
-    my $raised = $status && $action =~ /^(?:start|promote)$/ && tuchanka_raise_settings( \%server, $began );
-    exec $^X, $0, $action if $raised && $action eq 'start';
-    exec 'sh', '-c', '"$0" "$1" start && exec "$0" "$1" promote', $^X, $0 if $raised;    # a failed one isn't tried again for a minute
-    exit $status;
-}
-
-# A standby with less of some settings than its primary can neither replay the log nor be promoted: it says so, and ends. With
-# the primary's values it goes on. PostgreSQL names one setting at a time, the value here before the primary's.
-sub tuchanka_raise_settings {
-    my ( $server, $since ) = @_;
-    my ($instance) = ( $ENV{OCF_RESOURCE_INSTANCE} // '' ) =~ /^([^:]+)/ or return;
-    my %least;
-    system 'journalctl', '--sync';    # it has just ended
-    open my $log, '-|', 'journalctl', '--quiet', '--output=cat', "--since=\@$since", "--identifier=postgres-$instance" or return;
-    while (<$log>) {
-        $least{$1} = $3 if /\b(max_\w+) = (\d+) \D*(\d+)\D*$/ && $3 > $2;
-    }
-    my $file = tuchanka_open( '>>', "$server->{data}/postgresql.auto.conf" ) or return;
-    for my $name ( sort keys %least ) {
-        print {$file} "$name = $least{$name}\n";
-        tuchanka_warn("$name is $least{$name} from now on, as on the primary: with less the log can't be replayed");
-    }
-    return %least && tuchanka_sync($file);
-}
-
-# Ends the action, and says how: by its log a server that is killed is as good as one that was stopped.
-sub tuchanka_leave {
-    my ( $action, $child, $moves, $why ) = @_;
-    tuchanka_kill($child);
-    if ( $action eq 'start' && $moves ) {
-        tuchanka_warn("start: $why; the server recovers, and is left to that");
-        return $OK;
-    }
-    tuchanka_warn("$action: $why");
-    if ( $action =~ /^(?:stop|demote)$/ ) {
-        my $gone = FirstAid::as_user( \&FirstAid::kill_all );
-        return $OK if $gone && $action eq 'stop';
-    }
-    print STDERR "ocf-exit-reason:$why\n";
-    return $FAILED;
-}
-
-# Whether a standby that is started has all of its own log, and follows its primary; asked once a second, from the third on. It
-# may reject logins before a transaction of the primary has ended: Pacemaker needn't wait for that.
-sub tuchanka_streams {
-    my ( $server, $passed ) = @_;
-    return 0 if $passed < ( $server->{asked} //= 2 ) + 1;
-    $server->{asked} = $passed;
-    return scalar grep { tuchanka_title( m{(\d+)$} ) =~ /: walreceiver streaming\b/ } tuchanka_processes( $server->{data} );
-}
-
-# When the server was last seen to get on with it; it is looked at once a second.
-sub tuchanka_moved {
-    my ( $server, $way, $passed ) = @_;
-    return $way->{moved} if $passed < ( $way->{look} // 1 );
-    $way->{look} = $passed + 1;
-    my $work = tuchanka_work( $server->{data} );
-    $way->{moved} = $passed if $way->{work} ne '' && tuchanka_has_moved( $way->{work}, $work );
-    $way->{work}  = $work;
-    return $way->{moved};
-}
-
-# Kills a process with its children, but no server that it has started.
-sub tuchanka_kill {
-    my ($pid) = @_;
-    return if ( readlink("/proc/$pid/exe") // '' ) =~ m{/postgres(?: \(deleted\))?$};
-    my $children = do { open my $file, '<', "/proc/$pid/task/$pid/children"; $file && readline $file };
-    kill 'KILL', $pid;
-    tuchanka_kill($_) for split ' ', $children // '';
-    return;
-}
-
-# PAF's defaults hold where a parameter isn't set.
-sub tuchanka_server {
-    my %given = map { $_ => $ENV{"OCF_RESKEY_$_"} } qw(pghost pgport system_user datadir pgdata);
-    return (
-        data => $given{datadir} || $given{pgdata} || '/var/lib/pgsql/data',
-        at   => [ $given{pghost} || '/tmp', $given{pgport} || 5432, $given{system_user} || 'postgres' ],
-    );
-}
-
-# The kernel names a current directory without the links that lead to it.
-sub tuchanka_resolved { return Cwd::abs_path( $_[0] ) // $_[0] }
-
-# What is done in the server's directories is done as its user: root would follow a link there to any file.
-sub tuchanka_as_user {
+# The agent acts as the server's user in that user's directories, because root would follow a link there to any file.
+sub run_as_owner {
     my ($work) = @_;
     return $work->() if $> != 0;
-    my %server = tuchanka_server();
-    my ( undef, undef, $uid, $gid ) = getpwnam $server{at}[2] or return;
+    my ( undef, undef, $uid, $gid ) = getpwnam $USER or return;
     local $) = "$gid $gid";
     local $> = $uid;
     return $> == $uid && $work->();
 }
 
-sub tuchanka_open {
-    my ( $mode, $name ) = @_;
-    return tuchanka_as_user( sub { open my $file, $mode, $name or return; return $file } );
+sub open_as_owner {
+    my ( $mode, $path ) = @_;
+    return run_as_owner( sub { open my $file, $mode, $path or return; return $file } );
 }
 
-# Makes an open file, and the directories that have a new entry for it, outlast a power loss. Returns whether that succeeded.
-sub tuchanka_sync {
-    my ( $file, @directories ) = @_;
-    require IO::Handle;
-    return 0 if !( $file->flush && $file->sync );
-    for my $path (@directories) {
-        open my $directory, '<', "$path/." or return 0;
-        $directory->sync or return 0;
+# A job that cleans /run may remove the socket directory, which the server needs, and the directory for PAF's queries.
+sub make_run_directories {
+    mkdir $ENV{HA_RSCTMP} // '/run/resource-agents', 0755;
+    return if -e $SOCKETS || !mkdir $SOCKETS;
+    chown( ( getpwnam $USER )[ 2, 3 ], $SOCKETS );
+    return chmod 02775, $SOCKETS;    # as in Debian's tmpfiles.d
+}
+
+# "pg_basebackup -R" writes that day's primary and slot into postgresql.auto.conf, which overrides postgresql.conf. This
+# removes both settings, unless they make the node follow the address under its own name.
+sub remove_foreign_conninfo {
+    my ( $node, $address ) = @_;
+    my $file       = open_as_owner( '<', $AUTO_CONF ) or return;
+    my @lines      = readline $file;
+    my ($conninfo) = map { /^\s*primary_conninfo\s*=?(.*)/i } reverse @lines or return;
+    return if $conninfo =~ /\bapplication_name=['\\]*\Q$node\E\b/ && $conninfo =~ /\bhost=['\\]*\Q$address\E\b/;
+    run_as_owner( sub { unlink "$AUTO_CONF.new" } );
+    my $new = open_as_owner( '>', "$AUTO_CONF.new" ) or return;
+    chmod 0600, $new;
+    print {$new} grep { !/^\s*primary_(?:conninfo|slot_name)\b/i } @lines;
+    sync_file($new) and run_as_owner( sub { rename "$AUTO_CONF.new", $AUTO_CONF } ) or return;
+    return log_warning("removed primary_conninfo from $AUTO_CONF: it bypasses the address that follows the primary");
+}
+
+# --- Supervision of an action
+
+# Runs the work of an action in a child, watches the server meanwhile, and returns the OCF status.
+#
+# The duration of a promotion or a demotion depends on the WAL and the dirty buffers, so they fail only after $still_s without
+# progress. That time is counted in pauses, of which a busy machine has fewer. Every action ends before Pacemaker's timeout.
+sub supervise {
+    my ( $action, $still_s, $work ) = @_;
+    my $timeout_s = ( read_meta('timeout') || 60_000 ) / 1000 - $KILL_S;
+    my $stops     = is_among( $action, qw(stop demote) );
+    my %watch     = ( progressed_s => 0, work => '' );
+    $watch{streams} = [ list_foreign_streams() ] if $stops;
+    $ENV{PGCTLTIMEOUT} = int $timeout_s;    # pg_ctl(1) would give up a promotion after a minute
+    my $child = fork // return $work->();
+    exit $work->() if !$child;
+    require Time::HiRes;
+    my $clock = sub { Time::HiRes::clock_gettime( Time::HiRes::CLOCK_MONOTONIC() ) };
+    my ( $elapsed_s, $next_s, $began, $deadline ) = ( 0, 0.05, time, $clock->() + $timeout_s );
+    until ( waitpid $child, 1 ) {    # WNOHANG
+        pause(0.01);
+        $elapsed_s += 0.01;
+        next if $elapsed_s < $next_s;
+        $next_s = $elapsed_s + 0.1;
+        unblock_replay( \%watch )           if $action eq 'promote' && can_replay_be_blocked( \%watch, $elapsed_s );
+        unblock_stop( \%watch, $elapsed_s ) if $stops;
+        if ( $action eq 'start' && is_streaming( \%watch, $elapsed_s ) ) {
+            return abort_action( $action, $child, 1, 'it streams, but does not accept connections yet' );
+        }
+        my $idle_s   = $elapsed_s - find_last_progress( \%watch, $elapsed_s );
+        my $is_stuck = $idle_s >= $still_s && is_among( $action, qw(promote demote) );
+        next if !$is_stuck && $clock->() < $deadline;
+        my $reason = $is_stuck ? "nothing has moved for $still_s s" : "not done after $timeout_s s";
+        return abort_action( $action, $child, $watch{progressed_s} && $idle_s < 5, $reason );
     }
-    return 1;
+    return $OK if $? == 0;
+    my $status = $? >> 8 || $ERR_GENERIC;
+    return $status if $stops || !raise_settings($began);
+    exec $^X, $0, $action if $action eq 'start';
+    exec 'sh', '-c', '"$0" "$1" start && exec "$0" "$1" promote', $^X, $0 or return $status;    # Pacemaker would wait a minute
 }
 
-sub tuchanka_ask {
-    my ( $server, $query ) = @_;
-    my @rows;
-    tuchanka_query( @{ $server->{at} }, $query, \@rows, $ASK_S );
-    return @rows;
+# A standby exits if certain settings are lower than on its primary, and logs one of them with both values. This gives the
+# setting the primary's value, and returns whether there was such a setting.
+sub raise_settings {
+    my ($since) = @_;
+    my %needed;
+    length $INSTANCE or return;
+    system 'journalctl', '--sync';
+    open my $journal, '-|', 'journalctl', '--quiet', '--output=cat', "--since=\@$since", "--identifier=postgres-$INSTANCE" or return;
+    while (<$journal>) {
+        $needed{$1} = $3 if /\b(max_\w+) = (\d+) \D*(\d+)\D*$/ && $3 > $2;
+    }
+    my $file = open_as_owner( '>>', $AUTO_CONF ) or return;
+    for my $name ( sort keys %needed ) {
+        print {$file} "$name = $needed{$name}\n";
+        log_warning("$name is $needed{$name} from now on, as on the primary: a lower value prevents the replay of WAL");
+    }
+    return %needed && sync_file($file);
 }
 
-# All processes of the server: each has the data directory as its current one.
-sub tuchanka_processes {
-    my $data = tuchanka_resolved(@_);
-    return grep { ( readlink("$_/cwd") // '' ) eq $data } glob '/proc/[0-9]*';
+# Kills the action's child, and returns the OCF status. A server that recovers has started, and a killed server has stopped.
+sub abort_action {
+    my ( $action, $child, $makes_progress, $reason ) = @_;
+    kill_action($child);
+    if ( $action eq 'start' && $makes_progress ) {
+        log_warning("start: $reason; the server continues its recovery");
+        return $OK;
+    }
+    log_warning("$action: $reason");
+    if ( is_among( $action, qw(stop demote) ) ) {
+        my $is_gone = FirstAid::run_as_user( \&FirstAid::kill_server );
+        return $OK if $is_gone && $action eq 'stop';
+    }
+    return report_failure( $ERR_GENERIC, $reason );
 }
 
-# What the processes that an action waits for have done: bytes read and written, and time on a processor; and how many
-# processes the server has.
-sub tuchanka_work {
-    my ($data) = @_;
-    my ( $all, $bytes, $ticks ) = ( 0, 0, 0 );
-    for my $process ( tuchanka_processes($data) ) {
-        $all++;
-        my $read = sub { open my $file, '<', "$process/$_[0]" or return ''; local $/; readline($file) // '' };
-        next if $read->('cmdline') !~ /^postgres: (?:.*?: )?(?:startup|checkpointer|walsender)\b/;
-        $bytes += $_ for $read->('io') =~ /^[rw]char: (\d+)/mg;
-        my @stat = split ' ', $read->('stat') =~ s/.*\) //sr;
+# Kills a process and its descendants, except a server that it has started.
+sub kill_action {
+    my ($pid) = @_;
+    return if is_postgres($pid);
+    my @children = list_children($pid);
+    kill 'KILL', $pid;
+    kill_action($_) for @children;
+    return;
+}
+
+# Whether a starting standby streams from its primary; checked once a second, from the third second on. The standby may reject
+# logins until a transaction of the primary has ended, and Pacemaker need not wait for that.
+sub is_streaming {
+    my ( $watch, $elapsed_s ) = @_;
+    return 0 if $elapsed_s < ( $watch->{checked_s} //= 2 ) + 1;
+    $watch->{checked_s} = $elapsed_s;
+    return scalar grep { read_title($_) =~ /: walreceiver streaming\b/ } list_server_processes();
+}
+
+# Returns the time at which the server last made progress, which is measured once a second.
+sub find_last_progress {
+    my ( $watch, $elapsed_s ) = @_;
+    return $watch->{progressed_s} if $elapsed_s < ( $watch->{measured_s} // 0 ) + 1;
+    my $work = measure_work();
+    $watch->{progressed_s} = $elapsed_s if $watch->{work} ne '' && has_progressed( $watch->{work}, $work );
+    @{$watch}{qw(work measured_s)} = ( $work, $elapsed_s );
+    return $watch->{progressed_s};
+}
+
+# Returns the number of the server's processes, and the bytes and CPU ticks of the processes that an action waits for.
+sub measure_work {
+    my ( $bytes, $ticks, @pids ) = ( 0, 0, list_server_processes() );
+    for my $pid ( grep { read_title($_) =~ /^postgres: (?:.*?: )?(?:startup|checkpointer|walsender)\b/ } @pids ) {
+        $bytes += $_ for read_file("/proc/$pid/io") =~ /^[rw]char: (\d+)/mg;
+        my @stat = split ' ', read_file("/proc/$pid/stat") =~ s/.*\) //sr;
         $ticks += $stat[11] + $stat[12] if @stat > 12;
     }
-    return "$all $bytes $ticks";
+    return @pids . " $bytes $ticks";
 }
 
-# One that only waits wakes up now and then.
-sub tuchanka_has_moved {
-    my ( $all, $bytes, $ticks ) = split ' ', $_[0];
-    my ( $all_now, $bytes_now, $ticks_now ) = split ' ', $_[1];
-    return $all != $all_now || abs( $bytes_now - $bytes ) >= 8192 || abs( $ticks_now - $ticks ) >= 3;
+# A process that only waits also wakes up now and then.
+sub has_progressed {
+    my ( $count, $bytes, $ticks, $count_now, $bytes_now, $ticks_now ) = split ' ', "@_";
+    return $count != $count_now || abs( $bytes_now - $bytes ) >= 8192 || abs( $ticks_now - $ticks ) >= 3;
 }
 
-# --- A second primary
-
-# Whether this standby was made a primary by hand while clients write elsewhere: behind the address that it followed another
-# server takes writes. PAF would give it the highest score and the primary none: Pacemaker would move the primary here, and all
-# that was written there since would be lost. undef: a server has that address, but didn't answer in time.
-sub tuchanka_strays {
-    my %server = tuchanka_server();
-    return 0 if ( $ENV{OCF_RESKEY_CRM_meta_role} // '' ) =~ /^(?:Promoted|Master)$/ || tuchanka_state( $server{data} ) != 6;
-    my $own    = q{('x' || substr( pg_walfile_name( pg_current_wal_lsn() ), 1, 8 ))::bit(32)::int};
-    my ($told) = tuchanka_ask( \%server, "SELECT $own, current_setting( 'primary_conninfo' )" );
-    my ( $timeline, $way ) = @{ $told // return };
-    my $here = tuchanka_has_address($way);
-    return 0 if $way eq '' || $here;
-    local $ENV{PGPASSWORD} = tuchanka_take_secret( \$way );    # every user could read an argument
-
-    # A connection to an unused address fails after 3 s.
-    my @ask = ( '-XAtqw', '-d', "$way dbname=replication replication=true connect_timeout=6" );
-    push @ask, map { ( '-c', $_ ) } 'IDENTIFY_SYSTEM', 'SHOW transaction_read_only';
-    my $answer = tuchanka_says( 8, 'psql', @ask );
-    return 0 if $answer =~ /Connection refused|No route to host|unreachable|could not translate/;
-    my ( $other, $read_only ) = $answer =~ /^\d+\|(\d+)\|.*\n(\w+)$/m or return;
-
-    # Who was promoted is on another timeline; who was started without standby.signal isn't.
-    return $read_only eq 'off' && ( defined $here || $other != $timeline ) ? 1 : 0;
-}
-
-# Whether the address of a connection string is on this node; undef where that can't be known.
-sub tuchanka_has_address {
-    my ($host)  = $_[0] =~ /\bhost(?:addr)?\s*=\s*'?([^\s',]+)/ or return;
-    my $address = gethostbyname($host) // return;
-    open my $any, '<', '/proc/sys/net/ipv4/ip_nonlocal_bind' or return;
-    if ( readline($any) != 0 ) {    # any address can be bound
-        open my $routes, '<', '/proc/net/fib_trie' or return;
-        my $dotted = join '.', unpack 'C4', $address;
-        return join( '', readline $routes ) =~ m{-- \Q$dotted\E\n(?:\s+/.*\n)*?\s+/32 host LOCAL} ? 1 : 0;
-    }
-    socket my $probe, $AF_INET, $SOCK_DGRAM, 0 or return;
-    return bind( $probe, pack 'S n a4 x8', $AF_INET, 0, $address ) ? 1 : 0;
-}
-
-# Takes the secret out of a connection string; with none, libpq looks into its file.
-sub tuchanka_take_secret {
-    my ($way) = @_;
-    ${$way} =~ s/\bpassword\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:\\.|[^\s\\])+))//s or return '';
-    return ( $1 // $2 ) =~ s/\\(.)/$1/gr;
-}
-
-# The mark lies in the data, so that what replaces them takes it away.
-sub tuchanka_stray_mark { my %server = tuchanka_server(); return "$server{data}/tuchanka.promoted-by-hand" }
-
-sub tuchanka_is_stray { return -e tuchanka_stray_mark() }
-
-sub tuchanka_mark_stray {
-    my $file = tuchanka_open( '>', tuchanka_stray_mark() ) or return;
-    return tuchanka_sync( $file, tuchanka_stray_mark() =~ s{/[^/]*$}{}r );
-}
-
-# --- What is in the way
-
-# A standby that is promoted replays first what it has. Queries may keep it from that for max_standby_streaming_delay, as it
-# was set for a standby: one reads a table that has changed since, or rows that are gone. Who holds the lock that is waited
-# for is known. Of the others the oldest go first, and each time twice as many, until the log is replayed.
-my $IN_THE_WAY = <<'SQL';
+# A promotion first replays all received WAL, and a recovery conflict can delay that by max_standby_streaming_delay. The holders
+# of a conflicting lock are known. For other conflicts, the oldest queries are terminated, twice as many in each round.
+my $END_CONFLICTS = <<'SQL';
 WITH replay AS (
   SELECT pid, wait_event_type || ' ' || wait_event || ' ' || pg_last_wal_replay_lsn() AS waits
   FROM pg_stat_activity
@@ -497,69 +394,81 @@ SELECT waits, CASE waits WHEN '%s' THEN (
 ) ELSE 0 END FROM replay
 SQL
 
-# To ask costs the promotion time, and hardly ever is anything in its way. The process that replays says in its title that it
-# waits, unless update_process_title is off: so it is asked after a second in any case.
-sub tuchanka_replay_waits {
-    my ( $server, $passed ) = @_;
-    return 1 if $passed > 1;
-    $server->{replay} //= ( grep { tuchanka_title($_) =~ /: startup\b/ } map { m{(\d+)$} } tuchanka_processes( $server->{data} ) )[0] // 0;
-    return tuchanka_title( $server->{replay} ) =~ /\bwaiting\b/;
+# A query delays the promotion, and conflicts are rare. The title of the startup process shows a conflict, unless
+# update_process_title is off, so after a second the server is queried in any case.
+sub can_replay_be_blocked {
+    my ( $watch, $elapsed_s ) = @_;
+    return 1 if $elapsed_s > 1;
+    $watch->{startup} //= ( grep { read_title($_) =~ /: startup\b/ } list_server_processes() )[0] // 0;
+    return read_title( $watch->{startup} ) =~ /\bwaiting\b/;
 }
 
-sub tuchanka_clear_promotion {
-    my ( $server, $way ) = @_;
-    my ($found) = tuchanka_ask( $server, sprintf $IN_THE_WAY, $way->{ends} //= 1, $way->{waits} // '' );
-    $way->{waits} = $found ? $found->[0] : '';
-    return if !$found || !$found->[1];
-    $way->{ends} *= 2;
-    tuchanka_warn("promote: ended $found->[1] of the standby's queries, which kept it from replaying its log");
+sub unblock_replay {
+    my ($watch) = @_;
+    my ($row)   = fetch_rows( sprintf $END_CONFLICTS, $watch->{batch} //= 1, $watch->{conflict} // '' );
+    ( $watch->{conflict}, my $ended ) = @{ $row // [] };
+    return if !$ended;
+    $watch->{batch} *= 2;
+    return log_warning("promote: ended $ended of the standby's queries, which blocked the replay of WAL");
+}
+
+# Returns the walsenders of clients other than the cluster's standbys, such as pg_receivewal or a logical subscriber.
+sub list_foreign_streams {
+    my @nodes = map { split ' ', $ENV{$_} } grep { /^OCF_RESKEY_CRM_meta_notify_\w+_uname$/ } keys %ENV or return;
+    return map { $_->[0] } grep { !is_among( $_->[1], @nodes ) } fetch_rows('SELECT pid, application_name FROM pg_stat_replication');
+}
+
+# After its shutdown checkpoint, a server waits until every WAL client has confirmed all WAL. A foreign client may never do so.
+sub unblock_stop {
+    my ( $watch, $elapsed_s ) = @_;
+    return if !@{ $watch->{streams} } || !is_in_state( $SHUT_DOWN, $SHUT_DOWN_STANDBY );
+    return if $elapsed_s < ( $watch->{shut_down_s} //= $elapsed_s ) + 0.3;
+    my $ended = kill 'TERM', grep { read_title($_) =~ /\bwalsender\b/ } splice @{ $watch->{streams} };
+    log_warning("ended $ended WAL clients that had not confirmed the shutdown checkpoint") if $ended;
     return;
 }
 
-# A server that stops waits, after its last checkpoint, until every replication client has confirmed all WAL. Its
-# standbys do at once. Others, which fetch the log for backups or follow changes, may never do: they go on later.
-sub tuchanka_foreign_streams {
-    my ($server) = @_;
-    my %nodes = map { $_ => 1 } map { split ' ', $ENV{$_} } grep { /^OCF_RESKEY_CRM_meta_notify_\w+_uname$/ } keys %ENV;
-    return if !%nodes;
-    my @streams = tuchanka_ask( $server, 'SELECT pid, application_name FROM pg_stat_replication' );
-    return map { $_->[0] } grep { !$nodes{ $_->[1] } } @streams;
+# --- A stray: a standby that was promoted by hand
+
+# Whether this copy was promoted by hand while the server that it followed still accepts writes. PAF would give this copy the
+# highest score, Pacemaker would move the primary here, and the other server's commits since then would be lost. Returns undef
+# if a server does not answer in time.
+sub is_second_primary {
+    return 0 if is_promoted_role() || !is_in_state($IN_PRODUCTION);
+    my $current = q{('x' || substr( pg_walfile_name( pg_current_wal_lsn() ), 1, 8 ))::bit(32)::int};
+    my ($row) = fetch_rows("SELECT $current, current_setting( 'primary_conninfo' )") or return;
+    my ( $timeline, $conninfo ) = @{$row};
+    my $is_local = is_local_address($conninfo);
+    return 0 if $conninfo eq '' || $is_local;
+
+    # A connection to an unused address fails after 3 s.
+    my $answer = query_other_node( "$conninfo connect_timeout=6", 8, 'IDENTIFY_SYSTEM', 'SHOW transaction_read_only' );
+    return 0 if $answer =~ /Connection refused|No route to host|unreachable|could not translate/;
+    my ( $other_timeline, $read_only ) = $answer =~ /^\d+\|(\d+)\|.*\n(\w+)$/m or return;
+    return 0 if $read_only ne 'off';
+
+    # A start without standby.signal keeps the timeline, so the timeline decides only if the address may be local.
+    return defined $is_local || $other_timeline != $timeline ? 1 : 0;
 }
 
-sub tuchanka_clear_stop {
-    my ( $server, $way, $passed ) = @_;
-    return if !@{ $way->{streams} } || tuchanka_state( $server->{data} ) !~ /^[12]$/;
-    return if $passed < ( $way->{since} //= $passed ) + 0.3;
-    my $ended = kill 'TERM', grep { tuchanka_title($_) =~ /\bwalsender\b/ } @{ $way->{streams} };
-    tuchanka_warn("ended $ended clients that stream its log, and had not confirmed the end of it") if $ended;
-    $way->{streams} = [];
-    return;
+# Whether the host of a connection string is an address of this node; undef if that is unknown.
+sub is_local_address {
+    my ($host)      = $_[0] =~ /\bhost(?:addr)?\s*=\s*'?([^\s',]+)/ or return;
+    my $address     = gethostbyname($host) // return;
+    my ($binds_any) = read_lines('/proc/sys/net/ipv4/ip_nonlocal_bind') or return;
+    if ($binds_any) {
+        open my $routes, '<', '/proc/net/fib_trie' or return;
+        my $dotted = join '.', unpack 'C4', $address;
+        return join( '', readline $routes ) =~ m{-- \Q$dotted\E\n(?:\s+/.*\n)*?\s+/32 host LOCAL} ? 1 : 0;
+    }
+    socket my $probe, $AF_INET, $SOCK_DGRAM, 0 or return;
+    return bind( $probe, pack 'S n a4 x8', $AF_INET, 0, $address ) ? 1 : 0;
 }
 
-# The addresses of the standbys that follow the primary on this node, noted for first aid, which finds it dead. A server that
-# has no time for the question changes nothing.
-sub tuchanka_note_successors {
-    my ($place) = @_;
-    local $?;    # the agent's status
-    my %server   = tuchanka_server();
-    my $streams  = q{SELECT coalesce( host( client_addr ), '-' ) FROM pg_stat_replication WHERE state = 'streaming'};
-    my @found    = tuchanka_ask( \%server, "$streams UNION SELECT 'asked'" ) or return;
-    my @standbys = grep { $_ ne 'asked' } map { $_->[0] } @found;
-    return unlink "$place.successors" if !@standbys;
-    open my $note, '>', "$place.successors" or return;
-    chmod 0644, $note;    # the server's user reads it, whatever Pacemaker's umask
-    return print {$note} map { "$_\n" } @standbys;
-}
-
-sub tuchanka_title {
-    open my $file, '<', "/proc/$_[0]/cmdline" or return '';
-    return readline($file) // '';
-}
-
-sub tuchanka_warn {
-    my ($text) = @_;
-    my $instance = $ENV{OCF_RESOURCE_INSTANCE} // '';
-    return system 'logger', '-p', 'daemon.warning', '-t', "pgsqlms($instance)", "WARNING: $text";
+# The mark is in the data directory, so that a restore of the data removes it.
+sub mark_stray {
+    my $file = open_as_owner( '>', $STRAY_MARK ) or return;
+    return sync_file( $file, $DATA );
 }
 
 1;

@@ -9,6 +9,7 @@
 package StorageProgress;
 use strict;
 use warnings;
+use Common;
 use Cwd ();
 
 my $ROOT    = $ENV{FIRST_AID_ROOT} // '';    # of /proc, /sys and /run
@@ -30,16 +31,16 @@ sub watch {
 # Returns a function that counts the completed writes, or nothing.
 sub find_counter {
     my ($directory) = @_;
-    my $own = device_number( ( stat $directory )[0] // return );
-    return sub { count_writes($own) } if defined count_writes($own);
+    my $device = format_device( ( stat $directory )[0] // return );
+    return sub { count_writes($device) } if defined count_writes($device);
     my ( $point, $type, $source ) = find_mount( Cwd::abs_path($directory) // return ) or return;
     return sub { count_nfs_bytes($point) } if $type =~ /^nfs4?$/;
-    my @devices = $type eq 'zfs' ? zfs_devices($source) : $type eq 'btrfs' ? btrfs_devices($source) : ();
+    my @devices = $type eq 'zfs' ? list_zfs_devices($source) : $type eq 'btrfs' ? list_btrfs_devices($source) : ();
     return if !defined count_writes(@devices);
     return sub { count_writes(@devices) };
 }
 
-sub device_number {
+sub format_device {
     my ($device) = @_;
     return join ':', $device >> 8 & 0xfff, $device & 0xff | $device >> 12 & 0xfff00;
 }
@@ -57,7 +58,7 @@ sub find_mount {
 }
 
 # udev records the pool's name as the label of each member. zpool(8) would block while the pool is suspended.
-sub zfs_devices {
+sub list_zfs_devices {
     my $pool = $_[0] =~ s{/.*}{}r;
     return map { /b(\d+:\d+)$/ } grep {
         my %lines = map { $_ => 1 } read_lines($_);
@@ -65,7 +66,7 @@ sub zfs_devices {
     } glob "$ROOT/run/udev/data/b*";
 }
 
-sub btrfs_devices {
+sub list_btrfs_devices {
     my $name = ( Cwd::abs_path( $_[0] ) // $_[0] ) =~ s{.*/}{}r;
     my ($members) = grep { -e "$_/$name" } glob "$ROOT/sys/fs/btrfs/*/devices" or return;
     return map { read_lines($_) } glob "$members/*/dev";
@@ -113,12 +114,6 @@ sub has_advanced {
     return 0 if !$before->{waits};
     return 1 if $now->{written} - $before->{written} >= $PAGE;
     return !$before->{paused} && !$now->{paused} && $now->{wakeups} - $before->{wakeups} >= $WAKEUPS;
-}
-
-sub read_lines {
-    open my $file, '<', $_[0] or return;
-    chomp( my @lines = readline $file );
-    return @lines;
 }
 
 1;

@@ -5,18 +5,17 @@
 # which a copy needs outlasts its absence, a long base backup, and a switchover or failover in between.
 #
 # No standby connects through its slot: a slot that is missing or lost never keeps a standby from streaming, and holds back no
-# VACUUM. The recurring monitor advances the slots instead, beside Pacemaker:
+# VACUUM. The recurring monitor advances the slots instead, in the background:
 #
 # - on the primary, to what the copy or a base backup to its node has received;
 # - on a standby that streams, to the primary's slot of the same name; the primary's own slot follows the standby's replay.
 #
 # A slot stays at the last checkpoint, from which pg_rewind begins, unless that holds more than a quarter of its bound. The
 # bound is max_slot_wal_keep_size: a slot that has passed it is made anew, and without a bound there are no slots.
-#
-# What is called here without a definition is in server.pl.
 package WalSlots;
 use strict;
 use warnings;
+use Common;
 
 my $EVERY_S = $ENV{TUCHANKA_SLOTS_S} // 5;
 my $PREFIX  = 'copy_on_';
@@ -32,67 +31,61 @@ FROM (
 ) AS slots WHERE target > restart_lsn
 SQL
 
-sub slot_name { return substr $PREFIX . $_[0] =~ s/\W/_/gr, 0, 63 }
+sub name_slot { return substr $PREFIX . $_[0] =~ s/\W/_/gr, 0, 63 }
 
-# Arguments: the stamp of the last run, and NODE:ADDRESS of the other copies. It returns at once.
-sub keep_aside {
-    my ( $stamp, $lock, @copies ) = @_;
-    return if -e $stamp && abs( time - ( stat _ )[9] ) < $EVERY_S;
-    open my $file, '>', $stamp or return;
-    utime undef, undef, $stamp;
-    return if fork // 1;
+# Arguments: the agent's lock, and the address of each other node. It returns at once; a child takes over the monitor's session.
+sub maintain_in_background {
+    my ( $lock, %addresses ) = @_;
+    return if abs( measure_age($SLOTS_STAMP) ) < $EVERY_S;
+    open my $file, '>', $SLOTS_STAMP or return;
+    utime undef, undef, $SLOTS_STAMP;
+    return Server::forget_session() if fork // 1;
     close $_ for $lock // ();
-    open STDIN,  '<', '/dev/null';
-    open STDOUT, '>', '/dev/null';
-    open STDERR, '>', '/dev/null';
-    setpgrp;
-    keep( map { split /:/ } @copies ) if flock $file, 2 | 4;    # LOCK_EX, LOCK_NB: the last run may wait for the primary
-    exec 'true';                                                # past the agent's END
+    detach();
+    maintain_slots(%addresses) if flock $file, $LOCK_EX | $LOCK_NB;    # the previous run may still wait for the primary
+    Server::close_session();
+    exit $OK;
 }
 
-sub keep {
+sub maintain_slots {
     my (%addresses) = @_;
-    my %server = main::tuchanka_server();
-    my $ask    = sub { main::tuchanka_ask( \%server, $_[0] ) };
     my $ours   = "slot_type = 'physical' AND starts_with( slot_name, '$PREFIX' )";
-    my $names  = join ', ', map { "'" . slot_name($_) . "'" } sort keys %addresses;
+    my $names  = join ', ', map { "'" . name_slot($_) . "'" } sort keys %addresses;
     my $wanted = "SELECT unnest( ARRAY[$names]::name[] ) WHERE current_setting( 'max_slot_wal_keep_size' ) <> '-1'";
-    $ask->( <<"SQL" ) or return;
+    Server::fetch_rows( <<"SQL" ) or return;
 SELECT count( pg_drop_replication_slot( slot_name ) ) FROM pg_replication_slots
 WHERE $ours AND NOT active AND ( slot_name NOT IN ( $wanted ) OR restart_lsn IS NULL OR wal_status = 'lost' )
 SQL
     my $missing = "$wanted EXCEPT SELECT slot_name FROM pg_replication_slots";
-    $ask->("SELECT pg_create_physical_replication_slot( name, true ) FROM ( $missing ) AS missing ( name )");
-    my @needed = -e "$server{data}/standby.signal" ? as_on_primary( $ask, keys %addresses ) : as_received(%addresses);
-    $ask->( sprintf $ADVANCE, join ', ', @needed ) if @needed;
+    Server::fetch_rows("SELECT pg_create_physical_replication_slot( name, true ) FROM ( $missing ) AS missing ( name )");
+    my @needed = -e $STANDBY_SIGNAL ? list_standby_targets( keys %addresses ) : list_primary_targets(%addresses);
+    Server::fetch_rows( sprintf $ADVANCE, join ', ', @needed ) if @needed;
     return;
 }
 
-# Rows of a slot's name and the position from which its copy needs WAL; NULL for a copy that is away.
-sub as_received {
+# Returns rows of a slot's name and the position from which its copy needs WAL; NULL for a copy that is away.
+sub list_primary_targets {
     my (%addresses) = @_;
     return map {
         sprintf q{( '%s'::name, ( SELECT min( coalesce( flush_lsn, write_lsn ) ) FROM pg_stat_replication
           WHERE application_name = '%s' OR application_name = 'pg_basebackup' AND client_addr = '%s' ) )},
-            slot_name($_), $_, $addresses{$_}
+            name_slot($_), $_, $addresses{$_}
     } keys %addresses;
 }
 
 # The only other copy is the primary. Of several, the primary is the one for which it has no slot itself; its answer needs
 # PostgreSQL 15 (READ_REPLICATION_SLOT), and without an answer no slot moves.
-sub as_on_primary {
-    my ( $ask, @nodes ) = @_;
-    my ($row) = $ask->(q{SELECT current_setting( 'primary_conninfo' ) FROM pg_stat_wal_receiver WHERE status = 'streaming'}) or return;
+sub list_standby_targets {
+    my (@nodes) = @_;
+    my ($row) = Server::fetch_rows(q{SELECT current_setting( 'primary_conninfo' ) FROM pg_stat_wal_receiver WHERE status = 'streaming'}) or return;
     my @positions = ('');
     if ( @nodes > 1 ) {
-        my $way = $row->[0];
-        local $ENV{PGPASSWORD} = main::tuchanka_take_secret( \$way );
-        my @words = ( '-XAtqw', '-d', "$way dbname=replication replication=true connect_timeout=2 application_name=resource-agent" );
-        push @words, map { ( '-c', 'READ_REPLICATION_SLOT ' . slot_name($_) ) } @nodes;
-        @positions = main::tuchanka_says( 4, 'psql', @words ) =~ m{^\w*\|([0-9A-F/]*)\|\d*$}mg;
+        my $conninfo = "$row->[0] connect_timeout=2 application_name=resource-agent";
+        my @commands = map { 'READ_REPLICATION_SLOT ' . name_slot($_) } @nodes;
+        @positions = Server::query_other_node( $conninfo, 4, @commands ) =~ m{^\w*\|([0-9A-F/]*)\|\d*$}mg;
         return if @positions != @nodes || 1 != grep { $_ eq '' } @positions;
     }
-    return map { sprintf "( '%s'::name, %s )", slot_name($_), shift(@positions) =~ s/^(.+)$/'$1'::pg_lsn/r || 'pg_last_wal_replay_lsn()' } @nodes;
+    return map { sprintf "( '%s'::name, %s )", name_slot($_), shift(@positions) =~ s/^(.+)$/'$1'::pg_lsn/r || 'pg_last_wal_replay_lsn()' } @nodes;
 }
 
 1;

@@ -14,7 +14,7 @@ from pathlib import Path
 import tuchanka.node
 from tests.patience import HANGS_S
 
-SOURCES = Path(tuchanka.node.__file__).parent
+SOURCES = Path(tuchanka.node.__file__).with_name("agent")
 SHUT_DOWN, IN_RECOVERY, IN_PRODUCTION = 1, 5, 6
 PROGRAMS = {
     **dict.fromkeys(("logger", "journalctl", "pg_isready", "pg_waldump", "ip"), ""),
@@ -41,7 +41,7 @@ class Node:
 
     def __init__(self, home: Path) -> None:
         self.home, self.folder = home, home / "resource.d/tuchanka"
-        for source in SOURCES.glob("agent/*.pl"):
+        for source in SOURCES.glob("*.p[lm]"):
             if source.name != "own_unit.pl":  # it would call the host's systemd
                 self.write(f"resource.d/tuchanka/{source.name}", source.read_text())
         for name, script in PROGRAMS.items():
@@ -54,7 +54,7 @@ class Node:
         places = {"HOME": "", "OCF_ROOT": "", "HA_RSCTMP": "", "HA_SBIN_DIR": "bin", "OCF_RESKEY_bindir": "bin"}
         places |= {"OCF_RESKEY_pgdata": "data", "OCF_RESKEY_datadir": "data", "OCF_RESKEY_pghost": ""}
         own = ("HELPERS_CONF", "RUN", "LOG", "IDENTITIES", "TCP", "LAST_RECORDS", "PAIR_SETTINGS", "PAIR_KEPT")
-        places |= {f"TUCHANKA_{name}": name.lower() for name in (*own, "PAIR_RUN")}
+        places |= {f"TUCHANKA_{name}": name.lower() for name in (*own, "PAIR_RUN", "CIB")}
         self.environment = {name: str(home / place) for name, place in places.items()} | {
             "PATH": f"{home}/bin:{os.environ['PATH']}",
             "TUCHANKA_PAIR_PL": str(self.folder / "pair.pl"),

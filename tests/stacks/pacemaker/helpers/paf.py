@@ -30,6 +30,7 @@ def install_imitation(folder: Path, imitation: str) -> None:
     """Write paf.pl into the agent's folder, with those changes for which the imitation has a place."""
     folder.mkdir(exist_ok=True)
     patch, program = folder / "patch_paf.pl", folder / "paf.pl"
+    (folder / "Common.pm").write_text(text("Common.pm"))
     patch.write_text(text(patch.name))
     program.write_text(subprocess.check_output(["perl", "-e", APPLY_MATCHING, patch], input=imitation, text=True))
     for path in (patch, program):

@@ -208,7 +208,7 @@ def corosync(folder: Path, *seen: int, score: str = "") -> dict[str, str]:
     return {"PATH": f"{programs}:{os.environ['PATH']}", "COROSYNC_PID": str(folder / "corosync.pid")}
 
 
-STARTS = 'my $OCF_SUCCESS; END { $? = 0 if $ARGV[0] eq "start" }'
+STARTS = 'exit 0 if $ARGV[0] eq "start";'
 COPIES = "COPIES_krogan4=1:a,2:b"
 
 

@@ -18,6 +18,7 @@ from tuchanka.node import agent as package
 from tuchanka.stacks.pacemaker.render.helpers import (
     AGENT,
     CAUGHT_UP,
+    COMMON,
     FIRST_AID,
     FOLLOW_PRIMARY,
     IDENTITY,
@@ -46,7 +47,7 @@ NAMES = [field.name for field in fields(Helpers)]
 PARTS = {"first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address"}
 WRAPPED = {"first_aid", "paf_order", "paf_shortcuts", "forget_address"}
 OF_AGENT = {
-    *(PATCH_PAF, IDENTITY, OWN_UNIT, INSTANCE_UNIT),
+    *(COMMON, PATCH_PAF, IDENTITY, OWN_UNIT, INSTANCE_UNIT),
     *("/etc/systemd/system/patch-paf.service", "/etc/systemd/system/pacemaker.service.d/patch-paf.conf"),
 }
 OWN = {
@@ -90,7 +91,7 @@ TOLD = Settings(
 INSTALLED = sorted(
     file.name
     for file in Path(next(iter(package.__path__))).iterdir()
-    if file.suffix in {".pl", ".sh", ".nft", ".service"}
+    if file.suffix in {".pl", ".pm", ".sh", ".nft", ".service"}
 )
 OF_A_PAIR = machine_files(load(Path(__file__).parents[4] / "examples/pair.toml"), "tuchanka2a")
 
@@ -130,7 +131,7 @@ def test_every_setting_is_read_by_a_program_or_a_unit():
     for name in re.findall(r"^([A-Z_]+)=", files[SETTINGS].content, re.MULTILINE):
         assert name in readers, name
     assert "PRIMARY_ADDRESS_orders=192.0.2.1\n" in files[SETTINGS].content
-    assert "'PRIMARY_ADDRESS_'" in readers
+    assert "PRIMARY_ADDRESS_$INSTANCE" in readers
 
 
 @pytest.mark.parametrize("name", INSTALLED)
@@ -144,8 +145,9 @@ def test_every_file_has_its_licence_and_can_be_read_as_it_is_installed(name: str
 @pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")
 @pytest.mark.parametrize("name", [name for name in INSTALLED if name.endswith(".pl")])
 def test_the_programs_compile(name: str, tmp_path: Path):
-    (tmp_path / name).write_text(text(name))
-    done = subprocess.run(["perl", "-c", name], cwd=tmp_path, capture_output=True, text=True, check=False)
+    for file in (name, "Common.pm"):
+        (tmp_path / file).write_text(text(file))
+    done = subprocess.run(["perl", "-I.", "-c", name], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
 
 

@@ -19,6 +19,7 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.clock import own_clock
+from tests.stacks.pacemaker.helpers.node import pack_control
 from tests.stacks.pacemaker.helpers.paf import install_imitation
 from tuchanka.stacks.pacemaker.render.helpers import text
 
@@ -44,11 +45,15 @@ PG_CTL = """#!/bin/sh
 echo up > {home}/server
 echo "$*" > {home}/started
 """
-PG_CONTROLDATA = """#!/bin/sh
-[ "$LC_ALL" = C ] || { echo "Datenbank-Cluster-Status: in Produktion"; exit; }
-echo "pg_control version number:            1700"
-echo "Database cluster state:               $(cat {home}/state)"
-"""
+STATES = (
+    "starting up",
+    "shut down",
+    "shut down in recovery",
+    "shutting down",
+    "in crash recovery",
+    "in archive recovery",
+    "in production",
+)
 
 
 class Server:
@@ -61,20 +66,22 @@ class Server:
         self.sleeper = home / "postgres"
         shutil.copy(Path("/bin/sleep").resolve(), self.sleeper)
         (home / "silence").touch()
-        programs = {"pg_isready": PG_ISREADY, "pg_ctl": PG_CTL, "pg_controldata": PG_CONTROLDATA, "psql": PSQL}
+        programs = {"pg_isready": PG_ISREADY, "pg_ctl": PG_CTL, "psql": PSQL}
         for name, program in programs.items():
             (home / name).write_text(program.replace("{home}", str(home)))
             (home / name).chmod(0o755)
         (home / "logger").write_text(f'#!/bin/sh\necho "$*" >> {home}/noted\n')
         (home / "logger").chmod(0o755)
         (home / "aid.pl").write_text(text("first_aid.pl"))
-        (home / "storage_progress.pl").write_text(text("storage_progress.pl"))
+        for name in ("Common.pm", "server.pl", "storage_progress.pl"):
+            (home / name).write_text(text(name))
         (home / "proc").mkdir()
         self.is_("up", "in production")
 
     def is_(self, server: str, state: str) -> None:
         (self.home / "server").write_text(server)
-        (self.home / "state").write_text(state)
+        (self.data / "global").mkdir(exist_ok=True)
+        (self.data / "global/pg_control").write_bytes(pack_control(STATES.index(state)) if state else b"")
 
     @property
     def environment(self) -> dict[str, str]:
@@ -88,6 +95,7 @@ class Server:
             "OCF_RESKEY_pghost": str(self.home),
             "OCF_RESKEY_pgport": "5432",
             "OCF_RESKEY_CRM_meta_timeout": "5000",
+            "OCF_RESKEY_CRM_meta_role": "Promoted",
             "FIRST_AID_ROOT": str(self.home),  # the host's disks are busy with anything
             **own_clock(self.home),
         }
@@ -97,10 +105,11 @@ class Server:
     ) -> subprocess.CompletedProcess[str]:
         settings = {**SETTINGS, "FIRST_AID_HANG_S": hang_s, "FIRST_AID_STORAGE_S": storage_s}
         settle = ", ".join(f"{name} => {value}" for name, value in settings.items())
-        run = f"my ($done, $status) = FirstAid::run('{action}', undef, '{self.home}/krogan');"
+        run = f"my ($done, $status) = FirstAid::run('{action}');"
         run += f"exit($done ? $status : {GOES_ON});"
-        command = ["perl", "-e", f"require '{self.home}/aid.pl'; FirstAid::settle({settle}); {run}"]
-        environment = self.environment | changed
+        load = "require 'server.pl'; require 'aid.pl'; *Server::fetch_rows = sub { map { [0 + $_] } qx{psql} };"
+        command = ["perl", "-e", f"{load} FirstAid::configure({settle}); {run}"]
+        environment = self.environment | {"TUCHANKA_RUN": str(self.home)} | changed
         return subprocess.run(command, capture_output=True, text=True, check=False, env=environment, timeout=HANGS_S)
 
     def started(self) -> bool:
@@ -116,22 +125,10 @@ def server(tmp_path: Path) -> Server:
     return Server(tmp_path)
 
 
-def test_no_alarm_is_left_for_a_monitor_that_has_done(server: Server):
-    # An END is too late: perl has no answer to the signal by then.
-    run = (
-        f"require '{server.home}/aid.pl'; FirstAid::settle(FIRST_AID_HANG_S => 300); END {{ print 'left ', alarm 0 }}"
-    )
-    command = ["perl", "-e", f"{run} FirstAid::begin_anew_if_it_hangs(); eval 'exit 7'"]
-    done = subprocess.run(
-        command, capture_output=True, text=True, check=False, env=server.environment, timeout=HANGS_S
-    )
-    assert (done.stdout, done.stderr, done.returncode) == ("left 0", "", 7)
-
-
 def test_a_healthy_server_is_left_alone_and_nothing_stays_behind(server: Server):
     done = server.aid()
     assert (done.returncode, done.stderr, server.started(), server.noted()) == (GOES_ON, "", False, "")
-    assert list(server.data.iterdir()) == []
+    assert list(server.data.iterdir()) == [server.data / "global"]
 
 
 @pytest.mark.parametrize("state", ["in production", "in archive recovery", "in crash recovery", "starting up"])

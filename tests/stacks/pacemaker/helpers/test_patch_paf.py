@@ -56,7 +56,7 @@ def test_each_change_is_reported_if_it_does_not_apply_exactly(node: Node):
         ("v2.3.0", "v2.4.0", "release"),
         ("elsif ( /^pre-stop$/", "elsif ( /^post-stop$/ ) { die }\nelsif ( /^pre-stop$/", "four-notifications"),
         ("sub pgsql_notify_post_promote {", "sub pgsql_notify_post_promote { die;", "post-promote-only-clears"),
-        ("$datadir", "$data_directory", "Global symbol"),
+        ("my $datadir", "my $data_directory", "Global symbol"),
     ],
 )
 def test_an_unknown_paf_is_refused_in_one_line_and_never_run(node: Node, old: str, new: str, named: str):

@@ -21,7 +21,6 @@ USER = pwd.getpwuid(os.geteuid()).pw_name
 PAF = r"""#!/usr/bin/perl
 use strict;
 use warnings;
-my ( $pghost, $pgport, $system_user ) = ( $ENV{FOLDER}, 5432, $ENV{AS} );
 sub _query {
     return 'psql';
 }
@@ -74,7 +73,7 @@ def ask(home: Path, user: str = USER, ready: str = "") -> str:
     (home / "tuchanka" / "pgsqlms").write_text(text("pgsqlms.pl"))
     for name in ("server.pl", "paf_shortcuts.pl"):
         (home / "tuchanka" / name).write_text(text(name))
-    environment = {**os.environ, "FOLDER": str(home), "AS": user, "READY": ready}
+    environment = {**os.environ, "OCF_RESKEY_pghost": str(home), "OCF_RESKEY_system_user": user, "READY": ready}
     environment["TUCHANKA_HELPERS_CONF"] = str(home / "none")
     command = ["perl", str(home / "tuchanka" / "pgsqlms"), "methods"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, env=environment, timeout=HANGS_S)

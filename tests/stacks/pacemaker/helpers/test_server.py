@@ -9,13 +9,13 @@ import struct
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from importlib.resources import files
 from pathlib import Path
 
 import pytest
 
 from tests import patience
 from tests.measure.heartbeat.server import Server, binaries, created
+from tests.stacks.pacemaker.helpers.node import SOURCES
 
 PROGRAMS = binaries()
 pytestmark = [
@@ -23,15 +23,15 @@ pytestmark = [
     pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host"),
     pytest.mark.skipif(PROGRAMS is None, reason="no PostgreSQL server programs on this host"),
 ]
+LOAD = f"use lib '{SOURCES}'; require 'server.pl';"
 SLEEPS = "select pg_sleep(60)"
 
 
 def perl(server: Server, script: str, **environment: str) -> subprocess.CompletedProcess[str]:
-    """Run a script beside the agent's part for the server; it takes ``%server`` as an action does."""
+    """Run a script beside the agent's part for the server."""
     given = {"pghost": server.folder, "pgport": server.port, "system_user": "postgres", "datadir": server.data}
     environment = {f"OCF_RESKEY_{name}": str(value) for name, value in given.items()} | environment
-    begin = f"require '{files('tuchanka.node.agent')}/server.pl'; my %server = tuchanka_server();"
-    command = ["perl", "-e", begin + script]
+    command = ["perl", "-e", LOAD + script]
     environment = {**os.environ, "OCF_RESKEY_CRM_meta_timeout": "60000", **environment}
     return subprocess.run(command, capture_output=True, text=True, check=False, env=environment, timeout=60)
 
@@ -92,9 +92,7 @@ def test_a_promotion_ends_the_query_that_holds_the_log_up_and_no_other(primary: 
             standby,
             "select exists (select from pg_stat_activity where backend_type = 'startup' and wait_event = 'relation')",
         )
-        clear = (
-            r"my %way; for (1 .. 20) { tuchanka_clear_promotion(\%server, \%way); select undef, undef, undef, 0.05 }"
-        )
+        clear = r"my %way; for (1 .. 20) { Server::unblock_replay(\%way); select undef, undef, undef, 0.05 }"
         assert perl(standby, clear).returncode == 0
         until(standby, "select to_regclass('later') is not null")
         assert "terminating connection" in report.communicate(timeout=patience.HANGS_S)[0]
@@ -106,34 +104,41 @@ def test_first_aid_can_read_who_follows_the_primary_whatever_the_umask(
     primary: Server, standby: Server, tmp_path: Path
 ):
     until(primary, "select exists (select from pg_stat_replication where state = 'streaming')")
-    assert perl(primary, f"umask 027; tuchanka_note_successors('{tmp_path}/krogan')").returncode == 0
+    assert (
+        perl(
+            primary,
+            "umask 027; Server::note_successors()",
+            TUCHANKA_RUN=str(tmp_path),
+            OCF_RESOURCE_INSTANCE="krogan",
+        ).returncode
+        == 0
+    )
     note = tmp_path / "krogan.successors"
     assert (note.read_text(), note.stat().st_mode & 0o777) == ("-\n", 0o644)  # "-": it comes by the socket
 
 
 def test_a_standby_that_was_promoted_by_hand_beside_the_primary_is_known(primary: Server, standby: Server):
-    look = r"print tuchanka_strays() // 'not yet'"
+    look = r"print Server::is_second_primary() // 'not yet'"
     standby.sql("select pg_promote()", database="postgres")
     assert perl(standby, look, OCF_RESKEY_CRM_meta_role="Promoted").stdout == "0"
     assert perl(primary, look).stdout == "0"
     patience.until(lambda: perl(standby, look, OCF_RESKEY_CRM_meta_role="Unpromoted").stdout == "1")
-    assert perl(standby, r"tuchanka_mark_stray(); print tuchanka_is_stray()").stdout == "1"
+    assert perl(standby, r"Server::mark_stray(); print -e $Common::STRAY_MARK").stdout == "1"
     mark = standby.data / "tuchanka.promoted-by-hand"
     assert mark.owner() == standby.data.owner()
 
 
 def test_a_password_for_the_primary_is_no_argument():
     ways = [r"host=a password='a\'b c' port=1", r"password=x\ y host=a", "host=a"]
-    take = r"for (@ARGV) { print tuchanka_take_secret(\$_), qq(;$_;) }"
-    take = f"require '{files('tuchanka.node.agent')}/server.pl'; {take}"
+    take = r"for (@ARGV) { print Server::take_password(\$_), qq(;$_;) }"
+    take = f"{LOAD} {take}"
     said = subprocess.run(["perl", "-e", take, *ways], capture_output=True, text=True, check=True).stdout
     assert said == "a'b c;host=a  port=1;x y; host=a;;host=a;"
 
 
 def test_an_address_is_known_to_be_of_another_host():
     ways = ["host=127.0.0.1 port=1", "host='192.0.2.1,127.0.0.1'", "host=/run/postgresql", "port=1"]
-    helpers = files("tuchanka.node.agent")
-    look = f"require '{helpers}/server.pl'; print tuchanka_has_address($_) // '?' for @ARGV"
+    look = f"{LOAD} print Server::is_local_address($_) // '?' for @ARGV"
     assert subprocess.run(["perl", "-e", look, *ways], capture_output=True, text=True, check=True).stdout == "10??"
 
 
@@ -145,7 +150,7 @@ def test_the_end_of_the_log_can_be_read_without_a_login(primary: Server, standby
     )
     has, redo = standby.sql(question, database="postgres")[0]
     for since in (redo, "0/10"):  # the log of that is gone, or another timeline's
-        look = f"print tuchanka_end_of_log($server{{data}}, {{ tl => 1, redo => '{since}' }})"
+        look = f"print Server::find_end_of_wal({{ tl => 1, redo => '{since}' }})"
         assert perl(standby, look, OCF_RESKEY_bindir=str(PROGRAMS)).stdout == has
 
 
@@ -159,7 +164,7 @@ def test_a_standby_that_waits_for_a_transaction_before_it_lets_anybody_in_is_sta
 ):
     primary.sql("create table load (n int primary key)", database="postgres")
     ready = f"'{PROGRAMS}/pg_isready', '-q', '-h', '{standby.folder}', '-p', '{standby.port}'"
-    paf = f"sub tuchanka_paf_ready {{ return system({ready}) >> 8 }} "
+    paf = f"sub main::paf_pg_isready {{ return system({ready}) >> 8 }} "
     with ended(psql(primary, SAVEPOINTS)):
         until(primary, "select count(*) = 1 from pg_stat_activity where wait_event = 'PgSleep'")
         primary.sql("checkpoint", database="postgres")
@@ -167,9 +172,9 @@ def test_a_standby_that_waits_for_a_transaction_before_it_lets_anybody_in_is_sta
         standby.sql("checkpoint", database="postgres")
         standby.stop()
         standby.launch()
-        assert perl(standby, "tuchanka_see_through('start', 30); sleep 600").returncode == 0
-        assert perl(standby, f"{paf} print tuchanka_paf_ready()").stdout == "1"
-        assert perl(standby, f"{paf} print tuchanka_ready('promote')").stdout == "0"
+        assert perl(standby, "exit Server::supervise('start', 30, sub { sleep 600 })").returncode == 0
+        assert perl(standby, f"{paf} print main::paf_pg_isready()").stdout == "1"
+        assert perl(standby, f"{paf} print Server::check_alive('promote')").stdout == "0"
         end = "select pg_terminate_backend(pid) from pg_stat_activity where wait_event = 'PgSleep'"
         primary.sql(end, "drop table load", database="postgres")
 
@@ -185,8 +190,8 @@ def test_a_client_that_never_confirms_the_log_does_not_keep_a_server_from_its_en
         client.sendall(b"Q" + struct.pack("!i", 4 + len(start)) + start)
         until(standby, "select exists (select from pg_stat_replication where state = 'streaming')")
         stop = f"'{PROGRAMS}/pg_ctl', '-s', '-D', '{standby.data}', '-m', 'fast', '-t', '300', 'stop'"
-        user = "$) = $( = (stat $server{data})[5]; $> = $< = (stat $server{data})[4];"
-        script = f"tuchanka_see_through('demote', 30); {user} exec {stop}"
+        user = "$) = $( = (stat $Common::DATA)[5]; $> = $< = (stat $Common::DATA)[4];"
+        script = f"exit Server::supervise('demote', 30, sub {{ {user} exec {stop} }})"
         done = perl(standby, script, OCF_RESKEY_CRM_meta_notify_all_uname="a b")
         assert (done.returncode, done.stderr) == (0, "")
 
@@ -204,7 +209,7 @@ def test_an_action_ends_as_paf_does_or_when_nothing_moves(
 ):
     limit = {"OCF_RESKEY_CRM_meta_timeout": f"{timeout_s}000"}
     without_processes = Server(tmp_path, Path())
-    done = perl(without_processes, f"tuchanka_see_through('{action}', 2); {does};", **limit)
+    done = perl(without_processes, f"exit Server::supervise('{action}', 2, sub {{ {does}; }})", **limit)
     assert (done.returncode, done.stderr) == (status, why)
 
 
@@ -220,7 +225,7 @@ def test_a_standby_with_less_than_its_primary_s_settings_gets_them(primary: Serv
     around = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "OCF_RESOURCE_INSTANCE": "krogan"}
     settings = primary.data / "postgresql.auto.conf"
     before = settings.read_text()
-    done = perl(primary, r"print tuchanka_raise_settings(\%server, 0)", **around)
+    done = perl(primary, r"print Server::raise_settings(0)", **around)
     assert (done.stdout, settings.read_text()) == ("1", f"{before}max_connections = 300\n")
     settings.write_text(before)
 
@@ -228,7 +233,7 @@ def test_a_standby_with_less_than_its_primary_s_settings_gets_them(primary: Serv
 def test_without_the_database_postgres_the_agent_is_answered_still(primary: Server):
     primary.sql("alter database postgres rename to other", database="template1")
     try:
-        done = perl(primary, r"print map {qq{@$_}} tuchanka_ask(\%server, 'SELECT current_database()')")
+        done = perl(primary, r"print map {qq{@$_}} Server::fetch_rows('SELECT current_database()')")
     finally:
         primary.sql("alter database other rename to postgres", database="template1")
     assert (done.stdout, done.stderr) == ("template1", "")
@@ -238,12 +243,12 @@ def test_where_all_connections_are_taken_the_agent_is_answered_still(primary: Se
     most = int(primary.sql("show max_connections", database="postgres")[0][0])
     with ended(*[psql(primary, SLEEPS) for _ in range(most + 1)]):
         patience.until(lambda: "too many clients" in (primary.folder / "log").read_text(), "the refusal")
-        done = perl(primary, r"print map {qq{@$_}} tuchanka_ask(\%server, 'SELECT pg_is_in_recovery()')")
+        done = perl(primary, r"print map {qq{@$_}} Server::fetch_rows('SELECT pg_is_in_recovery()')")
     assert (done.stdout, done.stderr) == ("f", "")
 
 
 def test_a_server_whose_socket_was_removed_is_alive_and_one_that_ended_is_not(primary: Server, standby: Server):
-    lives = "sub tuchanka_paf_ready { return 2 } print tuchanka_ready('monitor')"
+    lives = "sub main::paf_pg_isready { return 2 } print Server::check_alive('monitor')"
     assert perl(primary, lives).stdout == "2"  # its socket is there: it hangs
     (standby.folder / f".s.PGSQL.{standby.port}").unlink()
     assert perl(standby, lives).stdout == "0"
@@ -256,7 +261,7 @@ def test_a_server_whose_shared_memory_was_removed_lets_nobody_in_and_fails_its_m
     with ended(psql(standby, SLEEPS)):
         until(standby, f"select count(*) = 1 {asleep}")
         maps = Path(f"/proc/{standby.sql(f'select pid {asleep}', database='postgres')[0][0]}/maps").read_text()
-    role = "print tuchanka_role($server{data}, []), $ENV{TUCHANKA_LOST}"
+    role = "print Server::read_role([]), $ENV{TUCHANKA_LOST}"
     for lost, interval, said in ((False, "3000", "0"), (True, "0", "0"), (True, "3000", "11")):
         if lost:
             for file in {word for word in maps.split() if "/PostgreSQL." in word}:
@@ -283,7 +288,7 @@ def test_a_way_to_the_primary_that_a_copy_has_brought_along_is_taken_away(
     (tmp_path / "logger").chmod(0o755)
     user = pwd.getpwuid(os.geteuid()).pw_name
     environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "OCF_RESKEY_system_user": user}
-    done = perl(server, "tuchanka_follow_address('b', '192.0.2.9')", **environment)
+    done = perl(server, "Server::remove_foreign_conninfo('b', '192.0.2.9')", **environment)
     assert (done.returncode, done.stderr) == (0, "")
     assert settings.read_text() == (before if kept else "# Do not edit\nwork_mem = '8MB'\n")
     assert kept or settings.stat().st_mode & 0o777 == 0o600
@@ -295,7 +300,7 @@ def test_a_link_in_the_data_directory_leads_root_nowhere(tmp_path: Path):
     server.data.mkdir()
     of_root.write_text("kept")
     (server.data / "tuchanka.promoted-by-hand").symlink_to(of_root)
-    assert perl(server, "tuchanka_mark_stray()", OCF_RESKEY_system_user="nobody").returncode == 0
+    assert perl(server, "Server::mark_stray()", OCF_RESKEY_system_user="nobody").returncode == 0
     assert (of_root.read_text(), of_root.owner()) == ("kept", "root")
 
 
@@ -304,5 +309,5 @@ def test_the_folder_of_the_socket_is_made_again(tmp_path: Path):
     server.folder = tmp_path / "run"
     user = pwd.getpwuid(os.geteuid()).pw_name
     for _ in range(2):
-        assert perl(server, "tuchanka_make_socket_folder()", OCF_RESKEY_system_user=user).returncode == 0
+        assert perl(server, "Server::make_run_directories()", OCF_RESKEY_system_user=user).returncode == 0
         assert server.folder.stat().st_mode & 0o7777 == 0o2775

@@ -31,8 +31,9 @@ sub _runas {
     waitpid $child, 0;
     return $? >> 8;
 }
-require "$ARGV[0]/$_.pl" for qw(server paf_shortcuts);
-exit tuchanka_pg_ctl( $ARGV[1], @ARGV[ 2 .. $#ARGV ] );
+( $INC[@INC], $ENV{OCF_RESKEY_datadir} ) = @ARGV;
+require "$_.pl" for qw(server paf_shortcuts);
+exit Shortcuts::run_pg_ctl( @ARGV[ 2 .. $#ARGV ] );
 """
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S
+from tests.stacks.pacemaker.helpers.node import SOURCES
 from tuchanka.stacks.pacemaker.render.helpers import text
 
 pytestmark = pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")
@@ -28,7 +29,7 @@ def advances(root: Path, before: Files, after: Files) -> bool:
             (root / name).write_text(content)
 
     write({"module.pl": text("storage_progress.pl"), "my data/PG_VERSION": "17", **before})
-    argv = ["perl", "-w", "-e", WATCH, str(root / "module.pl"), str(root / "my data")]
+    argv = ["perl", "-w", f"-I{SOURCES}", "-e", WATCH, str(root / "module.pl"), str(root / "my data")]
     pipe, environment = subprocess.PIPE, os.environ | {"FIRST_AID_ROOT": str(root)}
     with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, text=True, env=environment) as perl:
         assert perl.stdout is not None

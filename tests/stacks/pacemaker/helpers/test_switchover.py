@@ -126,20 +126,20 @@ def test_a_target_that_lacks_the_last_record_is_refused_and_the_others_report_th
 
 def test_a_primary_has_sent_all_only_when_its_standby_has_confirmed_the_shutdown_checkpoint(nodes: Nodes):
     def ask(expression: str) -> str:
-        parts = "".join(f"require '{nodes.home}/tuchanka/{part}.pl';" for part in ("server", "paf_shortcuts"))
-        return subprocess.check_output(["perl", "-e", f"{parts} print 0 + {expression}(@ARGV)", data], text=True)
+        command = ["perl", f"-I{nodes.home}/tuchanka", "-e", f"require 'paf_shortcuts.pl'; print 0 + {expression}"]
+        return subprocess.check_output(["env", f"OCF_RESKEY_datadir={data}", *command], text=True)
 
     data, postmaster = nodes.primary.data, nodes.primary.process
     assert postmaster is not None
     ((walsender,),) = nodes.primary.sql("select pid from pg_stat_replication")
     nodes.standby.freeze()
     postmaster.send_signal(signal.SIGINT)
-    until(lambda: ask("tuchanka_state") == "1", "the checkpoint")
-    assert ask("tuchanka_has_sent_all") == "0"
+    until(lambda: ask("Common::read_control()->{state}") == "1", "the checkpoint")
+    assert ask("Shortcuts::has_sent_all_wal()") == "0"
     postmaster.send_signal(signal.SIGSTOP)  # as if it were freeing its memory
     nodes.standby.thaw()
     os.kill(walsender, signal.SIGUSR2)
-    until(lambda: ask("tuchanka_has_sent_all") == "1", "the walsender's end")
+    until(lambda: ask("Shortcuts::has_sent_all_wal()") == "1", "the walsender's end")
 
 
 def test_any_doubt_leaves_the_promotion_to_paf(nodes: Nodes):

@@ -43,7 +43,7 @@ def watched(folder: Path, daemon: subprocess.Popen[str], program: str, joining_s
     # A /proc with this process alone, which executes one of Pacemaker's programs by the name that it has there.
     proc = folder / "proc" / str(daemon.pid)
     proc.mkdir(parents=True)
-    for name in ("status", "syscall"):
+    for name in ("stat", "status", "syscall"):
         (proc / name).symlink_to(f"/proc/{daemon.pid}/{name}")
     (proc / "exe").symlink_to(folder / program)
     (folder / "watch").write_text(text("pacemaker_watch.pl"))

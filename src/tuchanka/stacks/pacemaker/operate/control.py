@@ -38,7 +38,7 @@ async def start_units(node: Node, *units: str) -> None:
 async def start_node(cluster: Cluster, node: Node) -> None:
     """Start the cluster stack on one node; safe to repeat.
 
-    The resource agent promotes no copy that starts without the others (``wait_for_others`` in ``pgsqlms.pl``), except
+    The resource agent promotes no copy that starts without the others (see ``pgsqlms.pl``), except
     where ``START_AGREED`` is newer than corosync: what begins a cluster here has compared the copies.
     """
     await start_units(node, *services(cluster))

@@ -21,6 +21,7 @@ PATCHED_PAF = f"{FOLDER}/paf.pl"
 PATCH_UNIT = "patch-paf.service"
 UNKNOWN_PAF = 5
 """The exit status with which patch_paf.pl refuses the packaged PAF."""
+COMMON = f"{FOLDER}/Common.pm"
 IDENTITY = f"{FOLDER}/identity.pl"
 OWN_UNIT = f"{FOLDER}/own_unit.pl"
 STORAGE_PROGRESS = f"{FOLDER}/storage_progress.pl"
@@ -126,7 +127,7 @@ def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
     files: dict[str, File] = {}
     if wrapped(helpers):
         files[AGENT] = _program("pgsqlms.pl")
-        files |= _as_they_are(PATCH_PAF, IDENTITY, OWN_UNIT, INSTANCE_UNIT)
+        files |= _as_they_are(COMMON, PATCH_PAF, IDENTITY, OWN_UNIT, INSTANCE_UNIT)
         files |= _unit(PATCH_UNIT, drop_in="patch-paf.conf")
     if helpers.paf_shortcuts or helpers.first_aid:
         files[SERVER] = File(text("server.pl"))

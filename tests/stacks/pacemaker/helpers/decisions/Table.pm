@@ -28,6 +28,7 @@ no strict 'refs';
 
 our @EXPORT  = qw(subject table list control);
 our $SOURCES = shift @ARGV;
+push @INC, $SOURCES;
 my ( $file, $package, %common, %given, %acts, %files, @outcome, $row );
 my $leave = \&POSIX::_exit;
 my ( $rows, $failures, $calls, $passed_s, $MOST_CALLS ) = ( 0, 0, 0, 0, 20_000 );
@@ -106,9 +107,9 @@ sub run_row {
     }
     replace_built_ins();
     if ($package) {
-        { package main; require "$SOURCES/$_" for $package eq 'FirstAid' ? () : 'agent/server.pl', $file }
+        require $_ for 'server.pl', $file;
         for my $name ( grep { !exists $BUILT_IN{$_} } keys %given, keys %acts ) {
-            *{ $name =~ /::/ ? $name : $name =~ /^tuchanka_/ ? "main::$name" : "${package}::$name" } = sub { call( $name, @_ ) };
+            *{ $name =~ /::/ ? $name : "${package}::$name" } = sub { call( $name, @_ ) };
         }
     }
     $before->() if $before;

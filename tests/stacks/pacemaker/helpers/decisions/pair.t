@@ -2,19 +2,19 @@ use strict;
 use warnings;
 use Table;
 
-subject 'agent/pair.pl', 'Pair', acts => 'LastRecord::set_score()', 'LastRecord::has_refused' => 0, 'LastRecord::score' => 0;
+subject 'pair.pl', 'Pair', acts => 'set_score()', 'LastRecord::has_refused' => 0, 'LastRecord::read_score' => 0;
 
 table allow_promotion => {},
     [ 'the keeper agrees',             '= 1',                                                         ask => [ '', 'yes' ] ],
-    [ 'the keeper refuses',            'LastRecord::set_score(a -1), exit 1, says *may lack*',        ask => [ 'no', 'yes' ] ],
-    [ 'the keeper is silent',          'LastRecord::set_score(a -1), exit 1, says *does not answer',  ask => '' ];
+    [ 'the keeper refuses',            'set_score(a -1), exit 1, says *may lack*',        ask => [ 'no', 'yes' ] ],
+    [ 'the keeper is silent',          'set_score(a -1), exit 1, says *does not answer',  ask => '' ];
 
 table offer_standby => { ask => 'yes' },
-    [ 'a complete copy gets a score',    'LastRecord::set_score(a 1), =' ],
-    [ 'the sole copy gets the highest',  'LastRecord::set_score(a 1001), =', ask => 'sole' ],
+    [ 'a complete copy gets a score',    'set_score(a 1), =' ],
+    [ 'the sole copy gets the highest',  'set_score(a 1001), =', ask => 'sole' ],
     [ 'another copy gets none',          '=', ask => 'no' ],
     [ 'a silent keeper gives none',      '=', ask => '' ],
-    [ 'a higher score stays',            '=', 'LastRecord::score' => 1000 ],
+    [ 'a higher score stays',            '=', 'LastRecord::read_score' => 1000 ],
     [ 'a refusal stays',                 '=', 'LastRecord::has_refused' => 1 ];
 
 table note_demotion => { acts => 'ask()', 'pair_kept/db.sole' => '', args => [ 1, 200 ] },

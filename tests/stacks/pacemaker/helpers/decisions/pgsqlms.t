@@ -4,11 +4,11 @@ use Table;
 
 # The agent's main file runs among outlines of its parts, whose functions return what a row gives. "paf" is PAF's exit status.
 my %parts = ( 'agent/patch_paf.pl' => '', 'agent/paf.pl' => q{exit Table::call('paf');} );
-for my $path ( 'agent/pair', map { "agent/$_" } qw(server paf_shortcuts first_aid identity last_record switchover own_unit wal_slots follow_primary) ) {
-    my $source    = Table::read_file("$Table::SOURCES/$path.pl");
+for my $part (qw(pair server paf_shortcuts first_aid identity last_record switchover own_unit wal_slots follow_primary)) {
+    my $source    = Table::read_file("$Table::SOURCES/$part.pl");
     my $package   = $source =~ /^package (\w+);/m ? "$1::" : '';
     my @functions = map { "sub $package$_ { Table::call( '$package$_', \@_ ) }\n" } $source =~ /^sub (\w+)/mg;
-    $parts{ $path =~ s{\w+}{agent}r . '.pl' } = "@functions 1;";
+    $parts{"agent/$part.pl"} = "@functions 1;";
 }
 sub without { return map { ( "agent/$_.pl" => undef ) } @_ }
 sub settings { return ( './settings' => join '', map { "$_\n" } @_ ) }
@@ -17,10 +17,11 @@ sub notify { return ( action('notify'), meta_notify_type => $_[0], meta_notify_o
 
 sub agent {
     ( $0, @ARGV ) = ( Cwd::getcwd() . '/agent/pgsqlms', @_ );
-    return require "$Table::SOURCES/agent/pgsqlms.pl";
+    unshift @INC, './agent';
+    return require "$Table::SOURCES/pgsqlms.pl";
 }
 my %node = ( TUCHANKA_HELPERS_CONF => 'settings', COROSYNC_PID => 'run/corosync.pid', 'run/db.lock' => '', output => "runtime.members.1.x\nruntime.members.2.x\n" );
-subject '', '', %parts, %node, paf => 0, tuchanka_strays => 0, acts => 'paf';
+subject '', '', %parts, %node, paf => 0, 'Server::is_second_primary' => 0, 'Server::supervise' => sub { $_[2]->() }, acts => 'paf';
 my @monitor = ( action('monitor'), meta_interval => 1000 );
 my @copies  = settings('COPIES_db=1:a,2:b');
 my @pair    = ( 'pair_settings/db.json' => '' );
@@ -36,7 +37,7 @@ table \&agent => { acts => 'paf system()', action('stop') },
     ( map { [ "$_ needs no other part", 'paf, exit 0', @alone, action($_) ] } qw(start stop promote demote monitor) ),
     [ 'an interrupted restore is not started', 'exit 1, says *restored*',     action('start'), './data.rewinding' => '' ];
 
-table \&agent => { paf => sub { tuchanka_skips_validation() ? 0 : 2 } },
+table \&agent => { paf => sub { Agent::can_skip_validation() ? 0 : 2 } },
     [ 'a start validates',                     'paf, exit 2', action('start') ],
     [ 'a promotion does not validate',         'paf, exit 0', action('promote') ],
     [ 'a recurring monitor does not validate', "paf, exit 0, +$permit", @monitor ];
@@ -49,35 +50,35 @@ table \&agent => { meta_notify_stop_uname => 'a', meta_notify_start_uname => 'a'
     [ 'the clean-up is not awaited',           'fork, exit 0',      notify(qw(post promote)) ],
     [ 'a child cleans up',                     'fork, paf, exit 0', notify(qw(post promote)), fork => 0 ],
     [ 'without shortcuts it is awaited',       'paf, exit 0', notify(qw(post promote)), settings('PAF_SHORTCUTS=no') ],
-    [ 'a switchover holds no election',        'exit 0',      notify(qw(pre promote)), @copies, 'Switchover::notify' => 1 ],
+    [ 'a switchover holds no election',        'exit 0',      notify(qw(pre promote)), @copies, 'Switchover::handle_notification' => 1 ],
     [ 'no other action is a notification',     'paf, exit 0', notify(qw(post stop)), action('stop') ];
 
-table \&agent => { @monitor, $permit => '', acts => 'paf pause FirstAid::run tuchanka_note_successors WalSlots::keep_aside()' },
+table \&agent => { @monitor, $permit => '', acts => 'paf pause FirstAid::run Server::note_successors WalSlots::maintain_in_background()' },
     [ 'a healthy standby gets a permit',       "FirstAid::run, paf, exit 0, +$permit" ],
     [ 'the first monitor lets the VIP go first', "pause, FirstAid::run, paf, exit 0, +$permit", $permit => undef ],
-    [ 'a primary notes its successors',        "FirstAid::run, paf, tuchanka_note_successors, exit 8, +$permit", paf => 8 ],
-    [ 'slots are kept for the other nodes',    "FirstAid::run, paf, WalSlots::keep_aside(*) b:y), exit 0, +$permit", settings('SLOTS_db=a:x,b:y') ],
+    [ 'a primary notes its successors',        "FirstAid::run, paf, Server::note_successors, exit 8, +$permit", paf => 8 ],
+    [ 'slots are kept for the other nodes',    "FirstAid::run, paf, WalSlots::maintain_in_background(*) b y), exit 0, +$permit", settings('SLOTS_db=a:x,b:y') ],
     [ 'a failed monitor is repeated',          'FirstAid::run, paf, exec(* monitor)', paf => 1 ],
     [ 'but only once',                         'FirstAid::run, paf, exit 1', paf => 1, TUCHANKA_BEGAN => 1 ],
     [ 'first aid can end the monitor',         'FirstAid::run, exit 4', 'FirstAid::run' => list( 1, 4 ) ],
     [ 'another server ends the permit',        "exit 4, -$permit", 'Identity::check' => 4 ],
     [ 'a probe gives no first aid',            "paf, exit 0, -$permit", meta_interval => 0 ],
-    [ 'a switchover pauses the monitor',       'exit 0', 'run/db.switchover.quiet' => '', 'Switchover::skips_monitor' => 1 ],
+    [ 'a switchover pauses the monitor',       'exit 0', 'run/db.switchover.quiet' => '', 'Switchover::can_skip_monitor' => 1 ],
     [ 'the pause ends',                        "FirstAid::run, paf, exit 0, +$permit", 'run/db.switchover.quiet' => '' ],
-    [ 'a second primary fails its monitor',    'FirstAid::run, exit 1, says *second primary*', tuchanka_strays => 1 ],
-    [ 'a possible one gets no score from PAF', 'FirstAid::run, exit 0', tuchanka_strays => undef ],
-    [ 'a second primary is not started',       "exit 1, -$permit, says *second primary*", action('start'), tuchanka_is_stray => 1 ],
+    [ 'a second primary fails its monitor',    'FirstAid::run, exit 1, says *second primary*', 'Server::is_second_primary' => 1 ],
+    [ 'a possible one gets no score from PAF', 'FirstAid::run, exit 0', 'Server::is_second_primary' => undef ],
+    [ 'a second primary is not started',       "exit 1, -$permit, says *second primary*", action('start'), 'data/tuchanka.promoted-by-hand' => '' ],
     [ 'a stop waits for first aid',            "pause, FirstAid::run, paf, exit 0, -$permit", action('stop'), flock => [ 0, 1 ] ],
     [ 'a stop also works without the lock',    'FirstAid::run, paf, exit 0, says WARNING*', action('stop'), TUCHANKA_RUN => 'no/run' ];
 
-my $prepares = 'OwnUnit::move_in_background tuchanka_make_socket_folder tuchanka_forget_election FirstAid::begin_anew_if_it_hangs tuchanka_see_through';
+my $prepares = 'OwnUnit::move_in_background Server::make_run_directories Shortcuts::forget_election FirstAid::repeat_monitor_if_it_hangs Server::supervise';
 table \&agent => { acts => $prepares },
-    [ 'what precedes a monitor',               "OwnUnit::*, *socket_folder, *forget_election, *if_it_hangs, exit 0, +$permit", @monitor ],
-    [ 'what precedes a stop',                  '*socket_folder, *forget_election, *see_through, exit 0', action('stop') ],
-    [ 'a promotion keeps its election',        '*socket_folder, *see_through, exit 0', action('promote') ];
+    [ 'what precedes a monitor',               "OwnUnit::*, *run_directories, *forget_election, *if_it_hangs, exit 0, +$permit", @monitor ],
+    [ 'what precedes a stop',                  '*run_directories, *forget_election, *supervise, exit 0', action('stop') ],
+    [ 'a promotion keeps its election',        '*run_directories, *supervise, exit 0', action('promote') ];
 
-table \&agent => { action('start'), acts => 'tuchanka_follow_address() FollowPrimary::follow' },
-    [ 'a start follows the VIP',               'tuchanka_follow_address(a vip), exit 0', settings('PRIMARY_ADDRESS_db=vip') ],
+table \&agent => { action('start'), acts => 'Server::remove_foreign_conninfo() FollowPrimary::follow' },
+    [ 'a start follows the VIP',               'Server::remove_foreign_conninfo(a vip), exit 0', settings('PRIMARY_ADDRESS_db=vip') ],
     [ 'a stop changes no setting',             'exit 0', settings('PRIMARY_ADDRESS_db=vip'), action('stop') ],
     [ 'an adopted cluster keeps its setting',  'exit 0' ],
     [ 'without a VIP the primary is named',    'FollowPrimary::follow, *(a no VIP), exit 0', settings( 'NO_VIP_db=yes', 'SLOTS_db=a:x,b:y,c:z' ) ];
@@ -86,8 +87,9 @@ table \&agent => { action('stop'), OCF_RESKEY_maxlag => 3, paf => sub { $ENV{OCF
     [ 'the parameter maxlag stays',            'paf, exit 3' ],
     [ 'unless the settings have their own',    'paf, exit 7', settings('MAX_LAG_db=7') ];
 
-table \&agent => { action('demote'), tuchanka_moves => 1, paf => sub { our $tuchanka_hands_over ? 0 : 1 } },
-    [ 'a demotion knows of its successor',     'paf, exit 0' ];
+table \&agent => { action('stop') }, [ 'an error in PAF is a failure', 'paf, exit 1, says *broken', paf => sub { die "broken\n" } ];
+
+table \&agent => { @monitor, acts => 'paf alarm()', 'Server::is_second_primary' => 1 }, [ 'no alarm outlives a monitor', 'alarm(0), exit 1, says *' ];
 
 my @waiting = ( @monitor, 'run/db.alone' => "b\n" );
 table \&agent => { @copies, action('start'), acts => 'system()', output => [ "runtime.members.1.x\n", '' ] },
@@ -104,8 +106,8 @@ table \&agent => { @copies, action('start'), acts => 'system()', output => [ "ru
 my $guards = 'paf Switchover::promote LastRecord::begin_demotion Pair::allow_promotion Pair::note_demotion() Pair::note_stop Pair::offer_standby';
 table \&agent => { @copies, action('promote'), acts => $guards, 'Switchover::promote' => 0, 'LastRecord::end_demotion' => list( 1, 200 ) },
     [ 'PAF promotes',                          'paf, exit 0', @pair ],
-    [ 'not without free space',                'exit 4', 'FirstAid::allow_promotion' => 4 ],
-    [ 'not without the last record',           'exit 1, says *lacks', 'LastRecord::refusal' => 'it lacks' ],
+    [ 'not without free space',                'exit 4', 'FirstAid::check_promotion' => 4 ],
+    [ 'not without the last record',           'exit 1, says *lacks', 'LastRecord::check_promotion' => 'it lacks' ],
     [ 'a switchover promotes without PAF',     'Switchover::promote, exit 0', 'Switchover::begin_action' => 1 ],
     [ 'but not without the keeper of a pair',  'Pair::allow_promotion, Switchover::promote, exit 0', @pair, 'Switchover::begin_action' => 1 ],
     [ 'a demotion notes the last record',      'LastRecord::begin_demotion, paf, exit 0', action('demote') ],

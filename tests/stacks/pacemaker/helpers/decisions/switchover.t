@@ -2,32 +2,32 @@ use strict;
 use warnings;
 use Table;
 
-subject 'agent/switchover.pl', 'Switchover', meta_notify_demote_uname => 'b', meta_notify_promote_uname => 'a', args => ['run/n'];
+subject 'switchover.pl', 'Switchover', meta_notify_demote_uname => 'b', meta_notify_promote_uname => 'a';
 
 sub kind { return ( meta_notify_type => $_[0], meta_notify_operation => $_[1] ) }
-sub notify { return !!Switchover::notify( 'run/n', './parts' ), -e 'run/n' && Table::read_file('run/n') }
-my %target = ( 'LastRecord::query_told' => 'new', 'LastRecord::is_end_of_wal' => 1, map { ( "parts/$_.pl" => 1 ) } qw(server last_record) );
-table \&notify => { %target, kind(qw(pre promote)), 'run/n' => 'before old' },
-    [ 'the target notes the earlier record',  '= 1 before new, +run/n', kind(qw(pre demote)) ],
-    [ 'the target has the new record',        '= 1 received, +run/n' ],
-    [ 'an earlier record does not count',     '=, -run/n',              'LastRecord::query_told' => 'old' ],
-    [ 'the target lacks WAL',                 '=, -run/n',              'LastRecord::is_end_of_wal' => 0 ],
-    [ 'a failover holds an election',         '=, -run/n',              meta_notify_stop_uname => 'b' ],
+sub notify { return !!Switchover::handle_notification(), -e 'run/db.switchover' && Table::read_file('run/db.switchover') }
+my %target = ( 'LastRecord::query_announced_record' => 'new', 'LastRecord::is_end_of_wal' => 1, before => sub { $INC{'last_record.pl'} = 1 } );
+table \&notify => { %target, kind(qw(pre promote)), 'run/db.switchover' => 'before old' },
+    [ 'the target notes the earlier record',  '= 1 before new, +run/db.switchover', kind(qw(pre demote)) ],
+    [ 'the target has the new record',        '= 1 received, +run/db.switchover' ],
+    [ 'an earlier record does not count',     '=, -run/db.switchover',              'LastRecord::query_announced_record' => 'old' ],
+    [ 'the target lacks WAL',                 '=, -run/db.switchover',              'LastRecord::is_end_of_wal' => 0 ],
+    [ 'a failover holds an election',         '=, -run/db.switchover',              meta_notify_stop_uname => 'b' ],
     [ 'other notifications keep the note',    '= before old',           kind(qw(post demote)) ],
-    [ 'a third node defers its election',     '= 1 no election, +run/n, +run/n.quiet', meta_on_node => 'c' ],
-    [ 'no election leaves nothing to clear',  '= 1, -run/n',            kind(qw(post promote)), 'run/n' => 'no election' ];
+    [ 'a third node defers its election',     '= 1 no election, +run/db.switchover, +run/db.switchover.quiet', meta_on_node => 'c' ],
+    [ 'no election leaves nothing to clear',  '= 1, -run/db.switchover',            kind(qw(post promote)), 'run/db.switchover' => 'no election' ];
 
 table defer_election => { acts => 'pause', fork => 0 },
     [ 'the election is held later',       'pause, =' ],
-    [ 'a promotion drops the election',   'pause, = 1', pause => sub { unlink 'run/n' } ],
+    [ 'a promotion drops the election',   'pause, = 1', pause => sub { unlink 'run/db.switchover' } ],
     [ 'without a child it is held now',   '=',          fork  => undef ];
 
-table skips_monitor => { 'run/n.quiet' => 1 },
+table can_skip_monitor => { 'run/db.switchover.quiet' => 1 },
     [ 'a standby skips its monitor', '= 1' ],
-    [ 'a primary never does',        '= 0, -run/n.quiet', meta_role => 'Promoted' ],
-    [ 'the pause ends',              '= 0, -run/n.quiet', 'run/n.quiet' => [ 1, 10 ] ];
+    [ 'a primary never does',        '= 0, -run/db.switchover.quiet', meta_role => 'Promoted' ],
+    [ 'the pause ends',              '= 0, -run/db.switchover.quiet', 'run/db.switchover.quiet' => [ 1, 10 ] ];
 
-table promote => { tuchanka_query => sub { push @{ $_[-1] }, ['t'] }, tuchanka_system => 0, tuchanka_is_done => [ 0, 0, 1 ] },
-    [ 'the promotion is awaited', '= 0, +run/n' ],
-    [ 'the server refuses',       '= 1, says *refused*', tuchanka_query   => 0 ],
-    [ 'the server ends',          '= 1, says *ended*',   tuchanka_is_done => [ 0, 1 ] ];
+table promote => { 'Server::run_query' => sub { push @{ $_[-1] }, ['t'] }, 'Shortcuts::run_logger' => 0, 'Shortcuts::has_exited' => 0, is_in_state => [ 0, 1 ] },
+    [ 'the promotion is awaited', '= 0, +run/db.switchover' ],
+    [ 'the server refuses',       '= 1, says *refused*', 'Server::run_query'   => 0 ],
+    [ 'the server ends',          '= 1, says *ended*',   'Shortcuts::has_exited' => 1 ];

@@ -2,19 +2,19 @@ use strict;
 use warnings;
 use Table;
 
-subject 'agent/wal_slots.pl', 'WalSlots';
+subject 'wal_slots.pl', 'WalSlots';
 
-table keep_aside => { args => [ 'run/s', undef, 'b:x' ], 'run/s' => [ '', 60 ], fork => 0, acts => 'keep()' },
-    [ 'a child keeps the slots',       'keep(b x), exec(true)' ],
+table maintain_in_background => { args => [ undef, b => 'x' ], 'run/db.slots' => [ '', 60 ], fork => 0, acts => 'maintain_slots()' },
+    [ 'a child keeps the slots',       'maintain_slots(b x), exit 0' ],
     [ 'the monitor does not wait',     '=',          fork => 77 ],
-    [ 'a recent run is not repeated',  '=',          'run/s' => '' ],
-    [ 'two runs do not overlap',       'exec(true)', flock => 0 ];
+    [ 'a recent run is not repeated',  '=',          'run/db.slots' => '' ],
+    [ 'two runs do not overlap',       'exit 0', flock => 0 ];
 
-table keep => { args => [ b => 'x' ], tuchanka_ask => 1, acts => 'tuchanka_ask()', as_on_primary => list() },
+table maintain_slots => { args => [ b => 'x' ], 'Server::fetch_rows' => 1, acts => 'Server::fetch_rows()', list_standby_targets => list() },
     [ 'a primary advances the slots',       '*drop*, *create*, *advance*copy_on_b*, =' ],
     [ 'a disconnected standby moves none',  '*drop*, *create*, =', 'data/standby.signal' => '' ];
 
-table as_on_primary => { args => [ list( ['host=x'] ), 'b', 'c' ] },
-    [ 'one slot follows the replay',        '= *copy_on_b*replay_lsn*', args => [ list( ['host=x'] ), 'b' ] ],
+table list_standby_targets => { 'Server::fetch_rows' => list( ['host=x'] ), args => [ 'b', 'c' ] },
+    [ 'one slot follows the replay',        '= *copy_on_b*replay_lsn*', args => ['b'] ],
     [ 'other slots follow the primary',     '= *copy_on_b*replay_lsn*copy_on_c*0/A*', output => "||\nphysical|0/A|1\n" ],
     [ 'without an answer no slot moves',    '=' ];
