@@ -110,7 +110,7 @@ def watch_supervisors() -> Iterator[list[int]]:
 
     def watch() -> None:
         while not ended.wait(2):
-            find = ["pgrep", "-f", rf"\-{INSTANCE}\S*/program.pl supervise"]
+            find = ["pgrep", "-f", rf"\-{INSTANCE}\S*/program.py$"]
             for pid in subprocess.run(find, capture_output=True, text=True, check=False).stdout.split():
                 with contextlib.suppress(OSError):  # it has ended meanwhile
                     peaks.extend(map(int, re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())))

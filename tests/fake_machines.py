@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 from unittest import mock
-from urllib.parse import quote, unquote
+from urllib.parse import quote
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError, UnknownName, in_words
 from tuchanka.base.files import File
@@ -18,6 +18,8 @@ from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract import stack as contract
 from tuchanka.machines.base import BmcBehaviour, Cut, Missing, PowerState, WatchdogState
 from tuchanka.machines.systems.debian_image import Recipe
+from tuchanka.node.postgres.supervisor import Job
+from tuchanka.node.postgres.work_unit import CLIENT
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,25 +194,23 @@ class FakeMachine:
         self._must_be_on()
         if self.is_frozen:
             raise DeadlineExceeded(f"{in_words(argv)!r} had not ended after {timeout:g} s", where=self.name)
-        if argv[:3] == ["perl", "-", "start"]:
-            return await self._run_unit(dict(word.split("=", 1) for word in argv[4:]), stdin.decode())
-        if argv[:3] in (["perl", "-", "follow"], ["perl", "-", "stop"]):
-            return Completed(0, "running=0\n", "")
+        if CLIENT in argv:
+            return await self._run_unit(stdin.decode()) if "start" in argv else Completed(0, "running=0\n", "")
         completed = self.provider.answer(self._take("run", " ".join(argv), stdin, user)) or Completed(0, "", "")
         if check and completed.status != 0:
             output = completed.stderr or completed.stdout
             raise CommandFailed(self.name, in_words(argv), completed.status, output)
         return completed
 
-    async def _run_unit(self, options: Mapping[str, str], program: str) -> Completed:
-        """Run the commands of long work one by one, and answer as ``work_unit.pl`` does at their end."""
-        state = {**options, "running": "0", "status": "0", "stdout": "", "stderr": ""}
-        for number, line in enumerate(program.rpartition("__END__\n")[2].splitlines(), 1):
-            when, user, given, *argv = map(unquote, line.split(" "))
-            if state["status"] != "0" and when != "always":
+    async def _run_unit(self, program: str) -> Completed:
+        """Run the commands of long work one by one, and answer as the supervisor does at their end."""
+        job = eval(program.splitlines()[-2].removeprefix("REQUEST = "), {"Job": Job})[1]  # noqa: S307
+        state = {**job.labels, "running": "0", "status": "0", "stdout": "", "stderr": ""}
+        for number, (argv, stdin, user, is_cleanup) in enumerate(job.steps, 1):
+            if state["status"] != "0" and not is_cleanup:
                 continue
             try:
-                await self.run(argv, stdin=given[1:].encode(), user=None if user == "-" else user)
+                await self.run(argv, stdin=stdin.encode(), user=user)
             except CommandFailed as error:
                 state |= {"status": str(error.status), "stderr": error.output, "step": str(number)}
         return Completed(0, "".join(f"{key}={quote(value)}\n" for key, value in state.items()), "")

@@ -11,8 +11,6 @@ import pytest
 SOURCE = Path(__file__).parents[2] / "src" / "tuchanka"
 MOST_LINES = 10
 SHELL_OR_PERL = re.compile(r'"\$[\w@{]|(?<!\$)\$\(|; (do|then)$|^\s*(done|fi|esac)$|\bmy \(?[$@%]', re.MULTILINE)
-# Pacemaker provides an OCF agent's shell functions and its OCF_RESKEY_ variables.
-NOT_CHECKED = {"node/agent/caught_up.sh": "SC1091,SC2154"}
 
 
 def find_files(pattern: str) -> list[str]:
@@ -34,11 +32,10 @@ def find_long_scripts(module: str) -> list[int]:
 
 @pytest.mark.skipif(shutil.which("shellcheck") is None, reason="shellcheck isn't installed")
 def test_shellcheck_accepts_every_shell_script():
-    commands = [[name for name in find_files("*.sh") if name not in NOT_CHECKED]]
-    commands += [[f"--exclude={codes}", name] for name, codes in NOT_CHECKED.items()]
-    for arguments in commands:
-        done = subprocess.run(["shellcheck", *arguments], cwd=SOURCE, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stdout + done.stderr
+    done = subprocess.run(
+        ["shellcheck", *find_files("*.sh")], cwd=SOURCE, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("name", find_files("*.p[lm]"))

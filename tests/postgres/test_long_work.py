@@ -11,7 +11,7 @@ import pytest
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import HANGS_S, until
 from tuchanka.base.errors import DeadlineExceeded
-from tuchanka.node.postgres.long_work import PROGRAM, Meter, run_long
+from tuchanka.node.postgres.long_work import PROGRAM, PYTHON, Meter, run_long
 from tuchanka.node.postgres.this_machine import ThisMachine
 
 HERE = ThisMachine("here")
@@ -33,9 +33,7 @@ def server() -> Iterator[Server]:
 
 
 def measure(*selection: str) -> dict[str, int]:
-    shown = subprocess.run(
-        ["perl", "-", "measure", *selection], input=PROGRAM, text=True, capture_output=True, check=True
-    )
+    shown = subprocess.run([*PYTHON, *selection], input=PROGRAM, text=True, capture_output=True, check=True)
     assert not shown.stderr
     return {name: int(steps) for name, steps in map(str.split, shown.stdout.splitlines())}
 

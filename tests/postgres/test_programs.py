@@ -12,10 +12,10 @@ from tuchanka.base.errors import CommandFailed
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed
 from tuchanka.node.postgres.base_backup import base_backup
-from tuchanka.node.postgres.long_work import MARK
 from tuchanka.node.postgres.pg_ctl import START
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.recover import recover
+from tuchanka.node.postgres.supervisor import MARK
 from tuchanka.postgres.rewind import rewind
 
 PATHS = InstancePaths(17, "krogan2")

@@ -1,5 +1,6 @@
 """Long work as a unit, with real processes: it outlives its caller, is attached to, reports, and keeps a limit."""
 
+import ast
 import asyncio
 import os
 import signal
@@ -13,7 +14,7 @@ import pytest
 from tests.patience import HANGS_S, until
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, InputError, MachineError
 from tuchanka.base.instance_paths import InstancePaths
-from tuchanka.node.postgres import work_state
+from tuchanka.node.postgres import long_work, work_state
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.work_state import Measurement, WorkState, read_running, thin_out
 from tuchanka.node.postgres.work_unit import (
@@ -141,6 +142,26 @@ def test_a_program_without_a_limit_of_its_own_is_paused(directory: Path):
         began, ended = map(float, asyncio.run(run_work(HERE, work, notes.append)).stdout.split())
     assert ended - began > 1.5
     assert any(isinstance(note, Measurement) and note.state.done_bytes and note.state.max_rate for note in notes)
+
+
+@slow
+def test_work_of_an_earlier_version_is_followed_and_stopped_without_python(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(long_work, "PYTHON", ["false"])
+    work, folder = gated(directory), directory / "work/17-shop"
+    folder.mkdir(parents=True)
+    state = f"done=1048576 id=1 instance=shop key={work.key} kind=copy pid=$$ total=4194304"
+    script = f"exec 9> running; flock 9; printf '%s\\n' {state} > new; mv new state; exec sleep {HANGS_S}"
+    with subprocess.Popen(["sh", "-c", script], cwd=folder) as earlier:
+        until((folder / "state").exists, "the state")
+        assert "1.0 MiB of 4.0 MiB" in interrupt(lambda note: run_work(HERE, work, note))
+        asyncio.run(stop_work(HERE, PATHS))
+    assert earlier.returncode == -signal.SIGTERM
+
+
+def test_the_supervisor_has_the_syntax_of_python_3_6():
+    ast.parse(long_work.SUPERVISOR, feature_version=(3, 6))
 
 
 def test_figures_have_bytes_total_rate_and_time_left():

@@ -16,7 +16,7 @@ from tuchanka.stacks.patroni.guard_files import PROGRAM as GUARD
 SOURCE = Path(tuchanka.__file__).parent
 AS_THEY_ARE = {
     file.read_text(encoding="utf-8"): f"{file.relative_to(SOURCE)}, as it is\n"
-    for pattern in ("*.p[lm]", "*.sh")
+    for pattern in ("*.p[lm]", "*.sh", "caught_up.py")
     for file in SOURCE.rglob(pattern)
 }
 

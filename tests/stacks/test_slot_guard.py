@@ -1,14 +1,13 @@
 """The slot of a standby that is away never fills the disk, and raises an alarm first."""
 
-import os
-import subprocess
-from importlib import resources
+from unittest.mock import Mock
 
 import pytest
 
 from tests.measure.heartbeat.server import binaries, created
 from tests.stacks.patroni.clusters import changed
 from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.node import slot_guard
 from tuchanka.postgres.readiness import Facts
 from tuchanka.stacks.common.readiness import Inspected, of_machine, read_inspected
 from tuchanka.topology.load import load
@@ -20,23 +19,26 @@ UNIT = "/etc/systemd/system/slot-guard.service"
 
 @pytest.mark.slow
 @pytest.mark.skipif(PROGRAMS is None, reason="needs PostgreSQL's server programs and a user to run them")
-def test_only_a_slot_of_the_cluster_that_keeps_much_wal_is_dropped() -> None:
+def test_only_a_slot_of_the_cluster_that_keeps_much_wal_is_dropped(
+    monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
     assert PROGRAMS
-    script = resources.files("tuchanka.node").joinpath("slot_guard.sh").read_text()
     with created(PROGRAMS) as server:
         create = "SELECT pg_create_physical_replication_slot('{}', true)".format
         small = [f"ALTER SYSTEM SET {name}_wal_size = '32MB'" for name in ("min", "max")]
         server.sql(*small, "SELECT pg_reload_conf()", create("away"), create("foreign"))
         server.sql(*5 * ["SELECT pg_logical_emit_message(true, '', '')", "SELECT pg_switch_wal()"], "CHECKPOINT")
         server.sql(create("present"))
-        environment = {"PATH": f"{PROGRAMS}:{os.environ['PATH']}", "PGUSER": "postgres"}
 
         def run_guard(reserve: int) -> str:
-            """Run until the second pause, which ends the script."""
-            rounds = 'sleep() { [ -z "${slept-}" ] || exit 0; slept=yes; }\n'
-            argv = ["sh", "-c", rounds + script, "guard", str(reserve), server.folder, f"{server.port}:present,away"]
-            done = subprocess.run(argv, env=environment, capture_output=True, text=True, check=True)
-            return done.stdout + done.stderr
+            """Run until the second pause, which ends the program."""
+            monkeypatch.setattr(
+                "sys.argv", ["guard", str(reserve), str(server.folder), f"{server.port}:present,away"]
+            )
+            monkeypatch.setattr(slot_guard, "time", Mock(sleep=Mock(side_effect=[None, SystemExit])))
+            with pytest.raises(SystemExit):
+                slot_guard.main()
+            return "".join(capfd.readouterr())
 
         assert run_guard(0) == ""
         assert run_guard(101) == f"dropped the slot away on port {server.port}: the WAL disk is nearly full\n"

@@ -12,6 +12,8 @@ PROGRAMS = {
     "restore": "tuchanka.node.restore.node_command",
     "role-check": "tuchanka.node.role_check.server",
     "roles-sync": "tuchanka.node.roles.sync",
+    "slot-guard": "tuchanka.node.slot_guard",
+    "vip-check": "tuchanka.node.vip_check",
 }
 
 

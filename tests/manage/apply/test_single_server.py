@@ -309,7 +309,7 @@ def test_the_relay_admits_only_standbys_and_hides_the_loopback_address():
                 return socket.create_connection(("127.0.0.11", port), HANGS_S, (source, 0))
             return None
 
-        with subprocess.Popen(["perl", "-e", access.RELAY, "127.0.0.11", str(port), "127.0.0.12"]) as relay:
+        with subprocess.Popen(["python3", "-c", access.RELAY, "127.0.0.11", str(port), "127.0.0.12"]) as relay:
             try:
                 with until(lambda: connect("127.0.0.13"), "the relay") as stranger:
                     assert stranger.recv(1) == b""

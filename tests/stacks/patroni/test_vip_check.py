@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from tests.stacks.patroni.clusters import changed, example
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.stacks.patroni.render import VIP_CHECK
 
+WITHOUT_SLEEP = "import time; time.sleep = int; from tuchanka.node.vip_check import main; exit(main())"
 UNIT = "vip-manager@17-krogan2.service"
 
 
@@ -18,18 +20,17 @@ def checked(folder: Path, leader: str | None, *, here: bool) -> str:
     programs = {
         "etcdctl": "exit 1" if leader is None else f"echo {leader}",
         "ip": "echo 2: host0 inet 192.168.98.103/24" if here else "",
-        "sleep": "",
         "systemctl": f'echo "$@" >> {folder}/told',
     }
     for name, does in programs.items():
         (folder / name).write_text(f"#!/bin/sh\n{does}\n")
         (folder / name).chmod(0o755)
     files = machine_files(example(), "tuchanka2a")
-    (folder / "check").write_text(files[VIP_CHECK].content)
+    assert "vip-check" in files[VIP_CHECK].content
     lines = files["/etc/patroni/17-krogan2.vip"].content.splitlines()
     settings = dict(line.replace('"', "").split("=", 1) for line in lines if line.startswith("VIP_"))
     environment = {"PATH": f"{folder}:{os.environ['PATH']}", **settings}
-    subprocess.run(["sh", folder / "check", UNIT], env=environment, check=True, capture_output=True)
+    subprocess.run([sys.executable, "-c", WITHOUT_SLEEP, UNIT], env=environment, check=True, capture_output=True)
     told = folder / "told"
     return told.read_text().strip() if told.exists() else ""
 

@@ -16,6 +16,7 @@ from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.runner import Completed, Runner
 from tuchanka.base.waiting import UNLIMITED_S, paced, while_progressing
 from tuchanka.node.postgres.psql import command, psql
+from tuchanka.node.postgres.supervisor import MARK
 
 T = TypeVar("T")
 STILL_S = 600.0
@@ -23,8 +24,10 @@ STILL_S = 600.0
 SERVER_STILL_S = 300.0
 """For a server that starts or stops: the checkpointer writes nothing while the kernel flushes one file for it."""
 MEASURE_EVERY_S = 5.0
-MARK = "TUCHANKA_WORK"
-PROGRAM = Path(__file__).with_name("long_work.pl").read_text(encoding="utf-8")
+SUPERVISOR = Path(__file__).with_name("supervisor.py").read_text(encoding="utf-8")
+PROGRAM = f"{SUPERVISOR}\nprint_steps()\n"
+PYTHON = ("sh", "-c", 'exec "$(command -v python3 || echo /usr/libexec/platform-python)" -IS - "$@"', "python3")
+"""Runs the program on standard input. Pacemaker and Patroni need Python, but Red Hat 8 gives it another name."""
 BACKENDS = """
 with ours as (select * from pg_stat_activity where {condition})
 select pid from ours union
@@ -68,14 +71,14 @@ class Meter:
         if time.monotonic() - self._measured < paced(MEASURE_EVERY_S):
             return self.count_steps("")
         shown = ""
-        with suppress(MachineError, DeadlineExceeded):  # a machine that does not answer makes no progress
-            argv = ["perl", "-", "measure", *self._selection, *await self._find_backends()]
+        with suppress(MachineError, DeadlineExceeded):  # without an answer, or without Python, it shows no progress
+            argv = [*PYTHON, *self._selection, *await self._find_backends()]
             shown = (await self.machine.run(argv, stdin=PROGRAM.encode())).stdout
         self._measured = time.monotonic()
         return self.count_steps(shown)
 
     def count_steps(self, shown: str) -> int:
-        """Take in the output of ``long_work.pl``, and return the sum of all steps so far."""
+        """Take in the output of ``PROGRAM``, and return the sum of all steps so far."""
         for name, steps in (words for line in shown.splitlines() if len(words := line.split()) == 2):
             self._steps[name] = max(int(steps), self._steps.get(name, 0))
         return sum(self._steps.values())

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Restarts a server, and waits for as long as its stop and its start make progress. Runs as root.
-# Arguments: the text of long_work.pl, the data directory, the log, the seconds without progress after which the stop
+# Arguments: long_work.PROGRAM, the data directory, the log, the seconds without progress after which the stop
 # becomes immediate, those after which the start has failed, and the command that runs pg_ctl as postgres.
 set -e
 meter=$1 data=$2 log=$3 stop_s=$4 start_s=$5
@@ -8,7 +8,7 @@ shift 5
 
 steps='' flushes=0
 has_progressed() {    # a wait for the disk counts ten times in a row
-    measured=$(perl -e "$meter" measure "server=$data")
+    measured=$(python3 -ISc "$meter" "server=$data")
     before=$steps steps=$(echo "$measured" | sed '/^flush/d')
     if [ "$steps" != "$before" ]; then flushes=0; return; fi
     flushes=$((flushes + 1))

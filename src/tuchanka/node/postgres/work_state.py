@@ -115,7 +115,7 @@ def describe_duration(seconds: int) -> str:
 
 
 def read_fields(text: str) -> dict[str, str]:
-    """Read the lines ``KEY=VALUE`` of ``work_unit.pl``."""
+    """Read the lines ``KEY=VALUE`` of a supervisor's state."""
     pairs = (line.partition("=") for line in text.splitlines())
     return {key: unquote(value) for key, equals, value in pairs if equals}
 

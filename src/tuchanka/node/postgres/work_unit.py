@@ -2,7 +2,7 @@
 
 A unit does a whole step, from one consistent state of the disk to the next. A later command attaches to a unit that
 still runs. It never uses the result of a unit that has ended unattended, which may be of an earlier incident: it
-looks at the disk, as after any interruption. ``work_unit.pl`` is the part that runs on the node.
+looks at the disk, as after any interruption. ``supervisor`` is the part that runs on the node.
 """
 
 import asyncio
@@ -15,13 +15,13 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
-from urllib.parse import quote
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, InputError, MachineError, in_words
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed, Runner
 from tuchanka.base.waiting import paced, wait_until
 from tuchanka.node.postgres import long_work
+from tuchanka.node.postgres.supervisor import Job
 from tuchanka.node.postgres.work_state import (
     DIRECTORY,
     Measurement,
@@ -32,7 +32,7 @@ from tuchanka.node.postgres.work_state import (
     read_fields,
 )
 
-PROGRAM = long_work.PROGRAM + Path(__file__).with_name("work_unit.pl").read_text(encoding="utf-8")
+CLIENT = Path(__file__).with_name("work_unit.sh").read_text(encoding="utf-8")
 REPORT_EVERY_S = 1.0
 START_S = 30.0
 RECONNECT_S = 30.0
@@ -126,10 +126,9 @@ async def run_work(machine: Runner, work: Work, note: Note = ignore_note, *, che
         DeploymentError: other work runs on the same data, or an administrator has stopped this work.
         MachineError: the node can't be reached, or was restarted.
     """
-    directory, identity = _directory(work.paths, work.lane), secrets.token_hex(3)
-    steps = "".join(map(_encode, work.commands))
-    stdin = f"{PROGRAM}__END__\n{PROGRAM}__END__\n{steps}"
-    fields = await _ask(machine, "start", directory, _options(work, identity), stdin)
+    directory, source = _directory(work.paths, work.lane), long_work.SUPERVISOR
+    program = f"{source}\nREQUEST = {(directory, _make_job(work), source, paced(START_S))!a}\nlaunch(*REQUEST)\n"
+    fields = await _ask(machine, "start", directory, REPORT_EVERY_S, program)
     if fields.get("key") != work.key:
         state = make_state(fields)
         hint = f"wait for that work to end, or cancel it with 'tuchanka exec {machine.name} -- {state.stop_command}'"
@@ -178,7 +177,7 @@ async def wait_for_work(
 
 async def stop_work(machine: Runner, paths: InstancePaths, *, lane: str = "") -> None:
     """End the unit that works on this data, if there is one."""
-    await _ask(machine, "stop", _directory(paths, lane))
+    await _ask(machine, "stop", _directory(paths, lane), paced(START_S))
 
 
 async def _follow(machine: Runner, directory: str, fields: Fields, note: Note) -> Fields:
@@ -196,7 +195,7 @@ async def _follow(machine: Runner, directory: str, fields: Fields, note: Note) -
             return True
         note(Measurement(make_state(fields)))
         try:
-            fields = await _ask(machine, "follow", directory, {"wait": REPORT_EVERY_S})
+            fields = await _ask(machine, "follow", directory, REPORT_EVERY_S)
             answers += 1
         except (MachineError, DeadlineExceeded) as error:
             lost = error.what
@@ -219,38 +218,22 @@ async def _follow(machine: Runner, directory: str, fields: Fields, note: Note) -
     return fields
 
 
-async def _ask(
-    machine: Runner, verb: str, directory: str, options: Mapping[str, object] | None = None, stdin: str = PROGRAM
-) -> Fields:
-    words = [f"{key}={value}" for key, value in {"patience": paced(START_S), **(options or {})}.items()]
-    return read_fields((await machine.run(["perl", "-", verb, directory, *words], stdin=stdin.encode())).stdout)
+async def _ask(machine: Runner, verb: str, directory: str, wait_s: float = 0, program: str = "") -> Fields:
+    argv = ["sh", "-ec", CLIENT, "supervisor", verb, directory, f"{wait_s:g}", *long_work.PYTHON]
+    return read_fields((await machine.run(argv, stdin=program.encode())).stdout)
 
 
 def _directory(paths: InstancePaths, lane: str) -> str:
     return f"{DIRECTORY}/{paths.version}-{paths.instance}{lane and f'@{lane}'}"
 
 
-def _options(work: Work, identity: str) -> dict[str, object]:
-    limit = MAX_RATE.get() if work.throttled or work.limited else None
-    name = re.sub(r"[^A-Za-z0-9_]", "-", f"{work.kind}-{work.paths.instance}")
-    return {
-        "id": identity,
-        "key": work.key,
-        "kind": work.kind,
-        "instance": work.paths.instance,
-        "unit": f"tuchanka-{name}-{identity}",
-        "kill_mode": "process" if work.server else "mixed",
-        "still": paced(work.still_s),
-        "wait": REPORT_EVERY_S,
-        "program": work.program,
-        "counter": work.counter,
-        "total": work.total_bytes,
-        "limit": limit or 0,
-        "throttle": int(work.throttled and limit is not None),
-        **({"server": work.server} if work.server else {}),
-    }
-
-
-def _encode(command: Command) -> str:
-    words = ("always" if command.cleanup else "step", command.user or "-", f"<{command.stdin}", *command.argv)
-    return " ".join(quote(word, safe="/=") for word in words) + "\n"
+def _make_job(work: Work) -> Job:
+    identity, instance = secrets.token_hex(3), work.paths.instance
+    limit = (MAX_RATE.get() or 0) if work.throttled or work.limited else 0
+    labels = {"id": identity, "key": work.key, "kind": work.kind, "instance": instance, "limit": str(limit)}
+    unit = re.sub(r"[^A-Za-z0-9_]", "-", f"tuchanka-{work.kind}-{instance}-{identity}")
+    steps = [([*map(str, step.argv)], step.stdin, step.user, step.cleanup) for step in work.commands]
+    rate = limit if work.throttled else 0
+    return Job(
+        labels, unit, steps, work.program, work.counter, work.total_bytes, rate, work.server, paced(work.still_s)
+    )

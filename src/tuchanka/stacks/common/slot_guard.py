@@ -1,10 +1,10 @@
 """The unit that drops another node's replication slot before the WAL disk is full, on either stack. Pure."""
 
 from collections.abc import Callable
-from importlib import resources
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.services.node_package import render_program
 from tuchanka.topology.types import Cluster
 
 RESERVE_PERCENT = 10
@@ -37,10 +37,9 @@ def guard_files(cluster: Cluster, node: str, stack_unit: str, slot_of: Callable[
     ]
     if not instances:
         return {}
-    script = resources.files("tuchanka.node").joinpath("slot_guard.sh").read_text(encoding="utf-8")
     unit = UNIT.format(program=PROGRAM, reserve=RESERVE_PERCENT, sockets=PG_SOCKETS, instances=" ".join(instances))
     return {
-        PROGRAM: File(script, mode=0o755),
+        **render_program("slot-guard", PROGRAM),
         f"{UNITS}/{NAME}": File(unit),
         f"{UNITS}/{stack_unit}.d/{DROP_IN}": File(f"[Unit]\nWants={NAME}\n"),
     }

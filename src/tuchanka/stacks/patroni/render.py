@@ -13,7 +13,7 @@ from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.tls import listen_addresses, offers_tls
 from tuchanka.services.archive.service import PUSH_S, archived_here, programs_conf
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
-from tuchanka.services.node_package import read_node_file
+from tuchanka.services.node_package import read_node_file, render_program
 from tuchanka.services.templating import fill
 from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
@@ -187,7 +187,7 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
         files[names.http_config] = File(f"ADDRESS={here.address}\nPORT={names.api_port}\n")
     if settings_of(cluster).watchdog != "required":
         files |= {
-            VIP_CHECK: File(fill(PACKAGE, "vip_check.j2"), mode=0o755),
+            **render_program("vip-check", VIP_CHECK),
             f"{UNITS}/vip-check@.timer": File(fill(PACKAGE, "vip_check_timer.j2")),
             f"{UNITS}/vip-check@.service": File(fill(PACKAGE, "vip_check_service.j2", script=VIP_CHECK)),
             f"{UNITS}/vip-manager@.service.d/check.conf": File(fill(PACKAGE, "vip_manager.j2")),

@@ -4,12 +4,14 @@ import os
 import re
 import subprocess
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from lxml import etree
 
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.lint.topology import lint
+from tuchanka.node.agent import caught_up
 from tuchanka.node.crm import parse as parse_crm
 from tuchanka.stacks.pacemaker.render.helpers import CAUGHT_UP, text
 from tuchanka.stacks.pacemaker.render.pcs import scripts
@@ -71,9 +73,7 @@ def test_without_its_agent_an_automatic_failback_is_an_error_and_nothing_of_it_i
 
 
 def test_the_agent_is_a_script_with_metadata():
-    program = text("caught_up.sh")
-    subprocess.run(["sh", "-n"], input=program, text=True, check=True)
-    metadata = etree.fromstring(program.partition("<<'END'\n")[2].partition("END\n")[0].encode())
+    metadata = etree.fromstring(subprocess.check_output(["python3", "-ISc", text("caught_up.py"), "meta-data"]))
     assert metadata.get("name") == "caught-up"
     assert {one.get("name") for one in metadata.iterfind("parameters/parameter")} == {"attribute", "socket", "port"}
 
@@ -88,25 +88,23 @@ def test_the_lint_warns_of_it_with_asynchronous_replication():
     assert not [one for one in lint(synchronous) if one.key.endswith("failback")]
 
 
-FUNCTIONS = """
-OCF_SUCCESS=0; OCF_NOT_RUNNING=7; OCF_ERR_GENERIC=1; OCF_ERR_UNIMPLEMENTED=3
-HA_RSCTMP=$HERE; OCF_RESOURCE_INSTANCE=home; OCF_RESKEY_attribute=home; OCF_RESKEY_socket=/; OCF_RESKEY_port=1
-attrd_updater() { echo "$4" >> "$HERE/noted"; }
-"""
-YES, BEHIND, AWAY, PRIMARY = ("0/5", "t"), ("0/5", "f"), ("", ""), ("primary", "")
+YES, BEHIND, AWAY, PRIMARY = ("0/5", "t"), ("0/5", "f"), ("", ""), ("yes", "")
 
 
 def noted(folder: Path, looks: list[tuple[str, str]]) -> str:
     """What the agent notes, look by look, when PostgreSQL gives these two answers each time."""
-    (folder / "ocf-shellfuncs").write_text(FUNCTIONS)
-    ask = 'ask() { case "$1" in *latest_end_lsn*) echo "$END" ;; *) echo "$THERE" ;; esac; }\nsleep() { :; }\n'
-    agent = folder / "agent"
-    agent.write_text(text("caught_up.sh").replace('case "$1" in\nmeta-data)', ask + 'case "$1" in\nmeta-data)'))
-    for action, (end, there) in (("start", AWAY), *(("monitor", look) for look in looks)):
-        answers = {"END": end, "THERE": there}
-        env = {**os.environ, "OCF_FUNCTIONS_DIR": str(folder), "HERE": str(folder), **answers}
-        subprocess.run(["sh", str(agent), action], env=env, check=True)
-    return "".join((folder / "noted").read_text().split())
+    with (
+        patch.dict(os.environ, HA_RSCTMP=str(folder)),
+        patch.object(caught_up, "time"),
+        patch.object(caught_up, "_query_server") as query,
+        patch.object(caught_up, "_update_attribute") as update,
+    ):
+        for action, (end, there) in (("start", AWAY), *(("monitor", look) for look in looks)):
+            query.side_effect = [end, *10 * [there]]
+            assert caught_up.run_action(action) == 0
+        values = "".join(call.args[1] for call in update.call_args_list)
+        assert [*map(caught_up.run_action, ("start", "stop", "stop", "monitor", "promote"))] == [0, 0, 0, 7, 3]
+    return values
 
 
 @pytest.mark.parametrize(

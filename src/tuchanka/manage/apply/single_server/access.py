@@ -10,10 +10,12 @@ from tuchanka.machines.base import Node
 from tuchanka.node.postgres.psql import command, psql
 from tuchanka.postgres.single_server import MARK
 from tuchanka.services.base import unless_there
+from tuchanka.services.node_package import read_node_file
 from tuchanka.services.scram import verifier
 from tuchanka.topology.types import Instance
 
-HOLD_WAL, RELAY = (Path(__file__).with_name(name).read_text(encoding="utf-8") for name in ("hold_wal.sh", "relay.pl"))
+HOLD_WAL = Path(__file__).with_name("hold_wal.sh").read_text(encoding="utf-8")
+RELAY = read_node_file("relay.py")
 SLOT = "tuchanka_first_copy"
 UNLOGGED = "set log_statement = none;\nset log_min_duration_statement = -1;\nset log_min_error_statement = panic;\n"
 OWN_SESSION = f"{UNLOGGED}set synchronous_commit = local;\nset search_path = public;\n"
@@ -53,7 +55,7 @@ async def admit_standbys(deployment: Deployment, instance: Instance, hba_file: s
     await psql(machine, instance.port, role)
     closed = await machine.run(["sh", "-c", knock(own, instance.port)], check=False)
     if closed.stdout:
-        await _start_unit(machine, instance, "relay", RELAY, "perl", own, str(instance.port), *others)
+        await _start_unit(machine, instance, "relay", RELAY, "python3", own, str(instance.port), *others)
     rules = (
         f"host replication,postgres replicator {address}/32 scram-sha-256 # {MARK}\n" for address in (own, *others)
     )

@@ -139,7 +139,7 @@ def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
         files[POSTGRES_WATCH] = _program("postgres_watch.pl")
         files |= _unit("postgres-watch.service", drop_in="postgres-watch.conf")
     if helpers.caught_up and settings.failback:
-        files[CAUGHT_UP] = _program("caught_up.sh")
+        files[CAUGHT_UP] = _program("caught_up.py")
     if helpers.pacemaker_watch:
         files[WATCH] = _program("pacemaker_watch.pl")
         files |= _unit("pacemaker-watch.service", drop_in="tuchanka.conf", service="RestartSec=10ms\n")

@@ -1,0 +1,56 @@
+"""Drops the replication slot of another node before the WAL that it keeps fills the disk.
+
+max_slot_wal_keep_size cannot ensure that: the data or another instance may have taken the space. The cluster creates
+the slot again, and the node then needs a base backup.
+"""
+
+import os
+import sys
+import time
+from contextlib import closing, suppress
+from pathlib import Path
+
+from tuchanka.node.session import Session
+
+EVERY_S, QUERY_S = 5, 600
+# A slot is "extended" when it keeps more than max_wal_size.
+RELEASE_OLDEST = """SELECT slot_name, pg_terminate_backend(active_pid), pg_sleep(0.2) FROM (
+SELECT * FROM pg_replication_slots WHERE slot_type = 'physical' AND slot_name = ANY ('{%s}')
+AND wal_status = 'extended' ORDER BY restart_lsn LIMIT 1) AS oldest"""
+
+
+def is_short_of_space(sockets: str, port: str, reserve_percent: int) -> bool:
+    """Say whether a server runs on the port, and less than the reserve of its WAL disk is free."""
+    with suppress(OSError, IndexError):
+        disk = os.statvfs(Path(sockets, f".s.PGSQL.{port}.lock").read_bytes().splitlines()[1] + b"/pg_wal/")
+        return 100 * disk.f_bavail < reserve_percent * disk.f_blocks
+    return False
+
+
+def drop_oldest_slot(sockets: str, port: str, slots: str) -> None:
+    """Drop the one of these comma-separated slots that keeps most WAL; a checkpoint then removes that WAL."""
+    with closing(Session(sockets, int(port), "slot-guard")) as session:
+
+        def execute(query: str) -> list[str] | None:
+            is_sent = any(session.send(query) for _ in range(30))  # a busy server needs several calls to connect
+            row = session.receive(QUERY_S) if is_sent else None
+            if row is None:
+                sys.stderr.write(
+                    f"the WAL disk is nearly full, and a query on port {port} failed: see the server's log\n"
+                )
+            return row
+
+        oldest = execute(RELEASE_OLDEST % slots)
+        if oldest and execute(f"SELECT pg_drop_replication_slot('{oldest[0]}')"):
+            sys.stderr.write(f"dropped the slot {oldest[0]} on port {port}: the WAL disk is nearly full\n")
+            execute("CHECKPOINT")
+
+
+def main() -> int:
+    """Run forever. Arguments: the reserve in percent, the socket directory, and PORT:SLOT,SLOT of each instance."""
+    reserve_percent, sockets, *instances = sys.argv[1:]
+    while True:
+        for port, slots in (instance.split(":") for instance in instances):
+            if is_short_of_space(sockets, port, int(reserve_percent)):
+                drop_oldest_slot(sockets, port, slots)
+        time.sleep(EVERY_S)
