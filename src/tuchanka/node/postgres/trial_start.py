@@ -16,20 +16,8 @@ from tuchanka.node.postgres.complaints import last_complaint
 from tuchanka.node.postgres.psql import as_owner
 
 TRIAL_S = 60.0
-TRIAL_DIRECTORY = Path(__file__).with_name("trial_directory.sh").read_text(encoding="utf-8")
-# Arguments: PostgreSQL's programs, the folder of the configuration, and the name of the trial. The
-# server accepts no connections, gives nothing to an archive, and takes as little memory as it can.
-SCRIPT = """\
-trial=$(make_trial_directory "$1" "$3") && set -- "$1" "$2" "$trial" || exit 0
-trap 'remove_trial_directory "$1" "$3"' EXIT
-"$1/initdb" -D "$3" -A trust --no-sync >/dev/null || exit 0
-options="-c data_directory=$3 -c unix_socket_directories=$3 -c external_pid_file=$3/pid -c listen_addresses="
-options="$options -c log_destination=stderr -c logging_collector=off -c log_line_prefix= -c log_min_messages=warning"
-options="$options -c lc_messages=C -c archive_mode=off -c shared_buffers=16MB -c huge_pages=off"
-"$1/pg_ctl" start -s -w -t 30 -D "$2" -l "$3/log" -o "$options" 2>&1 && exit 0
-cat "$3/log" 2>/dev/null
-exit 1
-"""
+TRIAL_SERVER = Path(__file__).with_name("trial_server.sh").read_text(encoding="utf-8")
+SCRIPT = 'create_trial_server "$1" "$3" || exit 0; start_trial_server "$2" 30 2>&1'
 # The server reads its settings, the libraries and the certificates, says how much memory it wants, and ends before it
 # opens anything. It is started as the last time, so Patroni's options count, too. It gets the files beside the data,
 # and locks a folder of its own, so it is harmless. Arguments: PostgreSQL's programs and the data directory.
@@ -79,7 +67,7 @@ async def refusal(machine: Runner, paths: InstancePaths) -> str:
     Nothing of the instance is touched, whether or not its own server runs.
     """
     name = f"trial-{paths.version}-{paths.instance}"
-    argv = ["sh", "-c", TRIAL_DIRECTORY + SCRIPT, "trial", paths.programs, paths.config, name]
+    argv = ["sh", "-c", TRIAL_SERVER + SCRIPT, "trial", paths.programs, paths.config, name]
     try:
         done = await machine.run(argv, user="postgres", timeout=TRIAL_S, check=False)
     except DeadlineExceeded:

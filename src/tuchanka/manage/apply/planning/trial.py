@@ -10,11 +10,11 @@ from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import as_tar
 from tuchanka.manage.apply.planning.wanted import SERVER_FILES
 from tuchanka.node.postgres.complaints import last_complaint
-from tuchanka.node.postgres.trial_start import TRIAL_DIRECTORY, read_glance
+from tuchanka.node.postgres.trial_start import TRIAL_SERVER, read_glance
 from tuchanka.topology.types import Instance
 
 TRIAL_S = 120.0
-TRIAL = TRIAL_DIRECTORY + Path(__file__).with_name("trial.sh").read_text(encoding="utf-8")
+TRIAL = TRIAL_SERVER + Path(__file__).with_name("trial.sh").read_text(encoding="utf-8")
 
 
 async def try_configuration(machine: Node, instance: Instance, files: Mapping[str, File]) -> None:

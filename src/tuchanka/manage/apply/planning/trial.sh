@@ -1,19 +1,14 @@
 #!/bin/sh
-# Starts a server on an empty data directory, which no client reaches and which archives nothing. It prints the shared
-# memory that it would want and the node's memory, in MiB, and starts with little. Files beside the real data, such
-# as certificates, are there for it, too. Follows the function make_trial_directory; runs as postgres.
+# Starts a trial server with new files and the certificates beside the real data. It prints the shared memory that the
+# server would need and the node's memory, in MiB. Follows trial_server.sh; runs as postgres.
+# shellcheck disable=SC2154 # create_trial_server sets the variables
 # Arguments: PostgreSQL's programs, the real data directory, the trial's name. The files come as an archive.
 programs=$1 data=$2
-trial=$(make_trial_directory "$programs" "$3")
-trap 'remove_trial_directory "$programs" "$trial"' EXIT
-nice "$programs/initdb" -D "$trial" -A peer --no-sync > /dev/null
+create_trial_server "$programs" "$3" 10
 tar --extract --touch --directory="$trial"
 find "$data" -maxdepth 1 -type f '(' -name '*.crt' -o -name '*.key' -o -name '*.pem' -o -name '*.crl' ')' \
     -exec ln -s -t "$trial" {} +
-options="-c data_directory=$trial -c hba_file=$trial/pg_hba.conf -c ident_file=$trial/pg_ident.conf"
-options="$options -c external_pid_file=$trial/pid -c unix_socket_directories=$trial -c listen_addresses="
-options="$options -c log_destination=stderr -c logging_collector=off -c log_line_prefix= -c lc_messages=C"
-options="$options -c archive_mode=off"
+options="$options -c hba_file=$trial/pg_hba.conf -c ident_file=$trial/pg_ident.conf"
 # shellcheck disable=SC2086 # a list of words
 show() { "$programs/postgres" -D "$trial" $options -C "$1"; }
 # The node's own certificate is a secret that apply gives it before these files, if it lacks it.
@@ -36,5 +31,4 @@ if $tells_size && [ -e "$data/postmaster.pid" ] && [ "$(show huge_pages)" = on ]
         exit 1
     fi
 fi
-"$programs/pg_ctl" start -s -w -D "$trial" -l "$trial/log" -o "$options -c shared_buffers=16MB -c huge_pages=off" \
-    2> /dev/null || { cat "$trial/log" >&2; exit 1; }
+start_trial_server "$trial" 60 >&2 2> /dev/null
