@@ -143,4 +143,4 @@ VALUES = st.text() | st.booleans() | st.integers() | st.lists(st.text())
     )
 )
 def test_any_text_stays_text(table: dict[str, Any]) -> None:
-    assert tomllib.loads("\n".join(as_toml(table))) == table
+    assert tomllib.loads(as_toml(table)) == table

@@ -1,6 +1,5 @@
 """What was found on servers, as a topology file. Pure."""
 
-import json
 import re
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
@@ -9,6 +8,7 @@ from functools import reduce
 from operator import getitem
 from typing import Any
 
+import tomlkit
 from pydantic import ValidationError
 
 from tuchanka.base.files import printable
@@ -19,7 +19,9 @@ from tuchanka.topology.load import parse
 from tuchanka.topology.model import TopologyInput
 from tuchanka.topology.types import Cluster, Instance, Topology
 
-INLINE = re.compile(r"sites\.[^.]+|clusters\.[^.]+\.nodes\.[^.]+|.*\.(primary_vip|synchronous|parameters)")
+INLINE = re.compile(
+    r"sites\.[^.]+|clusters\.[^.]+\.nodes\.[^.]+|.*\.(primary_vip|standby_vips|synchronous|parameters)"
+)
 """The tables that take one line."""
 SITES = (
     "Sites can't be detected, so each server has its own site here; give servers that fail together the same site."
@@ -74,7 +76,7 @@ def adoption_of(known_as: str, account: Account, config: str | None, *, reached:
         *_list("Problems on the servers:", (f"{risk.what}; {risk.todo}" for risk in risks)),
         *_list("Not represented in this topology:", notes),
         "",
-        *as_toml(document),
+        as_toml(document),
     ]
     text = "\n".join(lines) + "\n"
     return Adoption(text, parse(text, f"the cluster {known_as}"), notes, risks, reached)
@@ -126,10 +128,8 @@ def _take_out_refused(document: Table) -> Iterator[str]:
             *path, key = error["loc"]
             table: Any = reduce(getitem, path, document)  # type: ignore[arg-type]
             if isinstance(table, dict) and isinstance(table.get(key), str | int):
-                yield (
-                    f"{'.'.join(map(str, error['loc']))} is {_value(table.pop(key))}, which is not valid in a "
-                    "topology"
-                )
+                value = tomlkit.item(table.pop(key)).as_string()
+                yield f"{'.'.join(map(str, error['loc']))} is {value}, which is not valid in a topology"
 
 
 def _comment(text: str, first: str = "# ", later: str = "# ") -> list[str]:
@@ -144,31 +144,22 @@ def _list(heading: str, entries: Iterable[str]) -> list[str]:
     return ["#", f"# {heading}", *lines] if lines else []
 
 
-def as_toml(table: Table, path: str = "") -> Iterator[str]:
-    """Yield the lines of a table, and of those in it; an empty one has none."""
-    paths = {key: f"{path}.{_key(key)}".removeprefix(".") for key in table}
-    below = [key for key, value in table.items() if isinstance(value, dict) and not INLINE.fullmatch(paths[key])]
-    if path and len(below) < len(table):
-        yield from ("", f"[{path}]")
-    yield from (f"{_key(key)} = {_value(value)}" for key, value in table.items() if key not in below)
-    for key in below:
-        yield from as_toml(table[key], paths[key])
+def as_toml(table: Table) -> str:
+    """Return a table as TOML, without its empty tables."""
+    return tomlkit.dumps(_lay_out(table, "")).removesuffix("\n")
 
 
-def _key(key: str) -> str:
-    return key if re.fullmatch(r"[A-Za-z0-9_-]+", key) else _value(key)
-
-
-def _value(value: object) -> str:
-    if isinstance(value, dict):
-        return (
-            f"{{ {', '.join(f'{_key(key)} = {_value(inner)}' for key, inner in value.items())} }}" if value else "{}"
-        )
-    if isinstance(value, list) and any(isinstance(inner, str) and " " in inner for inner in value):
-        return "[\n" + "".join(f"    {_value(inner)},\n" for inner in value) + "]"
+def _lay_out(value: Any, path: str) -> Any:
     if isinstance(value, list):
-        return f"[{', '.join(map(_value, value))}]"
-    return json.dumps(value, ensure_ascii=False).replace("\x7f", r"\u007f")
+        (array := tomlkit.array()).extend(_lay_out(entry, path) for entry in value)
+        return array.multiline(any(isinstance(entry, str) and " " in entry for entry in value))
+    if not isinstance(value, dict):
+        return value
+    if INLINE.fullmatch(path):
+        (inline := tomlkit.inline_table()).update(value)
+        return tomlkit.value(f"{{ {inline.as_string()[1:-1]} }}") if value else inline
+    entries = {key: _lay_out(entry, f"{path}.{key}".removeprefix(".")) for key, entry in value.items()}
+    return {key: entry for key, entry in entries.items() if entry or type(entry) is not dict}
 
 
 def with_choices_of(file: Topology, found: Sequence[Topology]) -> Topology:
