@@ -8,28 +8,13 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from tuchanka.measure.analysis.trial_record import TrialRecord
-from tuchanka.measure.events.journal import (
-    FENCING_ASKED,
-    FENCING_DONE,
-    JOURNAL_POINTS,
-    MEMBERSHIP,
-    MONITOR,
-    PROMOTION_DONE,
-    PROMOTION_STARTED,
-    RECOVERED,
-    STARTED,
-    STOPPED,
-    TOKEN_LOST,
-    VIP_UP,
-    VOTED,
-    JournalRule,
-)
+from tuchanka.measure.events import journal
 from tuchanka.measure.events.kinds import Journal
 
 ANNOUNCED = "VIP announced"
 FIRST_WRITE, FIRST_READ, REDUNDANT = "first write", "first fresh read", "redundancy back"
 POINTS: tuple[str, ...] = (
-    *JOURNAL_POINTS,
+    *journal.JOURNAL_POINTS,
     ANNOUNCED,
     FIRST_WRITE,
     FIRST_READ,
@@ -38,29 +23,29 @@ POINTS: tuple[str, ...] = (
 """Every point in time of the anatomy, in the order in which they are expected."""
 
 COMPLETED_BY: Mapping[str, tuple[str, ...]] = {
-    "detected": (TOKEN_LOST, MONITOR),
-    "quorum decided": (VOTED,),
-    "fenced": (FENCING_DONE,),
-    "recovered": (RECOVERED,),
-    "promoted": (PROMOTION_DONE,),
-    "VIP up": (VIP_UP,),
+    "detected": (journal.TOKEN_LOST, journal.MONITOR),
+    "quorum decided": (journal.VOTED,),
+    "fenced": (journal.FENCING_DONE,),
+    "recovered": (journal.RECOVERED,),
+    "promoted": (journal.PROMOTION_DONE,),
+    "VIP up": (journal.VIP_UP,),
     FIRST_WRITE: (FIRST_WRITE,),
 }
 """Phase → the point with which it is over, or, where that isn't seen, the next one. A prediction has these phases."""
 
 PART_OF: Mapping[str, str] = {
-    MONITOR: "detected",
-    TOKEN_LOST: "detected",
-    MEMBERSHIP: "quorum decided",
-    VOTED: "quorum decided",
-    FENCING_ASKED: "fenced",
-    FENCING_DONE: "fenced",
-    RECOVERED: "recovered",
-    STOPPED: "promoted",
-    STARTED: "promoted",
-    PROMOTION_STARTED: "promoted",
-    PROMOTION_DONE: "promoted",
-    VIP_UP: "VIP up",
+    journal.MONITOR: "detected",
+    journal.TOKEN_LOST: "detected",
+    journal.MEMBERSHIP: "quorum decided",
+    journal.VOTED: "quorum decided",
+    journal.FENCING_ASKED: "fenced",
+    journal.FENCING_DONE: "fenced",
+    journal.RECOVERED: "recovered",
+    journal.STOPPED: "promoted",
+    journal.STARTED: "promoted",
+    journal.PROMOTION_STARTED: "promoted",
+    journal.PROMOTION_DONE: "promoted",
+    journal.VIP_UP: "VIP up",
     ANNOUNCED: FIRST_WRITE,
     FIRST_WRITE: FIRST_WRITE,
 }
@@ -92,7 +77,7 @@ class Anatomy:
 
 def anatomy(
     trial: TrialRecord,
-    rules: Iterable[JournalRule],
+    rules: Iterable[journal.JournalRule],
     since: float | None,
     first_write: float | None,
     first_read: float | None = None,
@@ -133,7 +118,7 @@ def _within(phase: str, t: float | None, first_write: float | None) -> float | N
     return first_write if phase in TOLD_LATE else None
 
 
-def _told(trial: TrialRecord, rules: Iterable[JournalRule], since: float) -> dict[str, Journal]:
+def _told(trial: TrialRecord, rules: Iterable[journal.JournalRule], since: float) -> dict[str, Journal]:
     """Return the first line after ``since`` (monotonic seconds) that marks a point, for each that one marks."""
     found: dict[str, Journal] = {}
     for rule in rules:
@@ -144,7 +129,7 @@ def _told(trial: TrialRecord, rules: Iterable[JournalRule], since: float) -> dic
     return found
 
 
-def _first(trial: TrialRecord, rule: JournalRule, begin: float) -> Journal | None:
+def _first(trial: TrialRecord, rule: journal.JournalRule, begin: float) -> Journal | None:
     """Return the first line that the rule applies to, of the surviving nodes, if there are any."""
     nodes = {node for one in trial.watched for node in one.nodes}
     survivors = nodes.difference(trial.hit)

@@ -6,37 +6,24 @@ from dataclasses import dataclass
 
 from tuchanka.measure.analysis.outages import caused
 from tuchanka.measure.analysis.phases import FIRST_READ, FIRST_WRITE, REDUNDANT
-from tuchanka.measure.events.journal import (
-    FENCING_ASKED,
-    FENCING_DONE,
-    MEMBERSHIP,
-    MONITOR,
-    PROMOTION_DONE,
-    PROMOTION_STARTED,
-    RECOVERED,
-    STARTED,
-    STOPPED,
-    TOKEN_LOST,
-    VIP_UP,
-    VOTED,
-)
+from tuchanka.measure.events import journal
 from tuchanka.measure.events.kinds import Journal
 from tuchanka.ui.report.runs import ReportedTrial
 from tuchanka.ui.report.wording import clean, seconds
 
 SAID: Mapping[str, str] = {
-    MONITOR: "found that {instance} does not respond properly",
-    TOKEN_LOST: "declared a silent node lost",
-    MEMBERSHIP: "formed a cluster with the nodes that answer",
-    VOTED: "granted quorum without the lost node",
-    FENCING_ASKED: "asked for {target} to be fenced: no standby is promoted before it has stopped",
-    FENCING_DONE: "counts {target} as fenced",
-    RECOVERED: "restarted {instance} in place",
-    STOPPED: "stopped {instance}",
-    STARTED: "started {instance}",
-    PROMOTION_STARTED: "began to promote {instance}",
-    PROMOTION_DONE: "is the new primary of {instance}",
-    VIP_UP: "has the primary's VIP",
+    journal.MONITOR: "found that {instance} does not respond properly",
+    journal.TOKEN_LOST: "declared a silent node lost",
+    journal.MEMBERSHIP: "formed a cluster with the nodes that answer",
+    journal.VOTED: "granted quorum without the lost node",
+    journal.FENCING_ASKED: "asked for {target} to be fenced: no standby is promoted before it has stopped",
+    journal.FENCING_DONE: "counts {target} as fenced",
+    journal.RECOVERED: "restarted {instance} in place",
+    journal.STOPPED: "stopped {instance}",
+    journal.STARTED: "started {instance}",
+    journal.PROMOTION_STARTED: "began to promote {instance}",
+    journal.PROMOTION_DONE: "is the new primary of {instance}",
+    journal.VIP_UP: "has the primary's VIP",
 }
 """Point → what the node did whose journal marks it."""
 

@@ -33,7 +33,7 @@ from tuchanka.services.archive.service import SERVER
 from tuchanka.services.node_package import HOME as PROGRAMS_HOME
 from tuchanka.services.node_package import render_package
 from tuchanka.topology.network import PROXY
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster, Instance, Topology
 
 
 async def install_machines(deployment: Deployment, names: Sequence[str], progress: Progress) -> None:
@@ -137,15 +137,19 @@ async def start_new_cluster(deployment: Deployment, cluster: Cluster, progress: 
     changes.record_note(deployment.path, "cluster", cluster.name, "")
 
 
+async def add_packages(topology: Topology, machine: Node) -> None:
+    """Install the packages that a machine's role needs, if it can reach a mirror; a lab keeps those of its image."""
+    if topology.on_servers:
+        missing = await SYSTEM.installer.find_missing(machine, needs_of(topology, machine.name).packages)
+        await SYSTEM.installer.install(machine, missing)
+
+
 async def equip_machine(
     deployment: Deployment, earlier: Sequence[Deployment], name: str, paths: Collection[str]
 ) -> None:
     """Give a running machine the packages, secrets and units of its changed role, and write these files."""
     topology, machine = deployment.topology, deployment.machine(name)
-    if topology.on_servers:  # a lab's machines can't reach a mirror, and keep the packages of their image
-        await SYSTEM.installer.install(
-            machine, await SYSTEM.installer.find_missing(machine, needs_of(topology, name).packages)
-        )
+    await add_packages(topology, machine)
     before = [other for other in earlier if other.topology.has_machine(name)]
     if PROBE in paths:  # the node begins to use an archive
         await open_shared_directory(deployment, [name])

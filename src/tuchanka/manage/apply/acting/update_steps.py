@@ -12,16 +12,15 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.record import RECORD, with_record
 from tuchanka.cluster.deployment.revision import REVISION, own_stamp
-from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply import pending
 from tuchanka.manage.apply.acting.directories import find_migrations
 from tuchanka.manage.apply.acting.files import activate_files, replace_in_force, write_files
+from tuchanka.manage.apply.acting.machines import add_packages
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.steps import Step
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, find_impact
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.install import machines
-from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.install.package import render_call
 from tuchanka.services import registry
 from tuchanka.services.node_package import LINK
@@ -37,12 +36,7 @@ async def _give_secrets(transition: Transition, step: Step, progress: Progress) 
     if deployment.topology.is_node(step.where):
         secrets |= configuration_of(deployment.topology.cluster_of(step.where)).secret_files(deployment)
     with progress.step("secrets", step.where):
-        if deployment.topology.on_servers:  # the migrations that follow may need new packages
-            needed = needs_of(deployment.topology, step.where).packages
-            await SYSTEM.installer.install(
-                deployment.machine(step.where),
-                await SYSTEM.installer.find_missing(deployment.machine(step.where), needed),
-            )
+        await add_packages(deployment.topology, deployment.machine(step.where))  # for the migrations that follow
         await write_files(deployment.machine(step.where), deployment.topology, step.subjects, secrets)
 
 
@@ -62,10 +56,7 @@ async def _update(transition: Transition, step: Step, progress: Progress) -> Non
     deployment, name = _find_applied_deployment(transition, step.where), step.where
     topology, machine = deployment.topology, deployment.machine(name)
     with progress.step("update", name):
-        if topology.on_servers:
-            await SYSTEM.installer.install(
-                machine, await SYSTEM.installer.find_missing(machine, needs_of(topology, name).packages)
-            )
+        await add_packages(topology, machine)
         await replace_in_force(machine, topology, step.subjects)
         await activate_files(machine, topology, step.subjects)
         if any(find_impact(topology, name, path).activation is None for path in step.subjects):
