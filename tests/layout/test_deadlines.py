@@ -28,7 +28,7 @@ GROWS = re.compile(
 )
 INDEPENDENT = {
     "cluster/deployment/late_address.py WAIT_S": "waits for an IP address at boot",
-    "manage/apply/managed.py EARLIER_S": "waits for a change of files or of the CIB",
+    "manage/apply/adopted.py EARLIER_S": "waits for a change of files or of the CIB",
     "stacks/common/replacing.py REPLACE_S": "replaces configuration files",
     "stacks/pacemaker/adopt/adjust.py 5 * SETTLE_S": "changes the CIB in maintenance mode",
     "manage/install/machines.py PREPARE_S": "prepares a machine that has no data",

@@ -1,20 +1,22 @@
 """The sequence of ``apply``: lock, plan, confirm, rehearse, and change."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_lab, lock_servers
 from tuchanka.api.planning import Proposal, prepare_change
 from tuchanka.api.running import run
+from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.cluster.contract.blueprint import profile_timeouts
 from tuchanka.cluster.deployment.disk_sizes import record_sizes
 from tuchanka.cluster.deployment.inherited import record_inheritance
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.watchdogs import factors_of, record_applied, record_begun
+from tuchanka.manage.apply import adopted
 from tuchanka.manage.apply.apply import Outcome, apply_topology, settle_earlier_change
 from tuchanka.manage.apply.changes import inherit_timing, read_unfinished_changes, read_unfinished_topologies
 from tuchanka.manage.apply.planning.model import Difference
@@ -25,6 +27,8 @@ from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_wa
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.manage.operations.outage import Gap
 from tuchanka.topology.types import Topology
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,8 +77,11 @@ def apply_changes(
 
     Raises:
         DeploymentError: the change is unsafe or unsupported, or a step has failed.
+        InputError: an option is only for deployed clusters.
         NotConfirmed: the reviewer has not confirmed the plan.
     """
+    if topology.adopted:
+        return _apply_to_adopted(call, topology, options, reviewer)
     prepare_change(call, topology)
     with lock_servers(call) if topology.on_servers else lock_lab(call) as deployment:
         change = _Change(call, reviewer, deployment, inherit_timing(deployment, topology), text)
@@ -86,6 +93,56 @@ def apply_changes(
             outcome = Outcome(last.plan, _pick_worst_gaps(outcome.gaps, last.gaps)) if last else outcome
     left = outcome.plan.differences if outcome else work.left
     return ApplyResult(Proposal(found.topology, found.plan, work.steps), left, outcome)
+
+
+def _review_plan(
+    call: Call,
+    reviewer: Reviewer,
+    options: ApplyOptions,
+    propose: Callable[[ApplyOptions], tuple[T, Proposal, Sequence[str]]],
+) -> T:
+    """Return the work of a confirmed plan that is the same after the question. ``propose`` names its clusters."""
+    work, proposal, clusters = propose(options)
+    while True:
+        reviewer.show_plan(proposal)
+        if options.dry_run or not reviewer.confirm_plan(proposal, clusters, options.confirmed):
+            return work
+        shown = proposal.plan, proposal.steps
+        work, proposal, clusters = propose(options)
+        if (proposal.plan, proposal.steps) == shown:
+            return work
+        call.frontend.inform("tuchanka: the deployment has changed since the plan was shown; the new plan is:")
+
+
+def _apply_to_adopted(call: Call, topology: Topology, options: ApplyOptions, reviewer: Reviewer) -> ApplyResult:
+    """Change only timeouts and helpers; an adopted cluster has no rehearsal and no record of the change."""
+    if options.renew or options.measure_watchdogs or options.prune or options.take_over:
+        what = "--renew, --prune, --take-over and --measure-watchdogs are not supported on an adopted cluster"
+        raise InputError(what, where=topology.source, hint="omit these options")
+    if not adopted.can_be_changed(topology):
+        what = "apply changes one adopted cluster at a time"
+        raise DeploymentError(what, where=topology.source, hint="give each cluster its own topology")
+
+    def propose(_: ApplyOptions) -> tuple[adopted.ManagedWork, Proposal, Sequence[str]]:
+        with call.frontend.show_progress() as progress, progress.step("compare", topology.name):
+            work = run(adopted.plan_adopted(servers))
+        for obstacle in work.plan.obstacles:
+            reviewer.show_plan(Proposal(topology, work.plan))
+            raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+        return work, Proposal(topology, work.plan, work.steps), [topology.clusters[0].name] if work.steps else []
+
+    with lock_servers(call) as servers:
+        run(adopted.wait_for_earlier_run(servers))
+        work = _review_plan(call, reviewer, options, propose)
+        proposal = Proposal(topology, work.plan, work.steps)
+        if options.dry_run or not work.steps:
+            return ApplyResult(proposal, work.left, None)
+        with call.frontend.show_progress() as progress:
+            kept, after = run(adopted.apply_managed(servers, work, progress))
+    call.frontend.inform(f"the replaced files are in {kept} on the nodes")
+    for obstacle in after.plan.obstacles:
+        raise DeploymentError(f"after the change: {obstacle.what}", where=obstacle.where, hint=obstacle.hint)
+    return ApplyResult(proposal, after.plan.differences, Outcome(after.plan, {}))
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +158,7 @@ class _Change:
     def apply_once(self, options: ApplyOptions) -> tuple[Survey, Work, Outcome | None]:
         """Have one plan confirmed, rehearse it, and carry it out; without a change there is no outcome."""
         deployment, frontend = self.deployment, self.call.frontend
-        found, work = self._review_plan(options)
+        found, work = _review_plan(self.call, self.reviewer, options, self._propose)
         with frontend.show_progress() as progress:
             run(rehearse_work(make_transition(deployment, found.topology), found.plan, work, progress))
         if options.dry_run:
@@ -112,7 +169,8 @@ class _Change:
                     measurement = run(measure_server(deployment.at(found.topology), node, progress))
                 frontend.inform(f"{node}: {measurement.identity}: {measurement.summary}")
             confirmed = (*options.confirmed, *work.clusters)
-            found, work = self._review_plan(replace(options, confirmed=confirmed, measure_watchdogs=False))
+            options = replace(options, confirmed=confirmed, measure_watchdogs=False)
+            found, work = _review_plan(self.call, self.reviewer, options, self._propose)
         topology, plan = found.topology, found.plan
         if not (work.steps or plan.keys or read_unfinished_changes(deployment.path)):
             if isinstance(deployment, Servers) and not (plan.silent or plan.unseen):  # they have these timeouts
@@ -128,31 +186,15 @@ class _Change:
         with frontend.show_progress() as progress:
             return found, work, run(apply_topology(deployment, topology, self.text, plan, work, progress))
 
-    def _review_plan(self, options: ApplyOptions) -> tuple[Survey, Work]:
-        """Have the plan confirmed, and repeat that until the plan is the same before and after the question."""
+    def _propose(self, options: ApplyOptions) -> tuple[tuple[Survey, Work], Proposal, Sequence[str]]:
         found = self._compare(options)
-        while True:
-            if found.plan.obstacles[1:]:  # ``decide_steps`` names only the first
-                self.reviewer.show_plan(Proposal(found.topology, found.plan))
-            work = decide_steps(
-                found.plan,
-                self.deployment.topology,
-                found.topology,
-                read_unfinished_topologies(self.deployment),
-                take_over=options.take_over,
-                prune=options.prune,
-                renew=options.renew,
-            )
-            proposal = Proposal(found.topology, found.plan, work.steps)
-            self.reviewer.show_plan(proposal)
-            if options.dry_run or not self.reviewer.confirm_plan(proposal, work.clusters, options.confirmed):
-                return found, work
-            found = self._compare(options)
-            if found.plan == proposal.plan:
-                return found, work
-            self.call.frontend.inform(
-                "tuchanka: the deployment has changed since the plan was shown; the new plan is:"
-            )
+        if found.plan.obstacles[1:]:  # ``decide_steps`` names only the first
+            self.reviewer.show_plan(Proposal(found.topology, found.plan))
+        topologies = self.deployment.topology, found.topology, read_unfinished_topologies(self.deployment)
+        work = decide_steps(
+            found.plan, *topologies, take_over=options.take_over, prune=options.prune, renew=options.renew
+        )
+        return (found, work), Proposal(found.topology, found.plan, work.steps), work.clusters
 
     def _compare(self, options: ApplyOptions) -> Survey:
         with self.call.frontend.show_progress() as progress, progress.step("compare", self.topology.name):

@@ -183,15 +183,12 @@ class Deployment:
             NotConfirmed: the plan changes a cluster that wasn't confirmed.
         """
         from tuchanka.api.applying import ApplyOptions, apply_changes
-        from tuchanka.api.applying_managed import apply_to_managed
         from tuchanka.manage.install.renewal import Renewable
 
         def work(call: Call) -> ApplyResult:
             topology, text = load_topology(call)
             for name in options.confirmed:
                 topology.cluster(name)  # refuses an unknown name
-            if topology.adopted:
-                return apply_to_managed(call, topology, options, reviewer)
             return apply_changes(call, topology, text, options, reviewer)
 
         renewable = [str(kind.value) for kind in Renewable]

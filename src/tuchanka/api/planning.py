@@ -18,9 +18,8 @@ from tuchanka.api.opening import (
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.manage.apply.adopted import plan_adopted
 from tuchanka.manage.apply.changes import inherit_timing, read_unfinished_topologies
-from tuchanka.manage.apply.managed import can_be_changed, plan_managed
-from tuchanka.manage.apply.planning.adopted import compare_adopted
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.steps import Step, decide_steps
 from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
@@ -48,11 +47,9 @@ def plan_changes(call: Call) -> Proposal:
     topology, _ = load_topology(call)
     if topology.adopted:
         with call.frontend.show_progress() as progress, progress.step("compare", topology.name):
-            if not can_be_changed(topology):
-                return Proposal(topology, run(compare_adopted(open_as_described(call)))[1])
-            managed = run(plan_managed(open_as_described(call)))
-            refusal = next((f"{own.where}: {own.what}; {own.hint}" for own in managed.plan.obstacles), "")
-            return Proposal(topology, managed.plan, managed.steps, refusal)
+            adopted = run(plan_adopted(open_as_described(call)))
+        refusals = (f"{obstacle.where}: {obstacle.what}; {obstacle.hint}" for obstacle in adopted.plan.obstacles)
+        return Proposal(topology, adopted.plan, adopted.steps, next(refusals, ""))
     prepare_change(call, topology)
     deployment = open_servers(call) if topology.on_servers else open_lab(call)
     with call.frontend.show_progress() as progress, progress.step("compare", topology.name):

@@ -1,22 +1,31 @@
-"""``plan`` and ``apply`` for an adopted cluster with ``managed = true``: only its timeouts and helpers."""
+"""``plan`` and ``apply`` for an adopted cluster, whose files tuchanka did not write.
 
-from collections.abc import Iterator
+Only keys and settings are compared. With ``managed = true``, ``apply`` changes the timeouts and helpers.
+"""
+
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.base.waiting import together
+from tuchanka.base.waiting import both, together
 from tuchanka.cluster.contract.adopted import REPLACED, Adjustment, Comparison, find_comparer
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
 from tuchanka.machines.unattended import run_to_its_end
-from tuchanka.manage.apply.planning.adopted import compare_adopted, describe_key_drift
+from tuchanka.manage.adopt.survey import topology_now
+from tuchanka.manage.apply.planning.compare import describe_override, describe_running_value, mask_secrets
 from tuchanka.manage.apply.planning.model import Difference, Kind, Obstacle, Plan
+from tuchanka.manage.apply.planning.plan import find_primaries, list_unseen_servers, observe_machines
+from tuchanka.manage.apply.planning.server import CONFIGURED, Server
 from tuchanka.manage.apply.planning.steps import Step
+from tuchanka.manage.apply.planning.wanted import Wanted
 from tuchanka.manage.lint.topology import lint
-from tuchanka.topology.types import Topology
+from tuchanka.topology.differ import differences
+from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.values import SECRET_NAME, is_setting
 
 EARLIER_S = 360
 KINDS: dict[str, Kind] = {"share": "shared", "configure": "setting"}
@@ -33,8 +42,71 @@ class ManagedWork:
     @property
     def steps(self) -> tuple[Step, ...]:
         """The adjustments as steps of ``apply``; none if it would refuse."""
-        steps = (Step(own.action, own.where, own.instance, own.paths) for own in self.adjustments)
+        steps = (
+            Step(adjustment.action, adjustment.where, adjustment.instance, adjustment.paths)
+            for adjustment in self.adjustments
+        )
         return () if self.plan.obstacles else tuple(steps)
+
+
+def describe_key_drift(now: Topology, topology: Topology) -> tuple[str, ...]:
+    """Return a line for each key, other than a setting, that the servers have otherwise than the topology. Pure."""
+    return tuple(
+        line.replace(": was ", ": is ", 1).replace(", is now ", ", wanted ", 1)
+        for line in differences(now, topology)
+        if ".settings." not in line.partition(": ")[0]
+    )
+
+
+async def compare_adopted(servers: Deployment) -> tuple[Topology, Plan]:
+    """Return the topology that ``adopt`` would write now, and how it and each running server differ from the file.
+
+    Raises:
+        TuchankaError: a cluster can't be read.
+    """
+    topology = servers.topology
+    nodes = [
+        Wanted(node.name, {}, {}, (), {}, SECRET_NAME) for cluster in topology.clusters for node in cluster.nodes
+    ]
+    now, (seen, silent) = await both(topology_now(topology), observe_machines(servers, topology, nodes))
+    found: list[Difference] = []
+    for instance in (instance for cluster in topology.clusters for instance in cluster.instances):
+        running = {
+            node: shown.servers[instance.name] for node, shown in seen.items() if instance.name in shown.servers
+        }
+        found += compare_adopted_settings(instance, running)
+    unseen = tuple(list_unseen_servers(topology, seen))
+    return now, Plan(describe_key_drift(now, topology), tuple(found), {}, find_primaries(seen), silent, unseen)
+
+
+def compare_adopted_settings(instance: Instance, servers: Mapping[str, Server]) -> Iterator[Difference]:
+    """Yield each setting that differs from the topology on a server, now or after a reload. Pure.
+
+    A topology says nothing of defaults, nor of what ``settings`` can't have.
+    """
+    for node, server in servers.items():
+        for name, setting in sorted(server.settings.items()):
+            value = instance.settings.get(name)
+            if value is None and not is_setting(name, setting.value):
+                continue
+            goal = setting.default if value is None else value
+            runs = setting.runs_with(goal) or (value is None and setting.source not in CONFIGURED)
+            lines = [] if runs else [describe_running_value(setting, value)]
+            last = next((line for line in reversed(server.lines) if line.name == name), None)
+            is_right = last is not None and setting.means_the_same(last.value, goal)
+            if last and not is_right and not (runs and setting.runs_with(last.value)):
+                lines.insert(0, describe_override(last.file, name, last.value))
+            if lines:
+                yield Difference(
+                    node,
+                    "setting",
+                    name,
+                    "pending" if is_right else "adopted",
+                    "restart" if not runs and setting.context == "postmaster" else "reload",
+                    tuple(map(mask_secrets, lines)),
+                    instance.name,
+                    direction=setting.direction(value),
+                )
 
 
 def can_be_changed(topology: Topology) -> bool:
@@ -67,9 +139,15 @@ def assemble_work(topology: Topology, plan: Plan, comparison: Comparison) -> Man
     (cluster,) = topology.clusters
     differences = tuple(
         Difference(
-            own.where, KINDS.get(own.action, "file"), own.subject, "adopted", own.consequence, own.lines, own.instance
+            adjustment.where,
+            KINDS.get(adjustment.action, "file"),
+            adjustment.subject,
+            "adopted",
+            adjustment.consequence,
+            adjustment.lines,
+            adjustment.instance,
         )
-        for own in comparison.adjustments
+        for adjustment in comparison.adjustments
     )
     obstacles = [Obstacle(cluster.name, *refusal) for refusal in comparison.refusals]
     keys = tuple(f"{obstacle.where}: {obstacle.what}" for obstacle in obstacles if not differences)
@@ -78,14 +156,16 @@ def assemble_work(topology: Topology, plan: Plan, comparison: Comparison) -> Man
     return ManagedWork(whole, comparison.adjustments, plan.differences)
 
 
-async def plan_managed(servers: Deployment) -> ManagedWork:
-    """Compare a managed cluster with its topology; nothing is changed.
+async def plan_adopted(servers: Deployment) -> ManagedWork:
+    """Compare adopted clusters with their topology; only a managed cluster gets steps.
 
     Raises:
         TuchankaError: the cluster can't be read.
     """
-    topology, (cluster,) = servers.topology, servers.topology.clusters
+    topology, cluster = servers.topology, servers.topology.clusters[0]
     now, plan = await compare_adopted(servers)
+    if not can_be_changed(topology):
+        return ManagedWork(plan)
     if plan.silent or plan.unseen:
         what = "apply needs all nodes, and a running server for each copy"
         return ManagedWork(replace(plan, obstacles=(Obstacle(cluster.name, what, "run 'tuchanka status'"),)))
@@ -123,4 +203,4 @@ async def apply_managed(servers: Deployment, work: ManagedWork, progress: Progre
     with progress.step("healthy", cluster.name) as note:
         await stack.wait_healthy(servers, cluster, note)
     with progress.step("compare", cluster.name):
-        return kept, await plan_managed(servers)
+        return kept, await plan_adopted(servers)
