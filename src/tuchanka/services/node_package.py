@@ -40,6 +40,7 @@ def read_module(module: Path) -> dict[str, str]:
 def render_package() -> Mapping[str, File]:
     """Return path → file of the package, which is the same on every machine."""
     modules = sorted([SOURCE / "__init__.py", *SOURCE.glob("base/*.py"), *SOURCE.glob("node/**/*.py")])
+    modules = [module for module in modules if module.parent.name != "agent"]  # agents are installed by themselves
     return {LINK + path: File(text) for module in modules for path, text in read_module(module).items()}
 
 
