@@ -1,0 +1,1 @@
+node/agent/Common.pm, as it is
