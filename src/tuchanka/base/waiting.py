@@ -128,11 +128,7 @@ async def while_progressing(
     what: str,
     where: str = "",
 ) -> T:
-    """Return what the work gives; it is cancelled when ``count_done`` has not grown for ``still_s`` seconds.
-
-    Raises:
-        DeadlineExceeded: the work made no progress for so long.
-    """
+    """Await the work; cancel it and raise ``DeadlineExceeded`` if ``count_done`` has not grown for ``still_s``."""
     task, done = asyncio.create_task(work), 0
 
     async def has_ended() -> bool:
@@ -164,11 +160,7 @@ def truth(question: Callable[[], bool]) -> Callable[[], Awaitable[bool]]:
 
 
 async def within(deadline_s: float, work: Awaitable[T], *, what: str, hint: str = "") -> T:
-    """Return what the work gives; it is cancelled when ``deadline_s`` (seconds, at the machines' pace) have passed.
-
-    Raises:
-        DeadlineExceeded: it had not ended in time.
-    """
+    """Await the work; cancel it and raise ``DeadlineExceeded`` after the paced ``deadline_s``."""
     deadline_s = paced(deadline_s)
     try:
         async with asyncio.timeout(deadline_s) as deadline:
@@ -180,13 +172,10 @@ async def within(deadline_s: float, work: Awaitable[T], *, what: str, hint: str 
 
 
 async def together(*work: Coroutine[Any, Any, T]) -> list[T]:
-    """Do all at the same time, and return what each gives, in order.
-
-    When one fails the others are cancelled, and the first failure is raised as itself.
-    """
+    """Run the coroutines concurrently. The first failure cancels the others, and is raised without a group."""
     try:
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(one) for one in work]
+            tasks = [group.create_task(coroutine) for coroutine in work]
     except BaseExceptionGroup as failures:
         raise first_of(failures) from failures
     return [task.result() for task in tasks]
@@ -203,20 +192,17 @@ async def both(first: Coroutine[Any, Any, T], second: Coroutine[Any, Any, U]) ->
 
 
 async def apart(*work: Coroutine[Any, Any, T]) -> tuple[list[T], list[TuchankaError]]:
-    """Do all at the same time; return what was given, in order, and why the others gave nothing.
-
-    It is for things that are looked at together and have nothing to do with each other.
-    """
+    """Run independent coroutines concurrently, and return their results in order and their failures."""
     failed: list[TuchankaError] = []
 
-    async def one(coroutine: Coroutine[Any, Any, T]) -> list[T]:
+    async def attempt(coroutine: Coroutine[Any, Any, T]) -> list[T]:
         try:
             return [await coroutine]
         except TuchankaError as error:
             failed.append(error)
             return []
 
-    return [found for part in await together(*map(one, work)) for found in part], failed
+    return [found for part in await together(*map(attempt, work)) for found in part], failed
 
 
 def first_of(failures: BaseExceptionGroup[BaseException]) -> BaseException:

@@ -1,13 +1,14 @@
 """A deployment at run time: the frozen topology, its folder, and its machines.
 
-``Deployment`` is the interface. ``Lab`` implements it with a provider's machines, and ``servers.Servers`` by SSH.
+A ``Lab`` has a provider's machines, and ``servers.Servers`` are reached by SSH.
 """
 
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Protocol, Self, TypeAlias
+from typing import TYPE_CHECKING, Self, TypeAlias
 
 from tuchanka.cluster.deployment.folder import STAGES, Stages, StateFolder, read_stages, write_stages
 from tuchanka.cluster.deployment.secrets import Secrets, ensure_keys, ensure_secrets
@@ -19,39 +20,48 @@ Way: TypeAlias = tuple[dict[str, str], int]
 """Each cluster address → the address at which this host reaches it; and the port to use with all of them."""
 
 
-class Deployment(Protocol):
+class Deployment(ABC):
     """A topology on machines that can run commands and store files: a lab, or servers.
 
     A function that takes a ``Deployment`` also works on servers: mypy rejects any use of a lab's capabilities.
     """
 
-    @property
-    def topology(self) -> Topology:
-        """The topology that describes the machines and clusters."""
+    if TYPE_CHECKING:  # a subclass has them as fields or as properties
 
-    @property
-    def folder(self) -> StateFolder:
-        """The state folder, with the applied topology, the secrets and the stages."""
+        @property
+        def topology(self) -> Topology:
+            """The topology that describes the machines and clusters."""
+
+        @property
+        def folder(self) -> StateFolder:
+            """The state folder, with the applied topology, the secrets and the stages."""
 
     @property
     def path(self) -> Path:
         """The state folder."""
+        return self.folder.path
 
+    @abstractmethod
     def at(self, topology: Topology) -> Self:
         """Return the same machines with another topology."""
 
+    @abstractmethod
     def machine(self, name: str) -> Node:
         """Return the machine called ``name``, if the topology has it."""
 
     def nodes(self, cluster: Cluster) -> tuple[Node, ...]:
         """Return the machines of a cluster."""
+        return tuple(self.machine(node.name) for node in cluster.nodes)
 
+    @abstractmethod
     def machines_of(self, clusters: tuple[Cluster, ...]) -> tuple[Node, ...]:
         """Return the machines that the clusters need: the witness, the service machines, and the nodes."""
 
     def inside(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` where the clusters' addresses can be reached."""
+        return [*argv]
 
+    @abstractmethod
     def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
         """Make a port of these addresses reachable from ``inside``; the first address must accept connections.
 
@@ -61,32 +71,35 @@ class Deployment(Protocol):
 
     def secrets(self) -> Secrets:
         """Return the passwords and keys, made on the first call."""
+        return secrets_of(self)
 
     def stages(self, name: str) -> tuple[str, ...]:
-        """Return the stages that the machine has completed, in order."""
+        """Return the stages that the machine has completed, in order; ``create`` claims a server."""
+        return self._record().get(name, ())
 
     def keep_stages(self, name: str, stages: Sequence[str]) -> None:
         """Record the stages that the machine has completed; the caller holds the lock."""
+        write_stages(self.folder.record_file, {**self._record(), name: stages})
 
     def made(self, name: str) -> bool:
         """Say whether the machine has completed any stage."""
+        return bool(self.stages(name))
 
     def snapshots(self) -> set[str]:
         """Return the names of all snapshots that any machine has."""
+        return set()
+
+    def _record(self) -> Stages:
+        return read_stages(self.folder.record_file) or {}
 
 
 @dataclass(frozen=True, slots=True)
-class Lab:
+class Lab(Deployment):
     """A deployment on a provider's machines, which can be powered off, disconnected and snapshotted."""
 
     folder: StateFolder
     topology: Topology
     provider: Provider
-
-    @property
-    def path(self) -> Path:
-        """The state folder."""
-        return self.folder.path
 
     def at(self, topology: Topology) -> Self:
         """Return the same machines with another topology."""
@@ -104,26 +117,14 @@ class Lab:
         """Return the machines that the clusters need: the witness, the service machines, and the nodes."""
         return tuple(map(self.machine, needed_by(self.topology, clusters)))
 
-    def stages(self, name: str) -> tuple[str, ...]:
-        """Return the stages that the machine has completed, in order."""
-        return self._record().get(name, ())
-
     def reached(self, name: str) -> str | None:
         """Return the last stage that the machine has completed."""
         return next(reversed(self.stages(name)), None)
-
-    def made(self, name: str) -> bool:
-        """Say whether the machine has completed any stage."""
-        return bool(self.stages(name))
 
     def snapshots(self) -> set[str]:
         """Return the names of all snapshots that any machine has."""
         made = [machine.name for machine in self.topology.machines if self.made(machine.name)]
         return {name for machine in made for name in self.machine(machine).snapshots()}
-
-    def keep_stages(self, name: str, stages: Sequence[str]) -> None:
-        """Record the stages that the machine has completed; the caller holds the lab's lock."""
-        write_stages(self.folder.record_file, {**self._record(), name: stages})
 
     def _record(self) -> Stages:
         kept = read_stages(self.folder.record_file)
@@ -136,10 +137,6 @@ class Lab:
     def inside(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` in the lab's network."""
         return self.provider.inside(argv)
-
-    def secrets(self) -> Secrets:
-        """Return the lab's secrets, made on the first call."""
-        return secrets_of(self)
 
     def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
         """Return the addresses unchanged: the lab's network reaches them directly."""
@@ -162,6 +159,3 @@ def secrets_of(deployment: Deployment) -> Secrets:
     """Return the secrets in the state folder, with all that the topology needs."""
     of_stacks = (name for cluster in deployment.topology.clusters for name in cluster.traits.secrets)
     return ensure_secrets(deployment.folder, (*registry.secrets(deployment.topology), *of_stacks))
-
-
-_: type[Deployment] = Lab  # mypy checks here that nothing of a deployment is missing

@@ -1,13 +1,13 @@
 """A deployment on existing servers, reached by SSH. Functions that require a ``Lab`` don't accept it."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Self
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.cluster.deployment.folder import USERS_ROOT, Stages, StateFolder, read_stages, write_stages
+from tuchanka.cluster.deployment.folder import USERS_ROOT, StateFolder
 from tuchanka.cluster.deployment.hold import GuardedServer, Hold
 from tuchanka.cluster.deployment.model import Deployment, Way, needed_by, secrets_of
 from tuchanka.cluster.deployment.secrets import Secrets
@@ -23,7 +23,7 @@ def folder_of(topology: Topology) -> StateFolder:
 
 
 @dataclass(frozen=True, slots=True)
-class Servers:
+class Servers(Deployment):
     """The servers of a topology. ``hold`` is the lock of a command that changes them.
 
     Read-only commands have only ``copy``, the local copy of the deployment's state.
@@ -37,11 +37,6 @@ class Servers:
     def folder(self) -> StateFolder:
         """The local copy of the deployment's state."""
         return self.hold.folder if self.hold else self.copy or folder_of(self.topology)
-
-    @property
-    def path(self) -> Path:
-        """The state folder."""
-        return self.folder.path
 
     @property
     def is_deployed(self) -> bool:
@@ -63,19 +58,11 @@ class Servers:
         found = server_of(self.topology, self.topology.machine(name).name)
         return GuardedServer(found, self.hold) if self.hold else found
 
-    def nodes(self, cluster: Cluster) -> tuple[Node, ...]:
-        """Return the servers of a cluster."""
-        return tuple(self.machine(node.name) for node in cluster.nodes)
-
     def machines_of(self, clusters: tuple[Cluster, ...]) -> tuple[Node, ...]:
         """Return the nodes, and the witness unless the cluster is adopted; no cluster waits for a repository host."""
         services = {machine.name for machine in self.topology.services}
         names = (name for name in needed_by(self.topology, clusters) if name not in services)
         return tuple(self.machine(name) for name in names if self.topology.is_node(name) or not self.topology.adopted)
-
-    def inside(self, argv: Sequence[str]) -> list[str]:
-        """Return the command unchanged: it runs directly on this host."""
-        return [*argv]
 
     def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
         """Forward the port through the SSH connection to a node, because only the nodes' network may connect."""
@@ -93,29 +80,7 @@ class Servers:
             )
         return secrets_of(self)
 
-    def stages(self, name: str) -> tuple[str, ...]:
-        """Return the stages that the server has completed; ``create`` means that tuchanka has claimed it."""
-        return self._record().get(name, ())
-
-    def keep_stages(self, name: str, stages: Sequence[str]) -> None:
-        """Record the stages that the server has completed."""
-        write_stages(self.folder.record_file, {**self._record(), name: stages})
-
-    def _record(self) -> Stages:
-        return read_stages(self.folder.record_file) or {}
-
-    def made(self, name: str) -> bool:
-        """Say whether the server has completed any stage."""
-        return bool(self.stages(name))
-
-    def snapshots(self) -> set[str]:
-        """Return an empty set: servers have no snapshots."""
-        return set()
-
 
 @dataclass(frozen=True, slots=True)
 class Bare(Servers):
     """Servers that ``manage.apply.bare`` has just found without a cluster; a stack's ``setup`` accepts only these."""
-
-
-_: type[Deployment] = Servers  # mypy checks here that nothing of a deployment is missing

@@ -36,7 +36,7 @@ def complaints(log: str) -> list[Complaint]:
 
     The line that is fatal often only says that something couldn't be loaded; the one before says what and where.
     """
-    lines = [one for one in said(BEGINS_ANEW.split(log)[-1]) if not USUAL.search(one[1])]
+    lines = [line for line in said(BEGINS_ANEW.split(log)[-1]) if not USUAL.search(line[1])]
     found = []
     for at, (level, words) in enumerate(lines):
         if level in {"FATAL", "PANIC"}:
@@ -48,5 +48,5 @@ def complaints(log: str) -> list[Complaint]:
 
 
 def last_complaint(log: str) -> str:
-    """Return the newest in one line; empty where there is none."""
+    """Return the log's last fatal message in one line, or an empty string."""
     return "".join(map(str, complaints(log)[-1:]))

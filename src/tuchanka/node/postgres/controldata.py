@@ -12,13 +12,13 @@ CRASHED = frozenset({"in production", "in crash recovery", "starting up", "shutt
 
 
 def lsn(text: str) -> int:
-    """Return a log position such as ``0/3000060`` as a number."""
+    """Return an LSN such as ``0/3000060`` as a number."""
     high, _, low = text.partition("/")
     return (int(high, 16) << 32) + int(low, 16)
 
 
 def position_text(position: int) -> str:
-    """Return a log position as PostgreSQL writes it: the inverse of ``lsn``."""
+    """Format an LSN as PostgreSQL does: the inverse of ``lsn``."""
     return f"{position >> 32:X}/{position & 0xFFFFFFFF:X}"
 
 
@@ -39,16 +39,12 @@ class ControlData:
 
     @property
     def crashed(self) -> bool:
-        """Whether it is of a primary (or of none yet) that ended without a checkpoint."""
+        """Whether the server was no standby, and ended without a shutdown checkpoint."""
         return self.state in CRASHED
 
 
 def parse_controldata(text: str, *, where: str = "") -> ControlData:
-    """Read the output of pg_controldata in the C locale.
-
-    Raises:
-        DeploymentError: it isn't one.
-    """
+    """Parse the output of pg_controldata in the C locale; other text raises ``DeploymentError``."""
     fields = {
         name.strip(): value.strip()
         for name, colon, value in (line.partition(":") for line in text.splitlines())
@@ -74,7 +70,7 @@ def parse_controldata(text: str, *, where: str = "") -> ControlData:
 
 
 def least_settings(text: str) -> dict[str, int]:
-    """Read from the same output what the primary had of the parameters that a standby may not have lower."""
+    """Return the primary's parameters that a standby must not set lower, from the output of pg_controldata."""
     found = re.findall(r"^(max_\w+) setting: +(\d+)$", text, re.MULTILINE)
     return {name.replace("xact", "transaction"): int(value) for name, value in found}
 

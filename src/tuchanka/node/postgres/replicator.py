@@ -66,7 +66,7 @@ def verifying(instance: str) -> str:
 
 
 async def tls_options(machine: Runner, paths: InstancePaths) -> str:
-    """Return these words, or none where the instance has no TLS yet."""
+    """Return the connection options that verify a server; empty while the instance has no TLS."""
     missing = (await machine.run(["test", "-e", trust_file(paths.instance)], check=False)).status
     return "" if missing else verifying(paths.instance)
 
@@ -96,11 +96,7 @@ def why_not_in(stderr: str) -> str:
 async def tablespaces(
     machine: Runner, address: str, port: int, *, user: str = "replicator", tls: str = ""
 ) -> tuple[str, ...]:
-    """Return where the primary at this address has its tablespaces; none where it doesn't say.
-
-    Raises:
-        DeadlineExceeded: it doesn't answer.
-    """
+    """Return the primary's tablespace directories; none if it refuses. A timeout raises ``DeadlineExceeded``."""
     server = f"host={address} port={port} user={user} dbname=postgres connect_timeout=5{tls}"
     done = await machine.run(
         ["sh", "-c", LOCATIONS, "tablespaces", server, PGPASS], user="postgres", timeout=ASK_S, check=False

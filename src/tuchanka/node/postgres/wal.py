@@ -14,7 +14,7 @@ SEGMENT_BYTES = 16 << 20
 
 @dataclass(frozen=True, slots=True)
 class Segment:
-    """One file of the log: its timeline and its number, which is its first position in segments."""
+    """A WAL segment: its timeline, and its first LSN divided by the segment size."""
 
     timeline: int
     number: int
