@@ -39,7 +39,7 @@ my %known;    # program => its PID, its open files in /proc, when it was found, 
 my $rests_until = 0;
 my $now         = clock_gettime(CLOCK_MONOTONIC);
 my $polls       = 0;
-my $limit       = do { open my $mark, '<', $GROWN; $mark && readline $mark } || 0;    # of $SHM, before it was changed
+my $limit       = do { my $mark; open( $mark, '<', $GROWN ) && readline $mark } || 0;    # of $SHM, before it was changed
 while (1) {
     sleep 0.05;
     my $before = $now;

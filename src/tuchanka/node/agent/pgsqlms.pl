@@ -102,8 +102,9 @@ sub demote {
 sub notify {
     begin_action();
     flush_vip_neighbour() if read_meta('notify_operation') eq 'promote';
-    return $OK if $has_switchover && load_part('switchover') && Switchover::handle_notification();
-    return $OK if $has_shortcuts  && is_ignored_by_paf();
+    my $may_switch = $has_switchover && is_among( read_notification(), qw(pre-demote pre-promote post-promote) );
+    return $OK if $may_switch    && load_part('switchover') && Switchover::handle_notification();
+    return $OK if $has_shortcuts && is_ignored_by_paf();
     prepare_server();
     return $OK if $has_shortcuts && $lock && read_notification() eq 'post-promote' && continue_in_background(0.5);
     return run_paf();

@@ -42,10 +42,9 @@ sub write_note {
     return syswrite( $file, $text ) && $file;
 }
 
-# Returns whether the notification has been dealt with.
+# Returns whether one of the three notifications above has been dealt with.
 sub handle_notification {
-    my $kind = read_notification();
-    return 0 if $kind !~ /^(?:pre-demote|pre-promote|post-promote)$/;
+    my $kind   = read_notification();
     my $noted  = take_note();
     my $target = find_target() or return 0;
     touch_file($QUIET_MARK) if !is_among( $NODE, $target, list_nodes('demote') );

@@ -54,7 +54,7 @@ sub call {
 sub pause { $passed_s += $_[0]; return call( 'pause', @_ ) }
 
 sub replace_built_ins {
-    for my $name (qw(waitpid flock kill system readlink alarm setpgrp)) {
+    for my $name ( qw(waitpid flock kill system readlink alarm setpgrp), exists $given{syswrite} ? 'syswrite' : () ) {
         *{"CORE::GLOBAL::$name"} = sub { call( $name, @_ ) };
     }
     *CORE::GLOBAL::fork         = sub () { call('fork') };

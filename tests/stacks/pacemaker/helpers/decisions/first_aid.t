@@ -53,7 +53,8 @@ my %healthy = ( run_as_user => sub { $_[0]->() }, 'Server::open_session' => 0, f
 table examine_server => { %healthy, acts => 'wait_for_lock log_aid restart_server give_way' },
     [ 'a healthy server needs no lock',   '= 0' ],
     [ 'a login replaces pg_isready',      '= 0',                        'Server::open_session' => 1, ping_server => 2 ],
-    [ 'a hung login is not repeated',     'wait_for_lock, log_aid, restart_server, =', 'Server::open_session' => after( 5, 0 ) ],
+    [ 'a hung login is not repeated',     'wait_for_lock, log_aid, restart_server, =', 'Server::open_session' => after( 5, 0 ), ping_server => sub { exit 9 } ],
+    [ 'a starting server is not queried', 'wait_for_lock, = 0', ping_server => 1, describe_silent_walreceiver => 'silent' ],
     [ 'a primary without space moves',    'log_aid, = 4, says *full',      find_write_error => 'full' ],
     [ 'a crash is repaired in place',     'wait_for_lock, restart_server, =',       ping_server => 2, find_postmaster => 0 ],
     [ 'a starting server is awaited',     'wait_for_lock, = 0',                  ping_server => 1 ],
@@ -77,6 +78,7 @@ table wait_for_recovery => {}, [ 'the recovery ends', '= 1', ping_server => [ 1,
 table give_way => { find_caught_up_standby => 'b', ping_server => 1, kill_server => 1, acts => 'kill_server' },
     [ 'the primary gives way',            'kill_server, = 4, says *every commit' ],
     [ 'not without a complete standby',   '= 0', find_caught_up_standby  => undef ],
+    [ 'not while its processes survive',  'kill_server, = 0', kill_server => 0 ],
     [ 'not after its recovery',           '= 0', ping_server => 0 ];
 
 table find_caught_up_standby => { before => \&begin, 'run/db.successors' => "b\n", 'Server::run_program' => [ '7|1|0/A|', '' ] },
@@ -121,6 +123,7 @@ table \&count_late => { acts => 'waitpid' }, [ 'a silent probe is late', '= 1' ]
 table write_probe_file => {},
     [ 'the probe leaves nothing',         '=',                           args => ['data'] ],
     [ 'a full disk is reported',          '= No space*inodes)', args => ['data'], before => sub { symlink '/dev/full', 'data/pgsql_tmp.first-aid' } ],
+    [ 'a partial write is a full disk',   '= No space left on device',   args => ['data'], syswrite => 4096 ],
     [ 'the error is reported',            '= No such file or directory', args => ['missing'] ];
 
 sub kill_within { FirstAid::configure( FIRST_AID_HANG_S => @_ ); return FirstAid::kill_server(), int FirstAid::measure_elapsed() }

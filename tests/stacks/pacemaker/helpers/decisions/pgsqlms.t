@@ -115,3 +115,25 @@ table \&agent => { @copies, action('promote'), acts => $guards, 'Switchover::pro
     [ 'the keeper is told of a stop',          'paf, Pair::note_stop, exit 0', @pair, action('stop') ],
     [ 'but not of a failed stop',              'paf, exit 1', @pair, action('stop'), paf => 1 ],
     [ 'a monitor offers the standby',          "paf, Pair::offer_standby, exit 0, +$permit", @pair, @monitor ];
+
+table \&agent => { @copies, acts => 'paf Switchover::handle_notification Switchover::begin_action' },
+    [ 'other notifications keep the note of a switchover', 'exit 0', notify(qw(post demote)) ],
+    [ 'a stop removes that note',              'Switchover::begin_action, paf, exit 0', action('stop') ];
+
+my @stock = settings(qw(FIRST_AID=no PAF_SHORTCUTS=no));
+table \&agent => { acts => 'paf flock output system' },
+    [ 'first aid can end a stop',              'flock, exit 4', action('stop'),   'FirstAid::run' => list( 1, 4 ) ],
+    [ 'first aid can end a demotion',          'flock, exit 4', action('demote'), 'FirstAid::run' => list( 1, 4 ) ],
+    [ 'a probe finds a second primary',        'flock, exit 1, says *second primary*', action('monitor'), 'Server::is_second_primary' => 1 ],
+    [ 'a failed start is reported',            'flock, paf, exit 1', action('start'), paf => 1 ],
+    [ 'without helpers PAF starts alone',      'paf, exit 0', @stock, action('start'), 'data/tuchanka.promoted-by-hand' => '' ],
+    [ 'without helpers PAF monitors alone',    'paf, exit 0', @stock, @monitor ],
+    [ 'a monitor with a permit takes no lock', "paf, exit 0, +$permit", @monitor, $permit => '' ],
+    [ 'without the watch there is no permit',  'flock, paf, exit 0', @monitor, settings('POSTGRES_WATCH=no') ],
+    [ 'the corrected order suits an archive',  'system, exit 0', action('check-positions') ];
+
+sub count_hooks { return scalar grep { $_ } @INC{qw(server.pl paf_shortcuts.pl)}, OCF_Functions->can('system'), exists $ENV{OCF_RESKEY_maxlag} }
+table \&agent => { action('reload'), paf => \&count_hooks, acts => 'Server::close_session' },
+    [ 'PAF gets the hooks of the helpers',     'Server::close_session, exit 3' ],
+    [ 'but none of a helper that is off',      'exit 0', @stock ],
+    [ 'a child of PAF only exits',             'exit 2', paf => sub { $$++; 2 } ];

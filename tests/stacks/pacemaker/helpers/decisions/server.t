@@ -58,6 +58,7 @@ table judge_stopped_server => { args => [qw(monitor)], 'data/postmaster.pid' => 
     [ 'a probe finds a crashed server stopped', '= 7' ],
     [ 'a start removes the stale PID file',     '= 7, -data/postmaster.pid', args => [qw(start)] ],
     [ 'a crash in recovery is a failure',       '= 9', @recurring ],
+    [ 'PAF judges a base backup',               '=',   @recurring, 'data/backup_label' => '' ],
     [ 'PAF judges other crashes',               '=',   @recurring, control(6) ];
 
 sub read_position { my %control = ( tl => 2, redo => @_ ); return Server::find_position( \%control ), $control{tl} }
@@ -124,6 +125,7 @@ table is_second_primary => { control(6), fetch_rows => list( [ 2, 'host=vip' ] )
     [ 'the promoted copy is none',          '= 0', meta_role => 'Promoted' ],
     [ 'the holder of the VIP is none',      '= 0', is_local_address => 1 ],
     [ 'the only primary is none',           '= 0', output => 'Connection refused' ],
+    [ 'nor is a primary beside a standby',  '= 0', output => "7|1|0/A|\non\n" ],
     [ 'no answer means unknown',            '=',   output => 'timeout expired' ];
 
 my $any = 'proc/sys/net/ipv4/ip_nonlocal_bind';
@@ -154,3 +156,6 @@ table note_successors => { 'run/db.successors' => 'old' },
     [ 'streaming standbys are noted',       '= 1, +run/db.successors', fetch_rows => list( ['b'], ['asked'] ) ],
     [ 'no standby is no successor',         '= 1, -run/db.successors', fetch_rows => list( ['asked'] ) ],
     [ 'no answer changes nothing',          '=',                       fetch_rows => list() ];
+
+sub replace_with_mode { umask 027; Common::replace_file( 'run/x', '', @_ ); return sprintf '%o', ( stat 'run/x' )[2] & 0777 }
+table \&replace_with_mode => {}, [ 'the umask applies', '= 640, +run/x' ], [ 'a mode overrides it', '= 644, +run/x', args => [0644] ];

@@ -13,7 +13,6 @@ table \&notify => { %target, kind(qw(pre promote)), 'run/db.switchover' => 'befo
     [ 'an earlier record does not count',     '=, -run/db.switchover',              'LastRecord::query_announced_record' => 'old' ],
     [ 'the target lacks WAL',                 '=, -run/db.switchover',              'LastRecord::is_end_of_wal' => 0 ],
     [ 'a failover holds an election',         '=, -run/db.switchover',              meta_notify_stop_uname => 'b' ],
-    [ 'other notifications keep the note',    '= before old',           kind(qw(post demote)) ],
     [ 'a third node defers its election',     '= 1 no election, +run/db.switchover, +run/db.switchover.quiet', meta_on_node => 'c' ],
     [ 'no election leaves nothing to clear',  '= 1, -run/db.switchover',            kind(qw(post promote)), 'run/db.switchover' => 'no election' ];
 
